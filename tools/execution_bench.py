@@ -22,7 +22,7 @@ import sys
 import tempfile
 import time
 from bisect import bisect
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from itertools import accumulate
@@ -42,6 +42,8 @@ KEYS = 1000
 """Per shard."""
 CROSS_SHARD_KEYS = 4
 Names = list[list[bytes]]
+Next = Callable[[], tuple[bytes, int]]
+"""Draws a request, and says how many replies it has."""
 EXECUTIONS = ("speculative", "synchronous")
 
 
@@ -112,7 +114,7 @@ class Draw:
 class Client:
     """One connection, one transaction under way."""
 
-    def __init__(self, port: int, draw: Draw) -> None:
+    def __init__(self, port: int, draw: Next) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.reader = hiredis.Reader()
@@ -123,7 +125,7 @@ class Client:
         self.has_failed = False
 
     def send(self) -> None:
-        request, self.missing = self.draw.next()
+        request, self.missing = self.draw()
         self.is_across = self.missing > 1
         self.has_failed = False
         self.sent_at = time.monotonic()
@@ -144,7 +146,7 @@ class Client:
 class Load:
     """Many clients in one thread."""
 
-    def __init__(self, ports: list[int], count: int, draw: Draw) -> None:
+    def __init__(self, ports: list[int], count: int, draw: Next) -> None:
         self.selector = selectors.DefaultSelector()
         self.clients = [Client(ports[number % len(ports)], draw) for number in range(count)]
         for client in self.clients:
@@ -163,6 +165,13 @@ class Load:
                     (self.across if client.is_across else self.single).append(time.monotonic() - client.sent_at)
                     self.failed += client.has_failed
                     client.send()
+
+    def finish(self) -> None:
+        """Waits for what is under way, which would weigh on the next measurement."""
+        ends_at = time.monotonic() + 60
+        while any(client.missing for client in self.clients) and time.monotonic() < ends_at:
+            for key, _ in self.selector.select(0.1):
+                key.data.receive()
 
     def forget(self) -> None:
         """Begins to count anew."""
@@ -189,7 +198,7 @@ def counters(cluster: Cluster) -> dict[str, float]:
 def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: Names) -> dict[str, Any]:
     """Transactions per second and their latency under one load."""
     nodes = cluster.nodes[:1] if case.are_leaders_near else cluster.nodes
-    load = Load([node.port for node in nodes], clients, Draw(case, names))
+    load = Load([node.port for node in nodes], clients, Draw(case, names).next)
     try:
         load.run(1 + 0.02 * case.delay_ms)
         load.forget()
@@ -197,6 +206,7 @@ def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: N
         load.run(seconds + 0.05 * case.delay_ms)
         taken = time.monotonic() - started
         after = counters(cluster)
+        load.finish()
     finally:
         load.close()
     used = {field: after[field] - before[field] for field in after}
