@@ -1,19 +1,14 @@
 """From a request to its reply where there are several shards (docs/architecture.md).
 
 * Keys of one shard: its leader runs the commands, here or on another node, as one transaction of its own.
-* Keys of several shards, and commands that may touch more keys than they name: the values of all keys are fetched under
-  locks, the commands run here on a keyspace that holds just those (`scratch`), and the shards get their effects, all or
-  none (`makoredis.txn.coordinator`). A run that touches a key which was not fetched changes nothing, and is repeated
-  with it.
+* Keys of several shards, and commands that may touch more keys than they name: they run here, under locks
+  (`combining`). A run that touches a key which was not locked changes nothing, and is repeated with it.
 * Keys that have moved: who is asked in vain says where they are, and the job begins anew.
 """
 
 import traceback
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import nullcontext
-from dataclasses import dataclass, field
+from collections.abc import Callable
 from functools import partial
-from math import inf
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, Fatal
@@ -23,52 +18,30 @@ from makoredis.cluster.host import nothing
 from makoredis.cluster.shards import Shards
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.data.access import Access
-from makoredis.data.effects import Effect
-from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
-from makoredis.data.values import Value
 from makoredis.server.commands.cluster import moved
-from makoredis.server.oversize import TOO_LARGE
-from makoredis.server.request import INTERNAL_ERROR, ForwardKind
+from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
 from makoredis.server.session import Held, Session
 from makoredis.server.shards import everything, pipelines, scripts, searching
+from makoredis.server.shards.combining import Combining
 from makoredis.server.shards.direct import Direct, Drain
 from makoredis.server.shards.exec import QueuedCommands
-from makoredis.server.shards.keys import (
-    Name,
-    Reach,
-    divide,
-    lock_on_all,
-    locks_on,
-    names_of,
-    reach_of,
-)
+from makoredis.server.shards.job import Job
+from makoredis.server.shards.keys import Name, Reach, divide, locks_on, names_of, reach_of
 from makoredis.server.shards.libraries import SameLibraries
-from makoredis.server.shards.operations import (
-    Expire,
-    Fetch,
-    Nothing,
-    Ran,
-    Run,
-    Survey,
-    Surveyed,
-    decode_fetched,
-    decode_ran,
-    decode_surveyed,
-)
+from makoredis.server.shards.operations import Expire, Nothing, Ran, Run, decode_ran
 from makoredis.server.shards.parts import Missing
-from makoredis.server.shards.performing import decoded, failed, perform, refusal_among
+from makoredis.server.shards.performing import failed, perform
 from makoredis.server.shards.pipelines import Pipelines, Together
 from makoredis.server.shards.requests import Outstanding, Requests
-from makoredis.server.shards.scratch import NAMES_MAX, Scratch
+from makoredis.server.shards.scratch import NAMES_MAX
 from makoredis.server.shards.snapshot_reads import SnapshotReads
 from makoredis.server.shards.waiting import Waiting
-from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.executor import Announcement
-from makoredis.txn.messages import Part, WatchedKey
+from makoredis.txn.messages import Part
 from resp.encode import encode
-from resp.replies import OK, Error
+from resp.replies import OK
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -91,36 +64,6 @@ TOO_MANY_KEYS = ClientError(
 )
 
 
-@dataclass(slots=True, eq=False)
-class Job:
-    """Commands of one client that take effect together."""
-
-    session: Session
-    run: Run
-    names: list[Name]
-    finish: Callable[[Ran | None], None]
-    """Gets what the commands answered; None: a watched key was written."""
-    is_open: bool = False
-    """Whether they may touch keys that they don't name."""
-    watches: dict[Name, int] = field(default_factory=dict)
-    walks: set[int] | None = None
-    """Of commands on all keys: the databases of which all keys' names are needed; None: there are no such commands."""
-    seed: int = 0
-    """Of chance, for commands on all keys: what they pick in one run has been fetched in the next."""
-    runs: int = 0
-    began: float = 0.0
-    """When the first run did, monotonic seconds."""
-    ran: Ran | None = None
-    missing: Missing = field(default_factory=Missing)
-    refusal: str | None = None
-    """The error for what writes, when a shard's leader has said that its disk is full. Then the job only reads: what it
-    would log for nothing takes space, too."""
-    held: Held | None = None
-    """The place of the answer among the session's replies, if that goes on meanwhile."""
-    together: Together | None = None
-    """Several requests of the session, with a reply each."""
-
-
 class Router:
     """Where the requests of this node's clients go."""
 
@@ -132,6 +75,7 @@ class Router:
         self.snapshot = SnapshotReads(server, shards)
         self.waiting = Waiting(server, self)
         self.reaches = {name: reach_of(route) for name, route in server.routes.by_name.items()}
+        self.combining = Combining(self)
         self.direct = Direct(self)
         self.pipelines = Pipelines(self)
         self.libraries = SameLibraries(server)
@@ -245,12 +189,12 @@ class Router:
         elif self._reads_snapshot(job):
             self._read_snapshot(job)
         elif job.walks is not None:
-            self._coordinate(job, {shard: divided.get(shard, []) for shard in map(int, self.slots.shards)})
+            self.combining.begin(job, {shard: divided.get(shard, []) for shard in map(int, self.slots.shards)})
         elif len(divided) == 1 and job.refusal is None and (run := self._run_of_shard(job, *divided)) is not None:
             shard, names = next(iter(divided.items()))
             self._ask(job, run, shard, names)
         else:
-            self._coordinate(job, divided)
+            self.combining.begin(job, divided)
 
     def _run_of_shard(self, job: Job, shard: int) -> Run | None:
         """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
@@ -278,16 +222,13 @@ class Router:
             return
         self.requests.reply(job.session, encode(self.server.error_reply(error), job.run.protocol))
 
-    def _watched(self, job: Job, names: list[Name]) -> list[WatchedKey]:
-        return [WatchedKey(*name, job.watches[name]) for name in names if name in job.watches]
-
     def _ask(self, job: Job, run: Run, shard: int, names: list[Name]) -> None:
         locks = locks_on(names, is_exclusive=not job.run.is_read_only)
-        part = Part(wire_encode(run), locks, self._watched(job, names), job.session.seen_ts)
-        again = partial(self._again, job)
+        part = Part(wire_encode(run), locks, job.watched(names), job.session.seen_ts)
+        again = partial(self.again, job)
         self.requests.ask(job.session, shard, part, lambda results, ts: self._answered(job, results), again, job.held)
 
-    def _again(self, job: Job) -> None:
+    def again(self, job: Job) -> None:
         """Some keys are in other shards than was thought. Nothing was done."""
         job.runs -= 1
         self.begin(job)
@@ -303,106 +244,8 @@ class Router:
         job.run = Run(run.protocol, run.commands, run.is_read_only, no_touch=run.no_touch, others=others)
         self.begin(job)
 
-    def _coordinate(self, job: Job, divided: dict[int, list[Name]]) -> None:
-        is_read_only = job.run.is_read_only
-        shards = {key: shard for shard, names in divided.items() for _, key in names}
-        parts = {shard: self._part(job, names) for shard, names in divided.items()}
-        self.requests.coordinate(
-            job.session,
-            parts,
-            lambda finished: self._finished(job, finished),
-            partial(self._again, job),
-            is_read_only=is_read_only,
-            combine=None if is_read_only else lambda results: self._combine(job, results, shards),
-            held=job.held,
-        )
-
-    def _part(self, job: Job, names: list[Name]) -> Part:
-        """What a shard has to fetch for a job."""
-        is_exclusive = not job.run.is_read_only
-        locks, watches = locks_on(names, is_exclusive=is_exclusive), self._watched(job, names)
-        after_ts = job.session.seen_ts
-        if job.walks is None:
-            return Part(wire_encode(Fetch(names, job.run.no_touch, is_exclusive)), locks, watches, after_ts)
-        survey = Survey(names, sorted(job.walks), is_exclusive)
-        return Part(wire_encode(survey), [*lock_on_all(is_exclusive=is_exclusive), *locks], watches, after_ts)
-
-    def _combine(
-        self, job: Job, results: Mapping[int, bytes], shards: Mapping[bytes, int]
-    ) -> dict[int, list[Effect]] | None:
-        """Runs the commands on what was fetched. Returns every shard's effects; None if the run was void, or the job is
-        to be declined because a disk is full."""
-        if b"" in results.values():
-            job.ran = _failed(job)
-            return {}
-        surveys: dict[int, Surveyed] = {}
-        if job.walks is None:
-            fetched = [row for encoded in results.values() for row in decode_fetched(encoded)]
-        else:
-            surveys = {shard: decode_surveyed(encoded) for shard, encoded in sorted(results.items())}
-            fetched = [row for survey in surveys.values() for row in survey.values]
-        job.refusal = job.refusal or refusal_among(fetched)
-        if job.refusal is not None and not job.run.is_read_only:
-            return None
-        scratch = self._run(job, decoded(fetched), surveys.values())
-        if scratch is None:
-            return None if job.missing else {}
-        if not self.server.oversize.fits(scratch.access, None):  # every shard that takes part logs it whole
-            job.ran = _failed(job, self.server.error_reply(TOO_LARGE))
-            return {}
-        return scratch.effects(self._owner(shards, surveys), results)
-
-    def _run(
-        self, job: Job, rows: Iterable[tuple[int, bytes, Value, int]], surveys: Iterable[Surveyed]
-    ) -> Scratch | None:
-        """Runs a job's commands on these values. None: it has failed, or is void."""
-        seed = None if job.walks is None else job.seed
-        scratch = Scratch(self.server, [*job.names, *job.watches], rows, surveys, seed, self.snapshot.guess)
-        self.server.dispatcher.session = job.session
-        is_sure = not job.is_open and job.walks is None
-        seconds_max = inf if job.together is None else pipelines.SECONDS_MAX
-        try:
-            with nullcontext() if is_sure else self.requests.accounts.trying(scratch.missing):
-                job.ran = scratch.run(job.run, job.refusal, seconds_max)
-        except Fatal:
-            raise
-        except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
-            self.server.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
-            job.ran = _failed(job)
-            return None
-        job.missing = scratch.missing
-        if job.session.tracking is not None:
-            job.session.tracking.script_reads = scratch.access.script_reads
-        return None if job.missing else scratch
-
-    def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
-        """Says whose a key is: whom it was fetched from, or who says so of itself."""
-        tables: dict[int, SlotTable] = {}
-
-        def owner(key: bytes) -> int:
-            known = shards.get(key)
-            if known is not None:
-                return known
-            if not tables:
-                tables.update({shard: SlotTable.decode(each.table) for shard, each in surveys.items() if each.table})
-            claims = (shard for shard, table in tables.items() if table.shard_of(key) == shard)
-            return next(claims, self.slots.shard_of(key))
-
-        return owner
-
-    def _finished(self, job: Job, finished: Finished) -> None:
-        if finished.verdict is Verdict.WATCH_FAILED:
-            job.finish(None)
-            return
-        if finished.verdict is Verdict.DECLINED and not job.missing:
-            job.run = Run(job.run.protocol, job.run.commands, is_read_only=True, no_touch=job.run.no_touch)
-            self.begin(job)
-            return
-        if job.run.is_read_only:
-            self._combine(job, finished.results, {})
-        self._complete(job)
-
-    def _complete(self, job: Job) -> None:
+    def complete(self, job: Job) -> None:
+        """A run is over: answers, or begins anew with what it has lacked."""
         missing, job.missing = job.missing, Missing()
         if missing:
             job.names += missing.names
@@ -426,14 +269,14 @@ class Router:
 
     def _run_here(self, job: Job) -> None:
         """Commands that name no keys: whether they get by without is seen by trying."""
-        self._run(job, (), ())
-        self._complete(job)
+        self.combining.run(job, (), ())
+        self.complete(job)
 
     def _read_snapshot(self, job: Job) -> None:
         surveys = () if job.walks is None else self.snapshot.survey(job.walks)
-        self._run(job, self.snapshot.values(job.names), surveys)
+        self.combining.run(job, self.snapshot.values(job.names), surveys)
         self.requests.note_ts(job.session, self.shards.snapshot.ts)
-        self._complete(job)
+        self.complete(job)
 
     # -- transactions
 
@@ -497,7 +340,7 @@ class Router:
         except ClientError as error:  # too large; or a command that a newer version knows, and this does not
             access.rollback()
             return failed(operation, self.server.error_reply(error))
-        except Exception:  # noqa: BLE001 - as in `_run`
+        except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
             self.server.log("error", f"a command failed:\n{traceback.format_exc()}")
             access.rollback()
             return failed(operation)
@@ -564,9 +407,3 @@ class Router:
         self.waiting.forget(session)
         self.pipelines.session_closed(session)
         self.requests.session_closed(session)
-
-
-def _failed(job: Job, error: Error = INTERNAL_ERROR) -> Ran:
-    """What a job's commands answer when one of them, or what fetches their values, has run into a fault of ours, or
-    nothing of them may take place."""
-    return Ran([encode(error, job.run.protocol)] * len(job.run.commands))

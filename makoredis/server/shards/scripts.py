@@ -21,7 +21,8 @@ from makoredis.server.shards.operations import Command, Run
 if TYPE_CHECKING:
     from makoredis.server.routes import Route
     from makoredis.server.server import Server
-    from makoredis.server.shards.router import Job, Router
+    from makoredis.server.shards.job import Job
+    from makoredis.server.shards.router import Router
 
 _TEXTS = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
 _WITHOUT_CALLER = frozenset(("ECHO", "PING", "SELECT", "TIME"))

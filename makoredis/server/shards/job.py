@@ -1,0 +1,53 @@
+"""Commands of one client on their way through the shards."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from makoredis.server.request import INTERNAL_ERROR
+from makoredis.server.session import Held, Session
+from makoredis.server.shards.keys import Name
+from makoredis.server.shards.operations import Ran, Run
+from makoredis.server.shards.parts import Missing
+from makoredis.server.shards.pipelines import Together
+from makoredis.txn.messages import WatchedKey
+from resp.encode import encode
+from resp.replies import Error
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """Commands of one client that take effect together."""
+
+    session: Session
+    run: Run
+    names: list[Name]
+    finish: Callable[[Ran | None], None]
+    """Gets what the commands answered; None: a watched key was written."""
+    is_open: bool = False
+    """Whether they may touch keys that they don't name."""
+    watches: dict[Name, int] = field(default_factory=dict)
+    walks: set[int] | None = None
+    """Of commands on all keys: the databases of which all keys' names are needed; None: there are no such commands."""
+    seed: int = 0
+    """Of chance, for commands on all keys: what they pick in one run has been fetched in the next."""
+    runs: int = 0
+    began: float = 0.0
+    """When the first run did, monotonic seconds."""
+    ran: Ran | None = None
+    missing: Missing = field(default_factory=Missing)
+    refusal: str | None = None
+    """The error for what writes, when a shard's leader has said that its disk is full. Then the job only reads: what it
+    would log for nothing takes space, too."""
+    held: Held | None = None
+    """The place of the answer among the session's replies, if that goes on meanwhile."""
+    together: Together | None = None
+    """Several requests of the session, with a reply each."""
+
+    def watched(self, names: list[Name]) -> list[WatchedKey]:
+        """Those of some keys that must not have been written."""
+        return [WatchedKey(*name, self.watches[name]) for name in names if name in self.watches]
+
+    def fail(self, error: Error = INTERNAL_ERROR) -> None:
+        """Has all commands answer an error: one of them, or what fetches their values, has run into a fault of ours, or
+        nothing of them may take place."""
+        self.ran = Ran([encode(error, self.run.protocol)] * len(self.run.commands))
