@@ -142,6 +142,7 @@ class _ScratchAccess(Access):
         else:
             assert isinstance(effect, ExchangeDatabases)
             first, second = effect.first, effect.second
+            _ = databases[first].size  # known only if all shards take part, as they must
             databases[first], databases[second] = databases[second], databases[first]
             databases[first].id, databases[second].id = first, second
         self.space.databases = list(databases)

@@ -247,3 +247,15 @@ def test_scripts_are_loaded_and_run_in_one_transaction() -> None:
     world.run(3000)
     queued = b"+OK\r\n" + 3 * b"+QUEUED\r\n" + b"*3\r\n+OK\r\n"
     assert client.replies == queued + b"$40\r\n" + sha + b"\r\n:2\r\n" + queued + b"+OK\r\n*1\r\n:0\r\n"
+
+
+@pytest.mark.parametrize("keys", [[], [b"a"], [b"a", b"b"]])
+def test_a_script_exchanges_the_databases_of_all_shards(keys: list[bytes]) -> None:
+    """It once did so only in those of the keys that it named."""
+    world = ShardsWorld()
+    client = Client(world.member(leads=False))
+    swap = [b"EVAL", b"return redis.call('SWAPDB', 0, 1)", b"%d" % len(keys), *keys]
+    for request in (b"MSET a 1 b 2 c 3".split(), swap, b"EXISTS a b c".split(), [b"SELECT", b"1"], [b"DBSIZE"]):
+        client.say(request)
+        world.run(500)
+    assert client.replies == b"+OK\r\n+OK\r\n:0\r\n+OK\r\n:3\r\n"
