@@ -28,7 +28,7 @@ HOT = {
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
     "support",
     "makoredis/txn": "gate executor request_table participant pending in_place follower vectors proposals held "
-    "write_times coordinator two_phase output locks knowledge replica",
+    "write_times coordinator two_phase output locks knowledge replica history",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "table geohash streams streams_read streams_groups stream_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
@@ -39,7 +39,7 @@ HOT = {
     "makoredis/server": "server timer reactor session equal_requests rounds series pipelines dispatch routes "
     "forwarding proxies scripting latencies oversize",
     "makoredis/server/shards": "direct series router requests scratch parts waiting accounts keys performing "
-    "joint_requests job combining",
+    "joint_requests job combining borrowing",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 FOLLOW_SECONDS = 0.25
 """How old the snapshot may be while somebody looks at it: as often idle shards are asked to let it go on."""
+HURRY_SECONDS = 0.02
+"""The same while transactions have to make up for what it lacks."""
 WATCHED_SECONDS = 2.0
 """So long after a client has read it, others are expected to."""
 
@@ -47,6 +49,11 @@ class Freshness:
         elif self._followed_at <= earliest and self._is_watched(now):
             self._have_followed(now)
         self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
+
+    def hurry(self, now: float) -> None:
+        """A transaction had much to make up for."""
+        if now - self._followed_at >= HURRY_SECONDS:
+            self._have_followed(now)
 
     def _is_watched(self, now: float) -> bool:
         """Whether somebody here is told of what the snapshot shows, or reads it."""

@@ -243,6 +243,11 @@ class Shards:
         replica = self.replicas[shard]
         return replica.serving or replica.look()
 
+    def leader_on(self, space: Keyspace) -> Participant:
+        """The participant of this node that executes on a keyspace."""
+        participants = [replica.participant for replica in self._everyone]
+        return next(each for each in participants if each is not None and each.space is space)
+
     def take_voided(self) -> list[Gate]:
         """Gates that never open: what was run in place and waits there was taken back, or saw what was."""
         voided, self._voided = self._voided, []

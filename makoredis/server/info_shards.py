@@ -18,9 +18,10 @@ Lines = dict[str, object]
 
 def shards(server: "Server") -> Lines:
     """Nothing where there is one shard."""
-    shards = server.node.shards
-    if shards is None:
+    router = server.router
+    if router is None:
         return {}
+    shards, borrowing = router.shards, router.combining.borrowing
     knowledge, snapshot, coordinator = shards.knowledge, shards.snapshot, shards.coordinator
     lines: Lines = {
         "shards": len(shards.replicas),
@@ -32,6 +33,8 @@ def shards(server: "Server") -> Lines:
         "coordinated_transactions": coordinator.begun,
         "coordinated_attempts": coordinator.attempts,
         "coordinated_conflicts": coordinator.conflicts,
+        "large_values_borrowed": borrowing.borrowed,
+        "large_values_copied": borrowing.copied,
     }
     for shard, replica in shards.replicas.items():
         watermark = knowledge.watermarks.get(shard, (0, 0))[1]

@@ -68,8 +68,12 @@ class Oversize:
     def fits(self, access: Access, reply: Any) -> bool:
         """Whether the log takes a transaction."""
         said = encode(reply, access.protocol) if self.server.node.is_replicated else b""  # the log has that, too
+        return self.takes((access.effects, access.notices, access.messages, said))
+
+    def takes(self, logged: object) -> bool:
+        """The same for what is logged of one."""
         size_max = self.server.node.host.core.entry_bytes_max * (OTHER_SHARE - 1) // OTHER_SHARE
-        return is_encoded_within(size_max, (access.effects, access.notices, access.messages, said))
+        return is_encoded_within(size_max, logged)
 
     def end_transaction(self) -> None:
         """Behind each one: what comes next may be too much together with it."""

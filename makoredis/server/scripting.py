@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from makoredis.base.errors import ClientError
+from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surroundings
 from makoredis.commands.table import CommandRow
@@ -71,6 +72,8 @@ class Scripting(Surroundings):
         """The error for writes of the present run: this node's disk, or those of the shards' leaders, is full."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
+        self._counts: dict[Counters, tuple[int, int, int]] = {}
+        """Of the commands that were counted meanwhile: calls, failed and rejected ones before that."""
         self._lacking = 0
         """How many keys the run lacked when it was looked at last."""
         self.engine = ScriptEngine(self, server.routes.by_name, redis_version=server.config.redis_version)
@@ -149,7 +152,7 @@ class Scripting(Surroundings):
 
     def is_plain(self) -> bool:
         session = self.server.dispatcher.session
-        is_watched = self.bounds is not None or self.server.is_special
+        is_watched = self._held is not None or self.server.is_special
         return session is not None and not (session.is_special or is_watched)
 
     def is_restricted(self) -> bool:
@@ -224,12 +227,20 @@ class Scripting(Surroundings):
     # -- runs that may count for nothing
 
     def hold(self) -> None:
-        """What scripts say from now on is not heard before it is known that their run counts."""
+        """What scripts say from now on is not heard, nor counted for good, before it is known that their run counts."""
         self._held = []
+
+    def will_count(self, counters: Counters) -> None:
+        if self._held is not None and counters not in self._counts:
+            self._counts[counters] = (counters.calls, counters.failed, counters.rejected)
 
     def let_go(self, *, is_void: bool) -> None:
         """It is known."""
         held, self._held = self._held, None
+        counts, self._counts = self._counts, {}
+        if is_void:
+            for each, before in counts.items():
+                each.calls, each.failed, each.rejected = before
         for show in () if is_void else held or ():
             show()
 

@@ -41,7 +41,8 @@ from makoredis.txn.messages import (
 from makoredis.txn.vectors import Vector, from_wire, join, join_into, to_wire
 
 Combine = Callable[[Mapping[int, bytes]], dict[int, list[Effect]] | None]
-"""Works out every shard's effects from the results of all; None: the transaction is not to be."""
+"""Works out every shard's effects from the results of all; None: the transaction is not to be. It is never given
+results that this node knows to be void."""
 
 RESEND_AFTER_US = 50_000
 """An unanswered message goes out again after this."""
@@ -358,6 +359,10 @@ class Coordinator:
         votes = transaction.votes
         combined: Mapping[int, list[Effect]] | None = {}
         if transaction.combine is not None:
+            if any(self._is_void(vote) for vote in votes.values()):
+                self._abort(transaction)
+                self._pause(transaction)
+                return
             combined = transaction.combine({shard: vote.results for shard, vote in votes.items()})
         if combined is None:
             self._abort(transaction)
@@ -380,6 +385,12 @@ class Coordinator:
             if not transaction.is_read_only:
                 self._announce_long_commit(transaction)
         self._send_commits(transaction)
+
+    def _is_void(self, vote: Prepared) -> bool:
+        """Whether a vote is known to come from a lost leadership, or to have seen what is lost."""
+        vector = from_wire(vote.vector)
+        vector[vote.shard, vote.epoch] = vote.proposal_ts
+        return self.knowledge.is_broken(vector)
 
     def _announce_long_commit(self, transaction: _Transaction) -> None:
         """What has come from one shard goes on to all. They have to wait for it, or would ask each other meanwhile."""

@@ -37,6 +37,7 @@ from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, Transa
 from makoredis.txn.gate import Gate, void
 from makoredis.txn.handover import Program, elsewhere
 from makoredis.txn.held import Held, Submission, Waiting
+from makoredis.txn.history import LAG_MAX_US, Change, History
 from makoredis.txn.in_place import InPlace
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.locks import LockTable
@@ -99,6 +100,7 @@ class Participant:
         self.voided_count = 0
         self.written = replica.written
         """When keys were last written or rolled back."""
+        self.history = History()
         self.proposals = Proposals(epoch)
         self._own: list[ClosedEpochs] = []
         """How this shard's earlier epochs ended; true once the first entry is chosen."""
@@ -121,6 +123,7 @@ class Participant:
         """Time has passed. Asks about silent coordinators' transactions; follows the others' watermarks when idle."""
         self.now_us = now_us
         self.two_phase.tick(now_us)
+        self.history.forget(self.wall_us, self.pending.kept_ts)
         if now_us - self._last_entry_us >= IDLE_ADVANCE_US:
             highest = max((ts for _, ts in self.knowledge.watermarks.values()), default=0)
             if highest > self.closed_ts:
@@ -486,6 +489,7 @@ class Participant:
         """Executes a transaction, unless that was done (`undo` given), and has it logged."""
         self.pending.execute(item, undo)
         self.proposals.add(item)
+        self.history.note(item.record)
         self._wanted_ts = max(self._wanted_ts, item.record.ts)  # or no snapshot would ever show it
         self.note_written(item)
         return item
@@ -504,6 +508,21 @@ class Participant:
         """Whether none of these keys was written since."""
         return all(self.written.of(watch.db, watch.key) <= watch.as_of for watch in watches)
 
+    def changes_since(self, db: int, key: bytes, ts: int) -> tuple[int, list[Change]] | None:
+        """What leads from a key's state at some timestamp to the present one, for a node whose snapshot was at `ts`.
+
+        Returns: that timestamp, and the changes. It may be above `ts` if a healthy node is there by now: the question
+            may have waited for locks. None: not so much is known.
+        """
+        likely_ts = max(ts, self.pending.kept_ts - LAG_MAX_US)
+        written_ts = self.written.of(db, key)
+        if written_ts <= likely_ts:
+            return written_ts, []
+        if not self.history.has((db, key)):
+            self.history.begin((db, key), self.pending.kept_ts, [item.record for item in self.pending.items])
+        base_ts, changes = self.history.since((db, key), ts, self.wall_us)
+        return (base_ts, changes) if base_ts <= likely_ts else None
+
     def new_access(self) -> Access:
         """To run something on the keyspace now."""
         return Access(self.space, self.rng, now_ms=self.wall_us // 1000)
@@ -517,6 +536,7 @@ class Participant:
         if not voided:
             return False
         self.voided_count += len(voided)
+        self.history.clear()
         ts = self.clock.tick(self.wall_us)
         for item in voided:
             self._note(item.record.effects, ts)

@@ -80,6 +80,10 @@ class Surroundings(ABC):
         """The reply for a command's error, which is counted."""
 
     @abstractmethod
+    def will_count(self, counters: Counters) -> None:
+        """A command is about to be counted, in a run that is not plain."""
+
+    @abstractmethod
     def has_monitors(self) -> bool:
         """Whether somebody wants to see every command."""
 
@@ -229,6 +233,8 @@ class ScriptRun:
             command = self._find(argv)
             if command is None:
                 return self._error(_UNKNOWN)
+        if self._surroundings is not None:
+            self._surroundings.will_count(command.counters)
         arity, count = command.arity, len(argv)
         if count != arity and (arity > 0 or count < -arity):
             return self._reject(command, _WRONG_ARITY)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.server.latencies import record_latency
 from makoredis.server.routes import Route
+from makoredis.server.shards.operations import Command
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -48,18 +49,16 @@ class Accounts:
                     self.server.note_slow(session, argv, each)
 
     @contextmanager
-    def trying(self, missing: "Missing") -> Iterator[None]:
+    def trying(self, commands: Sequence[Command], missing: "Missing") -> Iterator[None]:
         """A run begins that may turn out to be void: then it was none, for all that can be seen."""
         scripting, stats = self.server.scripting, self.server.stats
-        routes = self.server.routes.by_name.values()
-        counters = [(each.calls, each.seconds, each.missed, each.rejected, each.failed) for each in routes]
         errors = dict(stats.errors)
         scripting.hold()
         try:
+            for _, argv in commands:
+                scripting.will_count(self.server.routes.find(argv))
             yield
         finally:
             scripting.let_go(is_void=bool(missing))
             if missing:
                 stats.errors = errors
-                for each, counts in zip(routes, counters):
-                    each.calls, each.seconds, each.missed, each.rejected, each.failed = counts

@@ -38,6 +38,8 @@ class Job:
     refusal: str | None = None
     """The error for what writes, when a shard's leader has said that its disk is full. Then the job only reads: what it
     would log for nothing takes space, too."""
+    may_borrow: bool = True
+    """Whether large values may be those of this node's replicas (`borrowing`)."""
     held: Held | None = None
     """The place of the answer among the session's replies, if that goes on meanwhile."""
     together: Together | None = None

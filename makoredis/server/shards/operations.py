@@ -9,11 +9,14 @@ from typing import Any
 from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.commands.time_series.selections import Found
 from makoredis.search.definition import Definition
+from makoredis.txn.history import Change
 
 Command = tuple[int, list[bytes]]
 """Database and words."""
 Message = tuple[bytes, bytes, bool]
 """Channel, message, whether the channel is one of a shard."""
+REFUSAL = -1
+"""In the place of the database of what was `Fetched`: this is no key, but why nothing may be written."""
 
 
 class Run(Wire, tag=1):
@@ -36,13 +39,15 @@ class Run(Wire, tag=1):
 
 
 class Fetch(Wire, tag=2):
-    """Whole values. Results: list of `Fetched`; nothing at all after a fault."""
+    """Values. Results: list of `Fetched`; nothing at all after a fault."""
 
     keys: list[tuple[int, bytes]]
     no_touch: bool = False
     """Whether that is no use of the keys."""
     to_write: bool = False
     """Whether they may be changed: a leader with a full disk says among the results that it takes no writes."""
+    known_ts: int = 0
+    """Who asks has the shard up to here, and takes a `Difference` for a large value; 0: it does not."""
 
 
 class Look(Wire, tag=3):
@@ -127,6 +132,14 @@ class Ran(Wire):
     """Keys that have to be locked, too: nothing was done."""
 
 
+class Difference(Wire):
+    """What the leader of an epoch has done to a key above `base_ts` (`borrowing`)."""
+
+    epoch: int
+    base_ts: int
+    changes: list[Change]
+
+
 class Fetched(Wire):
     """A key that exists; `deadline_ms` 0: never expires."""
 
@@ -134,6 +147,8 @@ class Fetched(Wire):
     key: bytes
     encoded: bytes
     deadline_ms: int
+    difference: Difference | None = None
+    """In place of value and deadline."""
 
 
 class Looked(Wire):

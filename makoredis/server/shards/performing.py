@@ -14,12 +14,14 @@ from makoredis.commands.registry import WouldBlock
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
 from makoredis.data.access import Access
-from makoredis.data.encoding import decode_value, encode_moved
+from makoredis.data.encoding import encode_moved
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.shards import pipelines
+from makoredis.server.shards.borrowing import difference
 from makoredis.server.shards.operations import (
+    REFUSAL,
     Answered,
     Ask,
     Blocked,
@@ -47,9 +49,6 @@ if TYPE_CHECKING:
 CUT_BYTES = 1024 * 1024
 """Of answers between nodes; what reads more at once is asked again for the rest. More would hold up heartbeats."""
 
-REFUSAL = -1
-"""In the place of the database: this is no key, but why nothing may be written."""
-
 NAMED_VALUES: tuple[Value, ...] = (
     *(b"", List(), Hash(), Set(), SortedSet(), Stream()),
     *(kind() for kind in MODULE_TYPES.values()),
@@ -70,10 +69,10 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
     if type(operation) is Fetch:
         if not operation.no_touch:
             access.note_uses(operation.keys)
-        return wire_encode([*fetch(access, operation.keys), *_refusals(server, operation)])
+        return wire_encode([*fetch(server, access, operation.keys, operation.known_ts), *_refusals(server, operation)])
     if type(operation) is Survey:
         found = survey(access.space, operation.walks)
-        found.values.extend([*fetch(access, operation.keys), *_refusals(server, operation)])
+        found.values.extend([*fetch(server, access, operation.keys), *_refusals(server, operation)])
         return wire_encode(found)
     if type(operation) is Look:
         table = access.space.slot_table
@@ -146,9 +145,9 @@ def _refusals(server: "Server", operation: Fetch | Survey) -> list[Fetched]:
     return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
 
 
-def refusal_among(fetched: Iterable[Fetched]) -> str | None:
+def refusal_among(fetched: Iterable[list[Fetched]]) -> str | None:
     """Why nothing may be written, if a shard's leader says so."""
-    return next((row.key.decode() for row in fetched if row.database == REFUSAL), None)
+    return next((row.key.decode() for rows in fetched for row in rows if row.database == REFUSAL), None)
 
 
 def run(server: "Server", access: Access, operation: Run, refusal: str | None, seconds_max: float = inf) -> Ran:
@@ -215,14 +214,21 @@ def _micros_since(started: float) -> int:
     return int((perf_counter() - started) * 1e6)
 
 
-def fetch(access: Access, keys: list[tuple[int, bytes]]) -> list[Fetched]:
-    """The values of the keys that exist, past their deadline or not."""
+def fetch(server: "Server", access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
+    """The values of the keys that exist, past their deadline or not. For `known_ts` see `Fetch`."""
+    shards = server.node.shards
+    participant = shards.leader_on(access.space) if known_ts and shards is not None else None
     found: list[Fetched] = []
     for number, key in keys:
         database = access.space.databases[number]
         value = database.get(key)
-        if value is not None:
+        if value is None:
+            continue
+        since = None if participant is None else difference(participant, number, key, value, known_ts)
+        if since is None:
             found.append(Fetched(number, key, encode_moved(value), database.expires.get(key, 0)))
+        else:
+            found.append(Fetched(number, key, b"", 0, since))
     return found
 
 
@@ -241,13 +247,6 @@ def _names(space: Keyspace, number: int) -> Names:
             keys.append(key)
             kinds.append(_KINDS[type(value)])
     return Names(number, keys, bytes(kinds), list(database.expires.items()))
-
-
-def decoded(rows: list[Fetched]) -> list[tuple[int, bytes, Value, int]]:
-    """Database, key, value and deadline of what was fetched."""
-    return [
-        (row.database, row.key, decode_value(row.encoded), row.deadline_ms) for row in rows if row.database != REFUSAL
-    ]
 
 
 def look(server: "Server", access: Access, operation: Look) -> Looked:

@@ -24,6 +24,7 @@ from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
 from makoredis.server.session import Held, Session
 from makoredis.server.shards import everything, pipelines, scripts, searching
+from makoredis.server.shards.borrowing import Values
 from makoredis.server.shards.combining import Combining
 from makoredis.server.shards.direct import Direct, Drain
 from makoredis.server.shards.exec import QueuedCommands
@@ -269,12 +270,12 @@ class Router:
 
     def _run_here(self, job: Job) -> None:
         """Commands that name no keys: whether they get by without is seen by trying."""
-        self.combining.run(job, (), ())
+        self.combining.run_alone(job, Values([]))
         self.complete(job)
 
     def _read_snapshot(self, job: Job) -> None:
         surveys = () if job.walks is None else self.snapshot.survey(job.walks)
-        self.combining.run(job, self.snapshot.values(job.names), surveys)
+        self.combining.run_alone(job, Values(self.snapshot.values(job.names)), surveys)
         self.requests.note_ts(job.session, self.shards.snapshot.ts)
         self.complete(job)
 

@@ -5,6 +5,9 @@ all shards. A key that was not fetched is not a missing key: touching one makes 
 with that key (`Scratch.missing`). It goes on with a guess, what the node's snapshot has there or else no such key, so
 that one run finds many of them, even those whose names are read from others. The same goes for commands on all keys:
 they have to know how many keys there are in all shards, or all their names (`makoredis.server.shards.parts`).
+
+Several runs may follow each other, of different clients. Large values are not copies (`borrowing`), so all that is done
+here can be taken back.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,9 +18,13 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError
 from makoredis.commands.glob import matcher
 from makoredis.data.access import Access
+from makoredis.data.copying import copy_value
 from makoredis.data.effects import DeleteDefinition, Effect, ExchangeDatabases, FlushDatabase, PutDefinition, Undo
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.effects.base import Forget
+from makoredis.data.encoding import weight
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
+from makoredis.server.shards.borrowing import WEIGHT_MIN, Values
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Ran, Run, Surveyed
 from makoredis.server.shards.parts import Missing, Part, Undeclared, Whole
@@ -34,9 +41,21 @@ only, so a loop may have no end that has one in truth."""
 LOOKS_PER_KEY = 3
 """Or so often for every key that was fetched: what lacks many keys finds them in few runs."""
 GUESS_LENGTH_MAX = 1_000_000
-"""Bytes or elements of the values that a run may guess: copying them takes time."""
+"""Bytes or elements of the small values that a run may guess: copying them takes time."""
 Guess = Callable[[Name], tuple[Value, int] | None]
-"""A value of its own, and its deadline, for a key that was not fetched; None: nothing is known of it."""
+"""A replica's value, and its deadline, for a key that was not fetched; None: nothing is known of it."""
+
+
+class _PutBackDatabases:
+    """Inverse of an effect on whole databases."""
+
+    def __init__(self, databases: list[Database]) -> None:
+        self.databases = list(databases)
+
+    def apply(self, space: Keyspace) -> None:
+        space.by_id, space.databases = self.databases, list(self.databases)
+        for id, database in enumerate(self.databases):
+            database.id = id
 
 
 class _ScratchAccess(Access):
@@ -57,6 +76,13 @@ class _ScratchAccess(Access):
         self._looks_max = max(LOOKS_MIN, LOOKS_PER_KEY * len(fetched))
         self._walked: list[tuple[int, bytes | None]] = []
         """Databases, and patterns of keys whose names the run was told there."""
+
+    def begin(self, now_ms: int) -> None:
+        """Another run begins."""
+        self.now_ms = now_ms
+        self.effects, self.undo, self.notices, self.messages, self._applied = [], [], [], [], []
+        self.script_reads = False
+        self._guess_length_left = GUESS_LENGTH_MAX
 
     def _look(self, number: int, key: bytes) -> None:
         part = self.space.by_id[number]
@@ -84,8 +110,11 @@ class _ScratchAccess(Access):
         guess = self._guess(name) if self._guess_length_left > 0 else None
         if guess is not None:
             value, deadline_ms = guess
-            self._guess_length_left -= len(value)
+            if weight(value) < WEIGHT_MIN:
+                self._guess_length_left -= len(value)
+                value = copy_value(value)
             part.put(name[1], value)
+            self.undo.append(Forget(part.id, name[1]))
             if deadline_ms:
                 part.set_deadline(name[1], deadline_ms)
 
@@ -133,6 +162,7 @@ class _ScratchAccess(Access):
             self._applied.append(effect)
             return
         databases = self.space.by_id
+        self.undo.append(_PutBackDatabases(databases))
         if isinstance(effect, FlushDatabase):
             emptied = databases[effect.db]
             assert isinstance(emptied, Part | Whole)
@@ -147,7 +177,7 @@ class _ScratchAccess(Access):
             databases[first].id, databases[second].id = first, second
         self.space.databases = list(databases)
         self.select(self.number)
-        self.effects.append(effect)  # nothing of a run is ever taken back: it is void as a whole
+        self.effects.append(effect)
         self._applied.append(effect)
 
     def note(self, effect: Effect, undo: Undo) -> None:
@@ -179,13 +209,13 @@ class _ScratchAccess(Access):
 
 
 class Scratch:
-    """One run of one transaction."""
+    """The runs of one transaction. `close` has to follow."""
 
     def __init__(
         self,
         server: "Server",
         names: Iterable[Name],
-        values: Iterable[tuple[int, bytes, Value, int]],
+        values: Values,
         surveys: Iterable[Surveyed] = (),
         seed: int | None = None,
         guess: Guess = lambda name: None,
@@ -193,7 +223,7 @@ class Scratch:
         """
         Args:
             names: all keys that were fetched, existing or not.
-            values: database, key, value and deadline (0: none) of those that exist.
+            values: of those that exist.
             surveys: what is known of all keys: every shard's, or nothing.
             seed: of chance, where one run has to be like the other; None: the node's.
             guess: what a run goes on with that is void already.
@@ -202,6 +232,7 @@ class Scratch:
         config = server.node.host.space
         self.space = Keyspace(0, config.config)
         self.missing = Missing()
+        """What the last run has lacked."""
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
         counts = self._survey(surveys)
         self.space.databases = list(self.space.by_id)
@@ -211,15 +242,18 @@ class Scratch:
         self.space.begins_long = config.begins_long
         rng = server.node.host.access.rng if seed is None else Random(seed)
         self.access = _ScratchAccess(self.space, rng, set(names), self.missing, guess)
-        self.access.now_ms = server.now_ms
         self.access.count_receivers = server.pubsub.count_receivers
-        for database, key, value, deadline_ms in values:
+        for database, key, value, deadline_ms in values.rows:
             part = self.space.by_id[database]
             part.put(key, value)
             if deadline_ms:
                 part.set_deadline(key, deadline_ms)
         for database, count in counts.items():
             self.space.by_id[database].size = count
+        self._are_borrowed = values.are_borrowed
+        self._undo = [effect.apply(self.space) for effect in values.changes]
+        self.effects: list[Effect] = []
+        """Of the runs that count."""
 
     def _survey(self, surveys: Iterable[Surveyed]) -> dict[int, int]:
         """Makes databases whole of which all names are known. Returns the sizes of the others, if they are known."""
@@ -238,12 +272,13 @@ class Scratch:
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
 
     def run(self, operation: Run, refusal: str | None = None, seconds_max: float = inf) -> Ran:
-        """Runs the commands. The results are of use only if nothing is `missing`.
+        """Runs commands. `keep` has to follow, or `take_back` if something is `missing`.
 
         Args:
             refusal: the error for what writes, as a shard says that would have to write it.
             seconds_max: after this no further command is run.
         """
+        self.access.begin(self.server.now_ms)
         scripting = self.server.scripting
         scripting.disk_refusal = lambda: refusal
         try:
@@ -258,7 +293,25 @@ class Scratch:
         finally:
             scripting.disk_refusal = scripting.refusal_here
 
-    def effects(self, owner: Callable[[bytes], int], everywhere: Iterable[int]) -> dict[int, list[Effect]]:
+    def keep(self) -> None:
+        """The last run counts: the next one sees what it did."""
+        self.effects += self.access.effects
+        self._undo += self.access.undo
+        self.access.undo = []
+
+    def take_back(self) -> Missing:
+        """It does not. Returns what it has lacked."""
+        self.access.rollback()
+        return self.missing.take()
+
+    def close(self) -> None:
+        """Leaves what was borrowed as it was."""
+        if self._are_borrowed:
+            self.access.rollback()
+            while self._undo:
+                self._undo.pop().apply(self.space)
+
+    def effects_by_shard(self, owner: Callable[[bytes], int], everywhere: Iterable[int]) -> dict[int, list[Effect]]:
         """What was changed, by shard.
 
         Args:
@@ -266,7 +319,7 @@ class Scratch:
             everywhere: the shards that take part, for what is done to whole databases.
         """
         divided: dict[int, list[Effect]] = {}
-        for effect in self.access.effects:
+        for effect in self.effects:
             for shard in everywhere if effect.key is None else (owner(effect.key),):
                 divided.setdefault(shard, []).append(effect)
         return divided

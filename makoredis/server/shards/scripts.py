@@ -19,7 +19,6 @@ from makoredis.server.shards.keys import Name, Reach, names_of
 from makoredis.server.shards.operations import Command, Run
 
 if TYPE_CHECKING:
-    from makoredis.server.routes import Route
     from makoredis.server.server import Server
     from makoredis.server.shards.job import Job
     from makoredis.server.shards.router import Router
@@ -41,14 +40,12 @@ class Bounds:
         assert server.router is not None
         self.router = server.router
         self.access = access
-        participants = [replica.participant for replica in self.router.shards.replicas.values()]
-        [self.participant] = [each for each in participants if each is not None and each.space is access.space]
+        self.participant = self.router.shards.leader_on(access.space)
         self.names: set[Name] = set()
         """What was used, or may be."""
         for number, words in commands:
             self.names.update(names_of(server.routes.find(words), words, number, len(access.space.databases)))
         self.are_crossed = False
-        self._called: list[Route] = []
         self._owners = access.space.slot_table or self.router.slots.table
 
     @contextmanager
@@ -63,8 +60,6 @@ class Bounds:
             yield
         finally:
             scripting.let_go(is_void=self.are_crossed)
-            for route in self._called if self.are_crossed else ():
-                route.calls -= 1
             scripting.bounds, dispatcher.session = None, caller
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
@@ -79,7 +74,6 @@ class Bounds:
         if not is_here:
             self.are_crossed = True
             raise RunEnded("ERR it is run once more elsewhere")  # nobody gets to see this
-        self._called.append(route)
 
     def _is_here(self, name: Name) -> bool:
         if name in self.names:

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError
 from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
-from makoredis.data.copying import copy_value
 from makoredis.data.values import Value
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Answered, Ask, Look, Looked, Surveyed
@@ -20,9 +19,6 @@ from makoredis.server.shards.performing import ask, look, survey
 if TYPE_CHECKING:
     from makoredis.server.server import Server
     from makoredis.server.session import Session
-
-GUESS_LENGTH_MAX = 4096
-"""Longer values are not copied for a guess: elements, or bytes."""
 
 
 class SnapshotReads:
@@ -87,13 +83,11 @@ class SnapshotReads:
         return found
 
     def guess(self, name: Name) -> tuple[Value, int] | None:
-        """A copy of the value that a key had here of late, and its deadline, unless copying it takes long."""
+        """The value that a key had here of late, and its deadline. It has to be left as it is."""
         number, key = name
         database = self.shards.snapshot.local[self.shards.slots.shard_of(key)].space.databases[number]
         value = database.get(key)
-        if value is None or len(value) > GUESS_LENGTH_MAX:
-            return None
-        return copy_value(value), database.expires.get(key, 0)
+        return None if value is None else (value, database.expires.get(key, 0))
 
     def survey(self, walks: Collection[int]) -> list[Surveyed]:
         """What commands on all keys need to know of each shard."""
