@@ -26,6 +26,7 @@ ELEMENTS = 100_000
 """Of the list `a` and the sorted set `b`."""
 TRANSFER = "redis.call('DECR',KEYS[1]);return(redis.call('INCR',KEYS[2]))"
 ENQUEUE = "redis.call('RPUSH',KEYS[1],ARGV[1]);return(redis.call('ZADD',KEYS[2],1,ARGV[1]))"
+CREATE = "return(redis.call('HSET','job:'..redis.call('INCR',KEYS[1]),'state','new'))"
 
 
 def keys(rng: Random, count: int, among: int = KEYS) -> list[str]:
@@ -46,6 +47,7 @@ LOADS: dict[str, Callable[[Random], list[str]]] = {
     "script": lambda rng: [f"EVAL {TRANSFER} 2 {' '.join(keys(rng, 2))}"],
     "script-hot": lambda rng: [f"EVAL {TRANSFER} 2 {' '.join(keys(rng, 2, 10))}"],
     "script-large": lambda rng: [f"EVAL {ENQUEUE} 2 a b job"],
+    "script-unnamed": lambda rng: [f"EVAL {CREATE} 1 id"],
     "lmove-large": lambda rng: [rng.choice(("LMOVE a c LEFT RIGHT", "LMOVE c a LEFT RIGHT"))],
 }
 """By name, what draws the requests of one transaction."""

@@ -33,6 +33,8 @@ def shards(server: "Server") -> Lines:
         "coordinated_transactions": coordinator.begun,
         "coordinated_attempts": coordinator.attempts,
         "coordinated_conflicts": coordinator.conflicts,
+        "bundles_committed": router.combining.bundles.committed,
+        "bundled_requests": router.combining.bundles.committed_jobs,
         "large_values_borrowed": borrowing.borrowed,
         "large_values_copied": borrowing.copied,
     }

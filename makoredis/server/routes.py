@@ -196,6 +196,9 @@ class Routes:
 
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:
         """The same without looking at the number of arguments."""
+        route = self.direct.get(argv[0])
+        if route is not None:
+            return route
         name = argv[0].decode("latin-1").upper()
         name = self._meant.get(name, name)
         route = None if "|" in name else self.by_name.get(name)

@@ -113,6 +113,7 @@ class _Transaction:
     id: TransactionId = (0, 0)
     started_ts: int = 0
     is_ordered: bool = False
+    replaces: TransactionId | None = None
     asked_first: frozenset[int] = frozenset()
     """Shards that were silent when this attempt began: nobody else is asked before they have voted."""
     phase: _Phase = _Phase.PAUSING
@@ -172,13 +173,19 @@ class Coordinator:
         is_read_only: bool,
         combine: Combine | None = None,
         is_tentative: bool = False,
+        is_ordered: bool = False,
+        replaces: TransactionId | None = None,
         result_bytes: int = 0,
-    ) -> None:
+    ) -> TransactionId:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
         Args:
             result_bytes: how long the results will be, if that is known and much.
-            is_tentative: whether it is declined if the first attempt fails, for whatever reason.
+            is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
+                shard that is not heard: it is that of several clients, of whom only some may have to.
+            is_ordered: whether the first attempt waits for locks already, because a conflict is likely.
+            replaces: an attempt whose `combine` is running, and will decline it; see `Prepare`.
+        Returns: the name of the first attempt.
         """
         key_count = sum(len(part.locks) for part in parts.values())
         size = sum(len(part.operation) for part in parts.values()) + result_bytes
@@ -186,8 +193,11 @@ class Coordinator:
         patience_us = min(patience_us, PATIENCE_MAX_US)
         give_up_us = self.now_us + self.give_up_after_us + patience_us
         transaction = _Transaction(ticket, parts, is_read_only, combine, give_up_us, patience_us, is_tentative)
+        assert replaces is None or not is_ordered, "who keeps locks must not wait for more"
+        transaction.is_ordered, transaction.replaces = is_ordered, replaces
         self.begun += 1
         self._attempt(transaction)
+        return transaction.id
 
     def suspect(self, silent: frozenset[int]) -> None:
         """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
@@ -198,7 +208,8 @@ class Coordinator:
         self._silent = (self._silent & silent) | lost
         for transaction in list(self._by_id.values()) if lost else []:
             missing = transaction.parts.keys() - transaction.votes.keys()
-            if transaction.phase is _Phase.PREPARING and not lost.isdisjoint(missing):
+            is_queued = transaction.is_tentative and transaction.is_ordered  # perhaps behind the lost node's locks
+            if transaction.phase is _Phase.PREPARING and (is_queued or not lost.isdisjoint(missing)):
                 self._abort(transaction)
                 self._attempt(transaction)
 
@@ -314,6 +325,7 @@ class Coordinator:
             transaction.is_read_only,
             self._waits_in_queues(transaction),
             transaction.patience_us,
+            transaction.replaces,
         )
         self._messages.append((shard, prepare))
 
@@ -357,6 +369,10 @@ class Coordinator:
 
     def _commit(self, transaction: _Transaction) -> None:
         votes = transaction.votes
+        if transaction.is_tentative and not all(self.hears([row[0] for row in vote.vector]) for vote in votes.values()):
+            self._abort(transaction)
+            self._finish(transaction, Verdict.DECLINED)
+            return
         combined: Mapping[int, list[Effect]] | None = {}
         if transaction.combine is not None:
             if any(self._is_void(vote) for vote in votes.values()):

@@ -92,6 +92,14 @@ class LockTable:
         self._grant(self._claim(owner, wanted))
         return True
 
+    def try_inherit(self, owner: Hashable, wanted: Sequence[KeyLock], holder: Hashable) -> bool:
+        """The same, but what `holder` has counts as free, whoever waits for it. That one has to `release` next."""
+        held = set(self._held[holder].wanted)
+        if self.is_blocked([lock for lock in wanted if lock not in held]):
+            return False
+        self._grant(self._claim(owner, wanted))
+        return True
+
     def is_blocked(self, wanted: Sequence[KeyLock]) -> bool:
         """Whether `try_lock` would fail."""
         if not self._held and not self._waiting:

@@ -86,6 +86,8 @@ class Prepare(Wire, tag=1):
     may_wait: bool
     patience_us: int = 0
     """So much later than it does else a participant gives up a coordinator that it hears no more."""
+    replaces: TransactionId | None = None
+    """An attempt that its coordinator gives up for this one, which gets its locks ahead of those who wait for them."""
 
 
 class Prepared(Wire, tag=2):

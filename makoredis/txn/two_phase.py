@@ -199,13 +199,23 @@ class TwoPhaseCommit:
             self.refuse(message, Refusal.OVER)
         elif id in self.outcomes or id in participant.replica.committed or id in self._queued:
             return  # a late copy: what is committed must not be prepared, and committed, once more
-        elif participant.locks.try_lock(id, message.part.locks):
+        elif self._try_lock(message):
             self._prepare(message)
         elif message.may_wait:
             self._queued[id] = message
             participant.locks.wait(id, message.part.locks)
         else:
             self.refuse(message, Refusal.CONFLICT, blocked=participant.locks.blocked(message.part.locks))
+
+    def _try_lock(self, message: Prepare) -> bool:
+        locks = self.participant.locks
+        replaced = None if message.replaces is None else self.prepared.get(message.replaces)
+        if replaced is None or replaced.inquiry is not None:
+            return locks.try_lock(message.id, message.part.locks)
+        has_locks = locks.try_inherit(message.id, message.part.locks, replaced.prepare.id)
+        if has_locks:
+            self._abort(replaced.prepare.id, replaced.prepare.started_ts)
+        return has_locks
 
     def _prepare(self, message: Prepare) -> None:
         """The locks are held: runs it, takes it back, votes."""

@@ -1,31 +1,32 @@
 """`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N]`: many runs.
 
 Runs both worlds of transactions over several shards (`tests.sim.txn`), and whole servers whose every reply is foretold
-(`tests.sim.cluster.foretold`), and says how to repeat what fails. Consensus alone has `tests.sim.consensus.run`.
+(`tests.sim.cluster.foretold`) or whose clients all want the same keys (`tests.sim.cluster.crowd`), and says how to
+repeat what fails. Consensus alone has `tests.sim.consensus.run`.
 """
 
 import argparse
 import sys
 import time
 
-from tests.sim.cluster.foretold import World
+from tests.sim.cluster import crowd, foretold
 from tests.sim.txn.run import Simulation
 
-KINDS = ("model", "cluster", "foretold")
+SERVERS = {"foretold": foretold.World, "crowd": crowd.World}
+KINDS = ("model", "cluster", *SERVERS)
 
 
 def run(seed: int, kind: str, shards: int | None = None) -> tuple[list[str], float, str]:
     """One run: what is wrong, simulated seconds, and what it was like."""
-    if kind == "foretold":
-        return run_foretold(seed, shards)
+    if kind in SERVERS:
+        return run_servers(SERVERS[kind](seed, shards))
     focus = {} if shards is None else {"shards": shards}
     simulation = Simulation(seed, is_cluster=kind == "cluster", focus=focus)
     problems = simulation.run()
     return problems, simulation.world.now_us / 1e6, f"{simulation.options}\n  {simulation.world.statistics}"
 
 
-def run_foretold(seed: int, shards: int | None) -> tuple[list[str], float, str]:
-    world = World(seed, shards)
+def run_servers(world: foretold.World) -> tuple[list[str], float, str]:
     problems: list[str] = []
     try:
         world.run()

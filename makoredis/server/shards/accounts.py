@@ -50,7 +50,7 @@ class Accounts:
 
     @contextmanager
     def trying(self, commands: Sequence[Command], missing: "Missing") -> Iterator[None]:
-        """A run begins that may turn out to be void: then it was none, for all that can be seen."""
+        """Commands are run, perhaps in vain: then they were not, for all that can be seen."""
         scripting, stats = self.server.scripting, self.server.stats
         errors = dict(stats.errors)
         scripting.hold()

@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import Fatal
 from makoredis.base.record import wire_encode
+from makoredis.cluster.shards import Ticket
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.oversize import TOO_LARGE
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.borrowing import Borrowing, Values
+from makoredis.server.shards.bundles import Bundles, Member, may_join
 from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, lock_on_all, locks_on
 from makoredis.server.shards.operations import Fetch, Run, Survey, Surveyed, decode_fetched, decode_surveyed
@@ -38,21 +40,24 @@ class Combining:
         self.server = router.server
         self.requests = router.requests
         self.borrowing = Borrowing(router.server, router.shards)
+        self.bundles = Bundles(self)
 
     def begin(self, job: Job, divided: dict[int, list[Name]]) -> None:
-        """Begins a transaction over the shards of these keys."""
+        """Begins a job over the shards of these keys, with others if that may be."""
+        finished, again = partial(self._finished, job), partial(self.router.again, job)
+        ticket = self.requests.await_outcome(job.session, finished, again, job.held)
+        if may_join(job):
+            self.bundles.add(Member(job, ticket, divided))
+        else:
+            self.coordinate(job, ticket, divided)
+
+    def coordinate(self, job: Job, ticket: Ticket, divided: dict[int, list[Name]]) -> None:
+        """Makes it a transaction by itself."""
         is_read_only = job.run.is_read_only
         shards = {key: shard for shard, names in divided.items() for _, key in names}
         parts = {shard: self._part(job, shard, names) for shard, names in divided.items()}
-        self.requests.coordinate(
-            job.session,
-            parts,
-            lambda finished: self._finished(job, finished),
-            partial(self.router.again, job),
-            is_read_only=is_read_only,
-            combine=None if is_read_only else lambda results: self._combine(job, results, shards),
-            held=job.held,
-        )
+        combine = None if is_read_only else partial(self._combine, job, shards=shards)
+        self.router.shards.coordinator.begin(ticket, parts, is_read_only=is_read_only, combine=combine)
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
         """What a shard has to fetch for a job."""
@@ -99,33 +104,23 @@ class Combining:
         """Runs a job's commands on these values."""
         names, seed = [*job.names, *job.watches], None if job.walks is None else job.seed
         scratch = Scratch(self.server, names, values, surveys, seed, self.router.snapshot.guess)
-        with closing(scratch):
+        with closing(scratch), self.requests.accounts.trying(job.run.commands, scratch.missing):
             self.run(job, scratch)
+        job.missing = scratch.missing
+        if job.session.tracking is not None:
+            job.session.tracking.script_reads = scratch.access.script_reads
         return scratch
 
     def run(self, job: Job, scratch: Scratch) -> None:
-        """Runs a job's commands. Nothing is left of a run that fails, or lacks something (`Job.missing`)."""
+        """Runs a job's commands, behind whatever has run there before."""
         self.server.dispatcher.session = job.session
-        seconds_max = inf if job.together is None else pipelines.SECONDS_MAX
         try:
-            if job.is_open or job.walks is not None:
-                with self.requests.accounts.trying(job.run.commands, scratch.missing):
-                    job.ran = scratch.run(job.run, job.refusal, seconds_max)
-            else:
-                job.ran = scratch.run(job.run, job.refusal, seconds_max)
+            job.ran = scratch.run(job.run, job.refusal, inf if job.together is None else pipelines.SECONDS_MAX)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
             self.server.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
-            scratch.take_back()
             job.fail()
-            return
-        if job.session.tracking is not None:
-            job.session.tracking.script_reads = scratch.access.script_reads
-        if scratch.missing:
-            job.missing = scratch.take_back()
-        else:
-            scratch.keep()
 
     def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
         """Says whose a key is: whom it was fetched from, or who says so of itself."""
@@ -151,6 +146,6 @@ class Combining:
                 job.run = Run(job.run.protocol, job.run.commands, is_read_only=True, no_touch=job.run.no_touch)
             self.router.begin(job)
             return
-        if job.run.is_read_only:
+        if job.run.is_read_only and finished.results:  # in a bundle it has run already
             self._combine(job, finished.results, {})
         self.router.complete(job)

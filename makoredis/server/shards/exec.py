@@ -97,9 +97,10 @@ class QueuedCommands:
             router.requests.accounts.answered(session, route, argv, replies[-1] if replies else b"", micros)
         session.in_exec = 0
         router.publish(session, ran)
-        for route, _ in self._queued:
+        flushes = [route for route, _ in self._queued if route.name in FLUSHES]
+        for route in flushes:
             router.clear_catalog(session, route)
         router.requests.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
         caching.end()
-        if any(route.name in FLUSHES for route, _ in self._queued):
+        if flushes:
             router.server.tracking.emptied(session.id, session.seen_ts)

@@ -40,6 +40,8 @@ class Job:
     would log for nothing takes space, too."""
     may_borrow: bool = True
     """Whether large values may be those of this node's replicas (`borrowing`)."""
+    has_met_locks: bool = False
+    """Whether it had better wait for its locks than try them."""
     held: Held | None = None
     """The place of the answer among the session's replies, if that goes on meanwhile."""
     together: Together | None = None

@@ -193,7 +193,8 @@ class JointTransaction:
             session, span = self.series.sessions[place], spans[place]
             self.route.calls += self.series.counts[place]
             if session.closed_reason is None:
-                self.requests.coordinate_batch(session, self.places[place], self.shards[span])
+                held, shards = self.places[place], self.shards[span]
+                self.requests.coordinate_batch(session, held, shards, has_met_locks=bool(blocked))
         self.shards = [shard for place in left for shard in self.shards[spans[place]]]
         self.sequences = [self.sequences[place] for place in left]
         self.places = [self.places[place] for place in left]
@@ -346,6 +347,11 @@ class JointRequests:
         for session, sequence, data in zip(joint.series.sessions, joint.sequences, message.replies):
             ticket = Ticket(shards.node, shards.incarnation, session.id, sequence)
             self.requests.answered(Reply(ticket, data, message.ts))
+
+    def answered_apart(self, name: tuple[int, int]) -> None:
+        """A leader has answered one request by itself. If that is the first of several, no answer to all will come."""
+        if name in self.under_way:
+            self._give_up(name)
 
     def end_turn(self) -> None:
         """Each is asked anew by itself where another node leads by now."""

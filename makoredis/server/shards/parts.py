@@ -35,12 +35,6 @@ class Missing:
     def __bool__(self) -> bool:
         return bool(self.names or self.sizes or self.walks)
 
-    def take(self) -> "Missing":
-        """What one run has lacked; the next one begins with nothing."""
-        taken = Missing(self.names, self.sizes, self.walks)
-        self.names, self.sizes, self.walks, self.looks = {}, False, set(), 0
-        return taken
-
 
 class _Slots:
     """Slots that come into being when they are looked at."""

@@ -16,6 +16,7 @@ from makoredis.cluster.shards import ANY_ATTEMPT, Shards, Ticket
 from makoredis.server.request import ANSWER_SECONDS_MAX, NO_LEADER, Request
 from makoredis.server.session import Held, Session
 from makoredis.server.shards.accounts import Accounts
+from makoredis.server.shards.bundles import Bundle, Bundles
 from makoredis.server.shards.joint_requests import NO_ANSWER, JointRequests
 from makoredis.server.shards.keys import Name, locks_on
 from makoredis.server.shards.operations import Run, decode_ran
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 REDIRECTIONS_MAX = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
+JOINING_BYTES_MAX = 16 * 1024
+"""Of the arguments of a pipeline that may become a job: what that writes is in the logs of all its shards."""
 
 Again = Callable[[], None]
 """Starts a request anew whose keys are in other shards than was thought."""
@@ -122,30 +125,40 @@ class Requests:
         """Waits for the answer to such a request, without asking."""
         request = held.requests[0]
         assert request is not None
-        part, _ = self.part_of(request, request.commands, session.seen_ts)
+        part = self.part_of(request, request.commands, session.seen_ts)
         outstanding = Outstanding(session, request.sequence, since, held, shard=shard, part=part)
         outstanding.again = partial(self._begin_anew, session, held)
         self.waiting[session.id, request.sequence] = outstanding
         return outstanding
 
-    def coordinate_batch(self, session: Session, held: Held, shards: Sequence[int]) -> None:
-        """Has several shards run theirs, as one transaction.
+    def coordinate_batch(
+        self, session: Session, held: Held, shards: Sequence[int], *, has_met_locks: bool = False
+    ) -> None:
+        """Has several shards run theirs, as one transaction. A short one that writes does not queue up for locks by
+        itself: it becomes a job, and goes with others (`bundles`).
 
         Args:
             shards: by command.
         """
         request = held.requests[0]
         assert request is not None
+        run, names = self._run_of(request, request.commands)
+        may_join = not run.is_read_only and sum([sum(map(len, argv)) for argv in request.commands]) <= JOINING_BYTES_MAX
+        if may_join and (has_met_locks or self._bundles().rivals(names, is_read_only=False)):
+            self._begin_anew(session, held, has_met_locks=True)
+            return
         commands: dict[int, list[list[bytes]]] = {}
         for argv, shard in zip(request.commands, shards):
             commands.setdefault(shard, []).append(argv)
         # Nothing may be asked again where anything is written, in whichever shard.
-        may_cut = not any(self.server.routes.find(argv).row.is_write for argv in request.commands)
-        seen_ts = session.seen_ts
+        may_cut, seen_ts = run.is_read_only, session.seen_ts
         parts = {shard: self.part_of(request, each, seen_ts, may_cut=may_cut) for shard, each in commands.items()}
         outstanding = Outstanding(session, request.sequence, self.server.node.now(), held)
 
         def finished(result: Finished) -> None:
+            if result.verdict is Verdict.DECLINED:
+                self._begin_anew(session, held, has_met_locks=bool(result.blocked))
+                return
             ran = {shard: decode_ran(each) for shard, each in result.results.items()}
             replies = {shard: iter(each.replies) for shard, each in ran.items()}
             micros = {shard: iter(each.micros) for shard, each in ran.items()}
@@ -159,26 +172,25 @@ class Requests:
 
         outstanding.on_finished, outstanding.again = finished, partial(self._begin_anew, session, held)
         self.waiting[session.id, request.sequence] = outstanding
-        self.shards.coordinator.begin(
-            self._ticket(outstanding),
-            {shard: part for shard, (part, _) in parts.items()},
-            is_read_only=all(is_read_only for _, is_read_only in parts.values()),
-        )
+        ticket = self._ticket(outstanding)
+        self.shards.coordinator.begin(ticket, parts, is_read_only=run.is_read_only, is_tentative=may_join)
 
-    def _begin_anew(self, session: Session, held: Held) -> None:
+    def _bundles(self) -> Bundles:
+        assert self.server.router is not None
+        return self.server.router.combining.bundles
+
+    def _begin_anew(self, session: Session, held: Held, *, has_met_locks: bool = False) -> None:
         """Runs what has its place among the session's replies in whichever shards its keys are by now."""
         request, router = held.requests[0], self.server.router
         assert request is not None and router is not None
         run, names = self._run_of(request, request.commands)
-        router.begin_batch(session, held, run, names)
+        router.begin_batch(session, held, run, names, has_met_locks=has_met_locks)
 
-    def part_of(
-        self, request: Request, commands: list[list[bytes]], after_ts: int, *, may_cut: bool = True
-    ) -> tuple[Part, bool]:
-        """What a shard has to do for a session, and whether it only reads. Then long answers may be cut."""
+    def part_of(self, request: Request, commands: list[list[bytes]], after_ts: int, *, may_cut: bool = True) -> Part:
+        """What a shard has to do for a session. If it only reads, long answers may be cut."""
         run, names = self._run_of(request, commands, may_cut=may_cut)
         locks = locks_on(names, is_exclusive=not run.is_read_only)
-        return Part(wire_encode(run), locks, after_ts=after_ts), run.is_read_only
+        return Part(wire_encode(run), locks, after_ts=after_ts)
 
     def _run_of(
         self, request: Request, commands: list[list[bytes]], *, may_cut: bool = False
@@ -218,21 +230,17 @@ class Requests:
         held.gate.open()
 
     def coordinate(
-        self,
-        session: Session,
-        parts: dict[int, Part],
-        on_finished: Settled,
-        again: Again,
-        *,
-        is_read_only: bool,
-        combine: object = None,
-        held: Held | None = None,
+        self, session: Session, parts: dict[int, Part], on_finished: Settled, again: Again, *, is_read_only: bool
     ) -> None:
         """Has several shards do theirs, all or none."""
+        ticket = self.await_outcome(session, on_finished, again, None)
+        self.shards.coordinator.begin(ticket, parts, is_read_only=is_read_only)
+
+    def await_outcome(self, session: Session, on_finished: Settled, again: Again, held: Held | None) -> Ticket:
+        """Waits for a transaction over several shards, without beginning it. Returns what to call it."""
         outstanding = self._hold(session, held)
         outstanding.on_finished, outstanding.again = on_finished, again
-        ticket = self._ticket(outstanding)
-        self.shards.coordinator.begin(ticket, parts, is_read_only=is_read_only, combine=combine)  # type: ignore[arg-type]
+        return self._ticket(outstanding)
 
     def _hold(self, session: Session, held: Held | None) -> Outstanding:
         session.sequence += 1
@@ -288,7 +296,11 @@ class Requests:
         """Hands over what has been answered since the last call. Returns whether there was anything."""
         results = self.shards.take_results()
         for result in results:
-            self.answered(result)
+            if isinstance(result.ticket, Bundle):
+                assert isinstance(result, Finished)
+                self._bundles().finished(result.ticket, result)
+            else:
+                self.answered(result)
         for ticket in self.shards.take_turned():
             outstanding = self._find(ticket)
             if outstanding is not None:
@@ -311,6 +323,8 @@ class Requests:
         if ticket.incarnation != self.shards.incarnation:
             return None
         name = (ticket.session, ticket.sequence)
+        if ticket.attempt == 1:
+            self.joint.answered_apart(name)
         outstanding = self.waiting.get(name)
         if outstanding is None:
             session = self.server.by_id.get(ticket.session)

@@ -201,14 +201,15 @@ class Router:
         """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
         return scripts.for_leader(self, job, ShardId(shard)) if job.is_open else job.run
 
-    def begin_batch(self, session: Session, held: Held, run: Run, names: list[Name]) -> None:
-        """Plain commands of one shard (`direct`) of which that has not all keys any more: a job like any other."""
+    def begin_batch(self, session: Session, held: Held, run: Run, names: list[Name], *, has_met_locks: bool) -> None:
+        """Plain commands (`direct`) whose keys have moved, or are locked: a job like any other."""
 
         def finish(ran: Ran | None) -> None:
             assert ran is not None
+            self.publish(session, ran)
             self.requests.fill(session, held, ran.replies, ran.micros)
 
-        self.begin(Job(session, run, names, finish, held=held))
+        self.begin(Job(session, run, names, finish, has_met_locks=has_met_locks, held=held))
 
     def begin_together(self, together: Together) -> None:
         """Several requests of one client, as one transaction."""
@@ -323,7 +324,8 @@ class Router:
         commands = transaction.commands
         run = Run(session.protocol, commands, transaction.is_read_only, no_touch=session.no_touch)
         job = Job(session, run, transaction.names, transaction.finish, transaction.is_open, watches)
-        job.walks, job.seed = transaction.walks, self.server.node.host.access.rng.getrandbits(32)
+        if transaction.walks is not None:
+            job.walks, job.seed = transaction.walks, self.server.node.host.access.rng.getrandbits(32)
         self.begin(job)
         return True
 
@@ -350,7 +352,7 @@ class Router:
 
     def end_turn(self) -> None:
         """Hands out answers and asks anew, until nothing is left to do; then tells the world what has become final."""
-        if self.shards.is_at_rest():
+        if self.shards.is_at_rest() and not self.combining.bundles.has_work():
             return
         tracking, pubsub = self.server.tracking, self.server.pubsub
         self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns))
@@ -367,18 +369,22 @@ class Router:
 
     def _end_turn(self) -> None:
         self.requests.end_turn()
+        bundles = self.combining.bundles
         while True:
+            if bundles.has_work():
+                bundles.begin()
             self.shards.end_turn()
             self.waiting.note(self.shards.snapshot.take_touched())
             voided = self.shards.take_voided()
             self.direct.ask_again(voided)
-            if not self.requests.take() and not self.waiting.serve() and not voided:
+            if not self.requests.take() and not self.waiting.serve() and not voided and not bundles.has_work():
                 return
 
     def tick(self) -> None:
         """A heartbeat has passed."""
         self.server.oversize.look()
         self.requests.tick()
+        self.combining.bundles.tick()
         self.waiting.tick()
         if self.unknown:
             searching.look_again(self)

@@ -20,7 +20,6 @@ from makoredis.commands.glob import matcher
 from makoredis.data.access import Access
 from makoredis.data.copying import copy_value
 from makoredis.data.effects import DeleteDefinition, Effect, ExchangeDatabases, FlushDatabase, PutDefinition, Undo
-from makoredis.data.effects.base import Forget
 from makoredis.data.encoding import weight
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
@@ -80,9 +79,7 @@ class _ScratchAccess(Access):
     def begin(self, now_ms: int) -> None:
         """Another run begins."""
         self.now_ms = now_ms
-        self.effects, self.undo, self.notices, self.messages, self._applied = [], [], [], [], []
-        self.script_reads = False
-        self._guess_length_left = GUESS_LENGTH_MAX
+        self._applied = []
 
     def _look(self, number: int, key: bytes) -> None:
         part = self.space.by_id[number]
@@ -114,7 +111,6 @@ class _ScratchAccess(Access):
                 self._guess_length_left -= len(value)
                 value = copy_value(value)
             part.put(name[1], value)
-            self.undo.append(Forget(part.id, name[1]))
             if deadline_ms:
                 part.set_deadline(name[1], deadline_ms)
 
@@ -232,7 +228,6 @@ class Scratch:
         config = server.node.host.space
         self.space = Keyspace(0, config.config)
         self.missing = Missing()
-        """What the last run has lacked."""
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
         counts = self._survey(surveys)
         self.space.databases = list(self.space.by_id)
@@ -253,7 +248,6 @@ class Scratch:
         self._are_borrowed = values.are_borrowed
         self._undo = [effect.apply(self.space) for effect in values.changes]
         self.effects: list[Effect] = []
-        """Of the runs that count."""
 
     def _survey(self, surveys: Iterable[Surveyed]) -> dict[int, int]:
         """Makes databases whole of which all names are known. Returns the sizes of the others, if they are known."""
@@ -272,7 +266,9 @@ class Scratch:
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
 
     def run(self, operation: Run, refusal: str | None = None, seconds_max: float = inf) -> Ran:
-        """Runs commands. `keep` has to follow, or `take_back` if something is `missing`.
+        """Runs commands, behind those before. The results of all are of use only if nothing is `missing`.
+
+        A run that raises is taken back.
 
         Args:
             refusal: the error for what writes, as a shard says that would have to write it.
@@ -287,29 +283,20 @@ class Scratch:
             if self.access.effects:
                 # What the shards log are the effects, so whoever asked says what else there is to hear.
                 ran.messages.extend(self.server.pubsub.messages_of(self.access.notices))
+            self.effects += self.access.effects
+            self._undo += self.access.undo
+            self.access.undo = []
             return ran
         except Undeclared:
             return Ran([])
         finally:
+            self.access.rollback()
             scripting.disk_refusal = scripting.refusal_here
 
-    def keep(self) -> None:
-        """The last run counts: the next one sees what it did."""
-        self.effects += self.access.effects
-        self._undo += self.access.undo
-        self.access.undo = []
-
-    def take_back(self) -> Missing:
-        """It does not. Returns what it has lacked."""
-        self.access.rollback()
-        return self.missing.take()
-
     def close(self) -> None:
-        """Leaves what was borrowed as it was."""
-        if self._are_borrowed:
-            self.access.rollback()
-            while self._undo:
-                self._undo.pop().apply(self.space)
+        """Leaves what was borrowed, or guessed, as it was."""
+        while self._undo and (self._are_borrowed or self.missing):
+            self._undo.pop().apply(self.space)
 
     def effects_by_shard(self, owner: Callable[[bytes], int], everywhere: Iterable[int]) -> dict[int, list[Effect]]:
         """What was changed, by shard.

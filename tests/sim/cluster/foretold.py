@@ -46,6 +46,13 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.reactor.READ_BYTES": (20, 200),
     "server.reactor.REMOTE_BYTES_MAX": (100, 3000),
     "server.reactor.REQUESTS_PER_LOOK": (1, 3),
+    "server.shards.borrowing.ELEMENTS_PER_CHANGE": (0,),
+    "server.shards.borrowing.WEIGHT_MIN": (0, 2),
+    "server.shards.bundles.GROWTHS_MAX": (0, 1),
+    "server.shards.bundles.NAMES_MAX": (2, 8),
+    "server.shards.bundles.SECONDS_MAX": (-1,),
+    "server.shards.bundles.SETBACKS_MAX": (0, 2),
+    "server.shards.bundles.WAVE_SECONDS_MAX": (0,),
     "server.shards.direct.BATCH_BYTES_MAX": (40, 300),
     "server.shards.direct.BATCH_REPLY_BYTES_MAX": (10, 100),
     "server.shards.direct.BATCH_REQUESTS_MAX": (1, 3),
@@ -55,13 +62,20 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.shards.performing.CUT_BYTES": (10, 200),
     "server.shards.requests.REDIRECTIONS_MAX": (0, 1),
     "server.shards.router._NAMES_PER_TURN": (1, 5),
+    "server.shards.scratch.WEIGHT_MIN": (0, 2),
     "server.shards.series.REPLY_BYTES_MAX": (10, 100),
     "txn.handover.SCAN_KEYS": (1, 3),
+    "txn.history.CHANGES_MAX": (1, 5),
+    "txn.history.KEYS_MAX": (1, 3),
+    "txn.history.LAG_MAX_US": (0,),
+    "txn.participant.LAG_MAX_US": (0,),
     "txn.two_phase.REFUSED_MAX": (2, 10),
     "txn.replica.STEP_EFFECTS": (1, 5),
     "txn.write_times.WRITES_MAX": (2, 20),
 }
 """What may be much lower in a run, so that it is reached."""
+
+
 @contextmanager
 def low_limits(rng: Random) -> Iterator[list[str]]:
     """Some are."""
@@ -348,7 +362,7 @@ class World(chaos.World):
         with low_limits(self.rng) as self.low:
             try:
                 self._settle(self._are_led)
-                self.clients = [Client(self, number) for number in range(self.rng.choice((3, 6, 10)))]
+                self.clients = self._make_clients()
                 faults = [fault for fault in self._faults() if self.rng.random() < 0.5] or [nothing]
                 end = self.clock.now + milliseconds * MS
                 while self.clock.now < end:
@@ -360,6 +374,9 @@ class World(chaos.World):
                 self._check()
             except AssertionError as error:
                 raise AssertionError(f"seed {self.seed}: {error}") from error
+
+    def _make_clients(self) -> list[Any]:
+        return [Client(self, number) for number in range(self.rng.choice((3, 6, 10)))]
 
     # -- faults
 
@@ -430,16 +447,19 @@ class World(chaos.World):
             if not process.is_up:
                 process.start()
         self._run_until(self.clock.now + 100 * MS)  # who has lost its node connects anew
+        self._await_answers()
+        for process in self.processes.values():
+            if process.node.shards is not None:
+                process.node.shards.freshness.read_at = inf  # as if somebody read there: idle shards follow the others
+        self._settle(lambda: not self._left())
+
+    def _await_answers(self) -> None:
         for client in self.clients:
             if not client.connection.socket.has_ended:
                 client.send([[b"CLIENT", b"REPLY", b"ON"], [b"PING"]])
         self._settle(lambda: not any(client.unanswered for client in self.clients))
         waiting = [(client.requests.name, client.unanswered[:3]) for client in self.clients if client.unanswered]
         assert not waiting, f"in peace somebody is not answered: {waiting}"
-        for process in self.processes.values():
-            if process.node.shards is not None:
-                process.node.shards.freshness.read_at = inf  # as if somebody read there: idle shards follow the others
-        self._settle(lambda: not self._left())
 
     def _settle(self, is_done: Callable[[], bool]) -> None:
         """Goes on until something is so, or has had time enough to be."""

@@ -105,6 +105,7 @@ def test_a_command_that_older_leaders_do_not_know(name: bytes, arguments: list[b
         if older is not process:
             server = older.server
             del server.routes.by_name[name.decode()]
+            server.routes.direct.pop(name)
             server.router.direct.routes.pop(name)
             server.router.direct.series.routes.pop(name, None)
     clients = [Client(process) for _ in range(3)]

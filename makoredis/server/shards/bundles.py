@@ -1,0 +1,338 @@
+"""Group commit over shards: jobs of several clients share one two-phase commit (docs/adr/0064).
+
+A *bundle* locks the keys of all its jobs, runs them one after the other, and commits their effects as one transaction.
+So they share messages and records, and a hot key changes hands once for all of them instead of once for each.
+
+* Jobs go together if they need the same other nodes, or write the same keys: they fail together in any case.
+* Jobs that have to wait for locks go in *waves*: they stay here until the last wave has run. So the leaders' queues are
+  short however many clients there are.
+* If jobs touch keys that they have not named, the run counts for nothing and the bundle *grows*: one with these keys,
+  too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
+* A bundle has a single attempt. If locks were in the way, its jobs go again, and those that want these wait for them.
+  If anything else was, nothing has happened, and each goes on by itself (`combining`), where failures are dealt with.
+"""
+
+from collections.abc import Mapping
+from contextlib import closing
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from makoredis.base.record import wire_encode
+from makoredis.cluster.shards import Ticket
+from makoredis.data.effects import Effect
+from makoredis.server.shards.job import Job
+from makoredis.server.shards.keys import Name, locks_on
+from makoredis.server.shards.operations import Fetch, decode_fetched
+from makoredis.server.shards.parts import Missing
+from makoredis.server.shards.performing import refusal_among
+from makoredis.server.shards.scratch import Scratch
+from makoredis.txn.coordinator import Finished, Verdict
+from makoredis.txn.messages import Part, TransactionId
+
+if TYPE_CHECKING:
+    from makoredis.server.shards.combining import Combining
+
+
+NAMES_MAX = 2000
+"""Keys of a bundle's jobs; the next job begins another one."""
+BYTES_MAX = 1024 * 1024
+"""The same for their arguments."""
+SECONDS_MAX = 0.02
+"""After running for so long, a bundle leaves its other jobs to the next one."""
+HOT_JOBS = 2
+"""Where leaders are far away, a wave takes several round trips: a job waits for the next one only if so many others of
+this node are in its way. At 50 ms and without hot keys, waves for all had twice the 99th percentile."""
+WAVE_SECONDS_MAX = 1.0
+"""The next wave waits no longer for the last one."""
+CONFLICTS_MAX = 2
+"""So often a job's bundle is refused for others' keys; then it waits with them."""
+SETBACKS_MAX = 4
+"""After so many bundles that came to nothing, or runs that lacked keys, a job goes on by itself."""
+GROWTHS_MAX = 3
+"""So often in a row a bundle passes its locks on, while others wait for them."""
+
+
+class Member:
+    """A job on its way through bundles."""
+
+    def __init__(self, job: Job, ticket: Ticket, divided: dict[int, list[Name]]) -> None:
+        self.job = job
+        self.ticket = ticket
+        self.divided = divided
+        self.size = sum([sum(map(len, argv)) for _, argv in job.run.commands])
+        self.missing = Missing()
+        """What its runs have lacked; needed if its bundle cannot grow."""
+        self.setbacks = 0
+        """How many of its bundles came to nothing."""
+
+
+class Bundle:
+    """One transaction; also its ticket at the coordinator."""
+
+    def __init__(self, *, is_read_only: bool) -> None:
+        self.is_read_only = is_read_only
+        self.members: list[Member] = []
+        self.owners: dict[Name, int] = {}
+        """The shard of each key."""
+        self.name_count = 0
+        self.size = 0
+        self.id: TransactionId = (0, 0)
+        self.growths = 0
+        """How many have passed their locks on to this one."""
+        self.is_locking = True
+        """Until it runs, or is refused."""
+
+    def has_room(self, member: Member) -> bool:
+        return self.name_count + len(member.job.names) <= NAMES_MAX and self.size + member.size <= BYTES_MAX
+
+    def add(self, member: Member) -> None:
+        self.members.append(member)
+        self.name_count += len(member.job.names)
+        self.size += member.size
+        for shard, names in member.divided.items():
+            for name in names:
+                self.owners[name] = shard
+
+
+def may_join(job: Job) -> bool:
+    """Whether the shards need to know nothing of a job but its keys, and nobody who it was that changed them."""
+    is_plain = job.walks is None and not job.watches and job.refusal is None and job.may_borrow
+    return is_plain and not job.run.no_touch and job.session.tracking is None and job.runs <= SETBACKS_MAX
+
+
+class Bundles:
+    """Those of one node."""
+
+    def __init__(self, combining: "Combining") -> None:
+        self.combining = combining
+        self.server = combining.server
+        self.shards = combining.router.shards
+        self.committed = 0
+        """Bundles."""
+        self.committed_jobs = 0
+        """In all of them."""
+        self._ready: list[Member] = []
+        self._readers: dict[Name, int] = {}
+        self._writers: dict[Name, int] = {}
+        """By key, how many jobs want it in bundles that are locking."""
+        self._next_wave: list[Member] = []
+        self._wave: set[Bundle] = set()
+        """The bundles of the last one that are locking."""
+        self._wave_began = 0.0
+
+    def add(self, member: Member) -> None:
+        """Has a job begin at the end of the turn."""
+        self._ready.append(member)
+
+    def has_work(self) -> bool:
+        """Whether `begin` has something to do."""
+        return bool(self._ready or (self._next_wave and not self._wave))
+
+    def tick(self) -> None:
+        """A heartbeat has passed."""
+        if self.server.node.now() - self._wave_began > WAVE_SECONDS_MAX:
+            self._wave.clear()
+
+    # -- who goes with whom
+
+    def begin(self) -> None:
+        """Makes bundles of the jobs that need not wait."""
+        if self._next_wave and not self._wave:
+            wave, self._next_wave = self._next_wave, []
+            self._wave, self._wave_began = set(self._begin(wave, is_ordered=True)), self.server.node.now()
+        ready, self._ready = self._ready, []
+        is_far = any(replica.knows_early for replica in self.shards.replicas.values())
+        free: list[Member] = []
+        contended: list[Member] = []
+        for member in ready:
+            rivals = self.rivals(member.job.names, is_read_only=member.job.run.is_read_only)
+            if not rivals and not member.job.has_met_locks:
+                free.append(member)
+            elif is_far and rivals < HOT_JOBS:
+                contended.append(member)
+            else:
+                self._next_wave.append(member)
+        self._begin(free, is_ordered=False)
+        self._begin(contended, is_ordered=True)
+
+    def rivals(self, names: list[Name], *, is_read_only: bool) -> int:
+        """How many jobs of this node are in the way at the most wanted of these keys."""
+        most = 0
+        for name in names:
+            most = max(most, self._writers.get(name, 0) + (0 if is_read_only else self._readers.get(name, 0)))
+        return most
+
+    def _count(self, bundle: Bundle, step: int) -> None:
+        counts = self._readers if bundle.is_read_only else self._writers
+        for member in bundle.members:
+            for names in member.divided.values():
+                for name in names:
+                    count = counts.pop(name, 0) + step
+                    if count:
+                        counts[name] = count
+
+    def _begin(self, members: list[Member], *, is_ordered: bool) -> list[Bundle]:
+        """Begins jobs. For `is_ordered` see `Coordinator.begin`."""
+        readers: list[list[Member]] = []
+        writers: list[Member] = []
+        for member in members:
+            if member.job.run.may_block and member.job.session.closed_reason is not None:
+                continue  # nobody would get what it takes
+            # A node that is lost may have left locks in any shard, and nobody is to wait for them on another's account.
+            if not self.shards.coordinator.hears(self.shards.slots.shards if is_ordered else member.divided):
+                self._go_alone(member)
+            elif member.job.run.is_read_only:
+                readers.append([member])
+            else:
+                writers.append(member)
+        bundles = [bundle for sets in (readers, _conflicting(writers)) if sets for bundle in self._pack(sets)]
+        for bundle in bundles:
+            self._prepare(bundle, is_ordered=is_ordered)
+        return bundles
+
+    def _pack(self, sets: list[list[Member]]) -> list[Bundle]:
+        """Bundles in which these sets of jobs stay together, as far as there is room."""
+        leaders = {int(shard): self.shards.leaders.of(shard)[0] for shard in self.shards.replicas}
+        bundles: list[Bundle] = []
+        last: dict[frozenset[int], Bundle] = {}
+        for members in sets:
+            nodes = frozenset([self.shards.node, *[leaders[shard] for each in members for shard in each.divided]])
+            bundle = last.get(nodes)
+            for member in members:
+                if bundle is None or not bundle.has_room(member):
+                    bundle = last[nodes] = Bundle(is_read_only=member.job.run.is_read_only)
+                    bundles.append(bundle)
+                bundle.add(member)
+        return bundles
+
+    # -- one of them
+
+    def _prepare(self, bundle: Bundle, *, is_ordered: bool = False, replaces: TransactionId | None = None) -> None:
+        self._count(bundle, 1)
+        divided: dict[int, list[Name]] = {}
+        for name, shard in bundle.owners.items():
+            divided.setdefault(shard, []).append(name)
+        writes, after_ts = not bundle.is_read_only, max([each.job.session.seen_ts for each in bundle.members])
+        parts: dict[int, Part] = {}
+        for shard, names in divided.items():
+            fetch = Fetch(names, to_write=writes, known_ts=self.combining.borrowing.known_ts(shard))
+            parts[shard] = Part(wire_encode(fetch), locks_on(names, is_exclusive=writes), after_ts=after_ts)
+        bundle.id = self.shards.coordinator.begin(
+            bundle,
+            parts,
+            is_read_only=not writes,
+            combine=partial(self._combine, bundle),
+            is_tentative=True,
+            is_ordered=is_ordered,
+            replaces=replaces,
+        )
+
+    def _combine(self, bundle: Bundle, results: Mapping[int, bytes]) -> dict[int, list[Effect]] | None:
+        """All locks are held: runs the jobs. Returns every shard's effects; None: nothing is to be committed."""
+        is_in_wave = bundle in self._wave
+        self._make_way(bundle)
+        if b"" in results.values():
+            return None
+        fetched = {shard: decode_fetched(encoded) for shard, encoded in results.items()}
+        values = self.combining.borrowing.values(fetched)
+        if values is None or refusal_among(fetched.values()) is not None:
+            return None
+        scratch = Scratch(self.server, bundle.owners, values, guess=self.combining.router.snapshot.guess)
+        commands = [command for member in bundle.members for command in member.job.run.commands]
+        with closing(scratch), self.combining.requests.accounts.trying(commands, scratch.missing):
+            self._run(bundle, scratch)
+        if scratch.missing:
+            self._grow(bundle, scratch.missing, is_in_wave=is_in_wave)
+            return None
+        if not self.server.oversize.takes(scratch.effects):
+            return None
+        owners = {key: shard for (_, key), shard in bundle.owners.items()}
+        return scratch.effects_by_shard(owners.__getitem__, ())
+
+    def _run(self, bundle: Bundle, scratch: Scratch) -> None:
+        """Runs the jobs that there is time for, and notes what each is the first to lack. The others leave."""
+        now, missing = self.server.node.now, scratch.missing
+        latest = now() + SECONDS_MAX
+        for count, member in enumerate(bundle.members, 1):
+            before = len(missing.names)
+            self.combining.run(member.job, scratch)
+            if missing:
+                member.missing.names.update(dict.fromkeys(islice(missing.names, before, None)))
+                member.missing.sizes, member.missing.walks = missing.sizes, set(missing.walks)
+            if missing.sizes or missing.walks or now() > latest:
+                self._ready += bundle.members[count:]
+                bundle.members = bundle.members[:count]
+                return
+
+    def _grow(self, bundle: Bundle, missing: Missing, *, is_in_wave: bool) -> None:
+        """Passes jobs and locks on to a bundle that has these keys, too, if there may be one."""
+        more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
+        is_much = missing.sizes or bool(missing.walks) or len(more) > NAMES_MAX
+        if is_much or bundle.growths >= GROWTHS_MAX or not self.shards.coordinator.hears(more.values()):
+            return
+        heir = Bundle(is_read_only=bundle.is_read_only)
+        heir.members, bundle.members = bundle.members, []
+        heir.owners, heir.growths = bundle.owners | more, bundle.growths + 1
+        if is_in_wave:
+            self._wave.add(heir)
+        self._prepare(heir, replaces=bundle.id)
+
+    def _make_way(self, bundle: Bundle) -> None:
+        """Its commit, or its abort, reaches the leaders ahead of whatever begins now."""
+        if bundle.is_locking:
+            bundle.is_locking = False
+            self._wave.discard(bundle)
+            self._count(bundle, -1)
+
+    def finished(self, bundle: Bundle, result: Finished) -> None:
+        """Its only attempt is over."""
+        self._make_way(bundle)
+        if result.verdict in (Verdict.DONE, Verdict.UNKNOWN):
+            self.committed += 1
+            self.committed_jobs += len(bundle.members)
+            for member in bundle.members:
+                self._answer(member, result.verdict, result.ts)
+            return
+        blocked = {(lock.db, lock.key) for lock in result.blocked}
+        may_repeat = bool(blocked) or any(bool(member.missing) for member in bundle.members)
+        for member in bundle.members:
+            job = member.job
+            member.setbacks += 1
+            if blocked and (member.setbacks >= CONFLICTS_MAX or not blocked.isdisjoint(job.names)):
+                job.has_met_locks = True
+            if member.missing:
+                job.missing = member.missing
+                self._answer(member, Verdict.DECLINED, 0)  # it begins anew, with these keys
+            elif may_repeat and member.setbacks < SETBACKS_MAX:
+                self._ready.append(member)
+            else:
+                self._go_alone(member)
+
+    def _answer(self, member: Member, verdict: Verdict, ts: int) -> None:
+        self.combining.requests.answered(Finished(member.ticket, verdict, {}, ts))
+
+    def _go_alone(self, member: Member) -> None:
+        self.combining.coordinate(member.job, member.ticket, member.divided)
+
+
+def _conflicting(members: list[Member]) -> list[list[Member]]:
+    """Divides jobs into as many sets as possible of which no two have a key in common (union-find). Keeps the order."""
+    parents = list(range(len(members)))
+    first: dict[Name, int] = {}
+    for at, member in enumerate(members):
+        for name in member.job.names:
+            other = first.setdefault(name, at)
+            if other != at:
+                parents[_root(parents, at)] = _root(parents, other)
+    sets: dict[int, list[Member]] = {}
+    for at, member in enumerate(members):
+        sets.setdefault(_root(parents, at), []).append(member)
+    return list(sets.values())
+
+
+def _root(parents: list[int], at: int) -> int:
+    while parents[at] != at:
+        parents[at] = parents[parents[at]]
+        at = parents[at]
+    return at

@@ -1,0 +1,162 @@
+"""Many clients on few lists, through whole servers with several shards, under the faults of `foretold`.
+
+There no two clients have a key in common. Here all do, so that requests are bundled, wait in waves, and borrow values
+that others have just changed. The history has to be strictly serializable (`tests.sim.txn.checkers`).
+"""
+
+from collections import Counter
+from functools import partial
+from random import Random
+from typing import Any
+from unittest.mock import patch
+
+import hiredis
+
+from makoredis.server.shards import borrowing
+from tests.sim.cluster import foretold
+from tests.sim.cluster.chaos import MS
+from tests.sim.cluster.foretold import MOMENT_US, Connection
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.own_requests import Words
+from tests.sim.txn.checkers import check
+from tests.sim.txn.workload import Event, History, Operation
+
+RUN_ALL = b"""
+local answers = {}
+for at = 1, #ARGV, 2 do
+  local key, value = ARGV[at], ARGV[at + 1]
+  answers[#answers + 1] = value == '' and redis.call('LRANGE', key, 0, -1) or redis.call('RPUSH', key, value)
+end
+return answers
+"""
+"""Appends and reads, whether it has named the keys or not."""
+
+
+class Client:
+    """One transaction at a time: as MULTI, as a script, or as a single command."""
+
+    def __init__(self, world: "World", number: int) -> None:
+        self.world = world
+        self.rng = Random(f"client {world.seed} {number}")
+        self.connection: Connection | None = None
+        self.event: Event | None = None
+        self.connect()
+
+    def connect(self) -> None:
+        process = self.world.pick(self.rng)
+        if process is None:
+            self.world.clock.after(100 * MS, self.connect)
+            return
+        self.life = self.world.next_number()
+        self.reader = hiredis.Reader()
+        self.connection = Connection(process, partial(self._hear, self.life), self.rng)
+        self._think()
+
+    def crashed(self, process: Process) -> None:
+        if self.connection is not None and process is self.connection.process:
+            self.connection, self.event, self.life = None, None, 0
+            self.world.clock.after(self.rng.randint(1, 50) * MS, self.connect)
+
+    def _think(self) -> None:
+        pause_us = 1 + int(self.rng.expovariate(1 / (5 * MS)))
+        if self.rng.random() < self.world.togetherness:
+            pause_us += -(self.world.clock.now + pause_us) % MOMENT_US
+        self.world.clock.after(pause_us, partial(self._speak, self.life))
+
+    def _speak(self, life: int) -> None:
+        world, rng = self.world, self.rng
+        if life == self.life and not world.is_over:
+            keys = rng.sample(world.keys, rng.randint(1, 3))
+            self.ask([["append", key, world.next_number()] if rng.random() < 0.6 else ["r", key, None] for key in keys])
+
+    def ask(self, operations: list[Operation]) -> None:
+        assert self.connection is not None
+        self.event = self.world.history.invoke(self.life, operations, self.world.clock.now)
+        self.requests = self._requests(operations)
+        self.replies: list[Any] = []
+        self.connection.send(self.requests)
+
+    def _requests(self, operations: list[Operation]) -> list[Words]:
+        pairs = [(key.encode(), b"" if kind == "r" else b"%d" % value) for kind, key, value in operations]
+        if self.rng.random() < 0.4:
+            named = [key for key, _ in pairs if self.rng.random() < 0.7]
+            return [[b"EVAL", RUN_ALL, b"%d" % len(named), *named, *(word for pair in pairs for word in pair)]]
+        commands = [[b"RPUSH", key, value] if value else [b"LRANGE", key, b"0", b"-1"] for key, value in pairs]
+        return commands if len(commands) == 1 else [[b"MULTI"], *commands, [b"EXEC"]]
+
+    def _hear(self, life: int, data: bytes) -> None:
+        if life != self.life or not data:
+            return
+        event, world = self.event, self.world
+        assert event is not None, f"{data!r} came for nothing"
+        self.reader.feed(data)
+        while (reply := self.reader.gets()) is not False:
+            assert not isinstance(reply, hiredis.ReplyError), f"{reply} for {self.requests}"
+            self.replies.append(reply)
+        if len(self.replies) < len(self.requests):
+            return
+        answers = self.replies[-1] if self.requests[-1][0] in (b"EVAL", b"EXEC") else self.replies
+        for operation, answer in zip(event.operations, answers, strict=True):
+            if operation[0] == "r":
+                operation[2] = list(map(int, answer))
+            else:
+                world.places[operation[2]] = answer
+        event.completed_us, self.event = world.clock.now, None
+        world.answered += 1
+        self._think()
+
+
+class World(foretold.World):
+    """One run."""
+
+    def __init__(self, seed: int, shards: int | None = None) -> None:
+        super().__init__(seed, shards or 2 + seed % 3)
+        self.keys = [f"list:{number}" for number in range(self.rng.choice((4, 8, 30)))]
+        self.history = History()
+        self.places: dict[int, int] = {}
+        """By element, the length that RPUSH has answered."""
+        self._number = 0
+
+    def next_number(self) -> int:
+        self._number += 1
+        return self._number
+
+    def run(self, milliseconds: int = 2500) -> None:
+        """All lists count as large."""
+        with patch.multiple(borrowing, WEIGHT_MIN=1, ELEMENTS_PER_CHANGE=0):
+            super().run(milliseconds)
+
+    def counts(self) -> Counter[str]:
+        """What the nodes did since their last start."""
+        found: Counter[str] = Counter()
+        for process in self.processes.values():
+            combining = process.server.router.combining
+            found["borrowed"] += combining.borrowing.borrowed
+            found["joined"] += combining.bundles.committed_jobs - combining.bundles.committed
+        return found
+
+    def _make_clients(self) -> list[Any]:
+        return [Client(self, number) for number in range(self.rng.choice((6, 20)))]
+
+    def _await_answers(self) -> None:
+        self._await_clients()
+        self._run_until(self.clock.now + 2000 * MS)  # what lost nodes have left undecided is resolved
+        self.clients[0].ask([["r", key, None] for key in self.keys])
+        self._await_clients()
+
+    def _await_clients(self) -> None:
+        self._settle(lambda: not any(client.event for client in self.clients))
+        waiting = [client.requests for client in self.clients if client.event]
+        assert not waiting, f"in peace somebody is not answered: {waiting}"
+
+    def _check(self) -> None:
+        assert not self._left(), self._left()
+        problems = check(self.history.events)
+        assert not problems, problems[0][:2000]
+        for _, key, elements in self.history.events[-1].operations:
+            for place, element in enumerate(elements, 1):
+                assert self.places.get(element, place) == place, f"{element} was said to be elsewhere in {key}"
+            for process in self.processes.values():
+                values = [space.databases[0].get(key.encode()) or () for space in process.node.spaces()]
+                stored = [int(element) for value in values for element in value]
+                assert stored == elements, f"node {process.id} has another {key}"
