@@ -357,6 +357,12 @@ def lane_of(message: PeerMessage) -> Hashable:
     return Listeners if type(message) is Listeners else None
 
 
+def may_be_passed(message: PeerMessage) -> bool:
+    """Whether it goes in a lane if it is long. What several clients ask of the one group does not: it would have to be
+    in the lanes of them all, since each may send more before it has its answer."""
+    return not (type(message) is SubmitSeries and message.shard == 0)
+
+
 def may_come_back(message: PeerMessage) -> bool:
     """Whether it asks a leader for something that its log will have, and that it sends to this node, too."""
     return type(message) is Forward or type(message) is Submit

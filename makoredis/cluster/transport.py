@@ -33,6 +33,7 @@ from makoredis.cluster.messages import (
     QuiescedGroup,
     encode_peer_message,
     lane_of,
+    may_be_passed,
     may_come_back,
 )
 from makoredis.cluster.names import Lookup
@@ -205,10 +206,18 @@ class Transport:
         link = self.links.get(node)
         has_lane = len(encoded) > PIECE_BYTES or (link is not None and link.lanes.by_name)
         lends = len(encoded) > AHEAD_BYTES and may_come_back(message)
-        self.send_encoded(node, encoded, lane=lane_of(message) if has_lane else None, lends=lends)
+        is_whole = len(encoded) > PIECE_BYTES and not may_be_passed(message)
+        self.send_encoded(node, encoded, lane=lane_of(message) if has_lane else None, lends=lends, is_whole=is_whole)
 
     def send_encoded(
-        self, node: NodeId, encoded: bytes, *, may_wait: bool = False, lane: Hashable = None, lends: bool = False
+        self,
+        node: NodeId,
+        encoded: bytes,
+        *,
+        may_wait: bool = False,
+        lane: Hashable = None,
+        lends: bool = False,
+        is_whole: bool = False,
     ) -> None:
         """The same for bytes that may be for several peers.
 
@@ -216,13 +225,15 @@ class Transport:
             may_wait: whether `flush` may keep it back until `release`, or until there is something that may not wait.
             lane: what has to arrive in order with it, even if that is long (`lanes`).
             lends: whether the peer may soon have long parts of it to send.
+            is_whole: whether it goes in one piece however long it is, so that nothing passes it.
         """
         link = self.links.get(node)
         if link is None or link.state != "up":
             self.dropped += 1
             return
         self.begin_if_long(len(encoded))  # more than one copy is made of it
-        if (len(encoded) > PIECE_BYTES and node in self.callers.take_pieces) or lane in link.lanes.by_name:
+        is_in_pieces = len(encoded) > PIECE_BYTES and not is_whole and node in self.callers.take_pieces
+        if is_in_pieces or lane in link.lanes.by_name:
             self._prepare_lanes(link)
             if lends:
                 link.lanes.put_and_lend(lane, encoded, self._due())

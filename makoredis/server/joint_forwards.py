@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.groups import SOLE_SHARD
-from makoredis.server.equal_requests import SERIES_MIN, Series, request_of
+from makoredis.server.equal_requests import MESSAGE_BYTES_MAX, SERIES_MIN, Series, request_of
 from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
 from makoredis.server.session import Session
@@ -19,6 +19,8 @@ from makoredis.server.session import Session
 if TYPE_CHECKING:
     from makoredis.server.forwarding import Forwarding
 
+PORTION_BYTES_MAX = 2 * MESSAGE_BYTES_MAX
+"""Nothing may pass what goes together. So if somebody's requests make it longer, all go by themselves."""
 PATIENCE_SECONDS = 0.2
 """What is not answered by then is waited for one by one: that is what looks for leaders, and gives up."""
 
@@ -68,9 +70,12 @@ class JointForwards:
             return False
         if any(session.remote_count or session.held for session in series.sessions):
             return False
+        portions = list(series.portions())
+        if any(portion.size() > PORTION_BYTES_MAX for portion in portions):
+            return False
         node.host.core.wake()  # the leader may be gone, and nobody have noticed
         words = [series.name]
-        for portion in series.portions():
+        for portion in portions:
             request = JointForward(self, portion, node.now())
             self.under_way[request] = None
             for session, count in zip(portion.sessions, portion.counts):

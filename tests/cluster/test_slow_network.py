@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
@@ -65,3 +66,20 @@ def test_others_write_while_a_large_value_is_on_its_way(cluster: NetworkedCluste
     assert found.pop(b"large") == 2 * VALUE
     assert {name: int(found[f"count:{name}".encode()]) for name in others.counts} == others.counts
     assert leader.info("raft")["raft_term"] == term
+
+
+def test_what_many_clients_send_together_is_not_passed_by_what_they_send_next(cluster: NetworkedCluster) -> None:
+    """Together it is a long message to the leader, and what follows is short."""
+    follower = cluster.followers()[0]
+    with ExitStack() as stack:
+        clients = [stack.enter_context(follower.client(single_connection_client=True)) for _ in range(100)]
+        assert all(client.ping() for client in clients)
+        follower.pause()
+        for number, client in enumerate(clients):
+            client.connection.send_command("RPUSH", f"list:{number}", VALUE[:12_000])
+        follower.resume()
+        wait_for(lambda: follower.info("stats")["total_net_input_bytes"] > 100 * 12_000, "all of it is read")
+        for number, client in enumerate(clients):
+            client.connection.send_command("RPUSH", f"list:{number}", "next")
+        lengths = [(client.connection.read_response(), client.connection.read_response()) for client in clients]
+    assert set(lengths) == {(1, 2)}

@@ -18,6 +18,7 @@ from makoredis.cluster.messages import (
     decode_peer_message,
     encode_peer_message,
     lane_of,
+    may_be_passed,
 )
 from makoredis.cluster.node import Node
 from makoredis.cluster.outbox import Outbox
@@ -139,7 +140,8 @@ class SimulatedTransport:
         return bool(self.links.get(node))
 
     def send(self, node: NodeId, message: PeerMessage) -> None:
-        lane = lane_of(message) or (id(message) if type(message) in (Answers, SubmitSeries) else None)
+        has_own_lane = type(message) in (Answers, SubmitSeries) and may_be_passed(message)
+        lane = lane_of(message) or (object() if has_own_lane else None)
         self.send_encoded(node, encode_peer_message(message), lane=lane)
 
     def send_encoded(self, node: NodeId, encoded: bytes, *, may_wait: bool = False, lane: Hashable = None) -> None:

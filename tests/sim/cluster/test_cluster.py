@@ -20,7 +20,7 @@ def test_a_leader_that_is_elected_again_may_have_dropped_what_clients_have() -> 
     World(1255).run(20_000)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [*range(4), 7, 19, 23])
 def test_chaos_of_crowds(seed: int) -> None:
     World(seed, clients=2, crowd=8).run(4_000)
 
