@@ -1,25 +1,28 @@
 """`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N]`: many runs.
 
-Runs both worlds of transactions over several shards (`tests.sim.txn`), and whole servers whose every reply is foretold
-(`tests.sim.cluster.foretold`) or whose clients all want the same keys (`tests.sim.cluster.crowd`), and says how to
-repeat what fails. Consensus alone has `tests.sim.consensus.run`.
+Runs both worlds of transactions over several shards (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those
+whose every reply is `foretold`, and those whose clients all want the same keys, with several shards (`crowd`) and with
+one (`chaos`, here `replicas`). Says how to repeat what fails. Consensus alone has `tests.sim.consensus.run`.
 """
 
 import argparse
 import sys
 import time
+from collections.abc import Callable
 
-from tests.sim.cluster import crowd, foretold
+from tests.sim.cluster import chaos, crowd, foretold
 from tests.sim.txn.run import Simulation
 
 SERVERS = {"foretold": foretold.World, "crowd": crowd.World}
-KINDS = ("model", "cluster", *SERVERS)
+KINDS = ("model", "cluster", *SERVERS, "replicas")
 
 
 def run(seed: int, kind: str, shards: int | None = None) -> tuple[list[str], float, str]:
     """One run: what is wrong, simulated seconds, and what it was like."""
     if kind in SERVERS:
         return run_servers(SERVERS[kind](seed, shards))
+    if kind == "replicas":
+        return run_replicas(seed)
     focus = {} if shards is None else {"shards": shards}
     simulation = Simulation(seed, is_cluster=kind == "cluster", focus=focus)
     problems = simulation.run()
@@ -27,12 +30,20 @@ def run(seed: int, kind: str, shards: int | None = None) -> tuple[list[str], flo
 
 
 def run_servers(world: foretold.World) -> tuple[list[str], float, str]:
-    problems: list[str] = []
+    return problems_of(world.run), world.clock.now / 1e6, world.story()
+
+
+def run_replicas(seed: int) -> tuple[list[str], float, str]:
+    world = chaos.World(seed, clients=2, crowd=8)
+    return problems_of(lambda: world.run(4_000)), world.clock.now / 1e6, f"{len(world.operations)} transactions"
+
+
+def problems_of(run_world: Callable[[], None]) -> list[str]:
     try:
-        world.run()
+        run_world()
     except AssertionError as error:
-        problems.append(str(error))
-    return problems, world.clock.now / 1e6, world.story()
+        return [str(error)]
+    return []
 
 
 def main() -> int:

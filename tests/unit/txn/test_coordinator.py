@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping
 
+import pytest
+
 from makoredis.txn.coordinator import (
     FEW_KEYS,
     PATIENCE_MAX_US,
@@ -11,6 +13,7 @@ from makoredis.txn.coordinator import (
     Coordinator,
     Verdict,
 )
+from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.messages import (
     Abort,
@@ -255,3 +258,31 @@ def test_a_tentative_transaction_is_declined_where_another_would_begin_anew() ->
             (refusal, Verdict.DECLINED, blocked)
         ]
         assert not len(coordinator)
+
+
+@pytest.mark.parametrize("lost", [1, 3], ids=["its leadership", "what it saw"])
+def test_a_vote_that_is_known_to_be_void_is_not_combined(lost: int) -> None:
+    """What it says may not fit the replicas of this node."""
+    coordinator, combined = Coordinator(1, 7, Knowledge([1, 2, 3])), []
+    id = coordinator.begin("ticket", PARTS, is_read_only=False, combine=combined.append)
+    sent(coordinator)
+    coordinator.step(Prepared(id, 1, 1, 101, [(3, 1, 90)], b"result"))
+    coordinator.knowledge.learn([ClosedEpochs(lost, 0, 1, 80)])
+    prepared(coordinator, 2)
+    assert not combined and sent(coordinator) == [(1, Abort), (2, Abort)]
+
+
+def test_several_clients_do_not_come_to_depend_on_a_silent_shard_together() -> None:
+    coordinator = Coordinator(1, 7, Knowledge([1, 2, 3]))
+    coordinator.suspect(frozenset([3]))
+    id = coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True)
+    coordinator.step(Prepared(id, 1, 1, 101, [(3, 1, 90)], b"result"))
+    prepared(coordinator, 2)
+    assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.DECLINED]
+
+
+def test_nor_do_they_wait_together_for_locks_that_its_node_may_have_left() -> None:
+    coordinator = Coordinator(1, 7, Knowledge([1, 2, 3]))
+    coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True, is_ordered=True)
+    coordinator.suspect(frozenset([3]))
+    assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.DECLINED]

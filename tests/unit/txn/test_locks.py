@@ -124,3 +124,14 @@ def _meet(left: KeyLock, right: KeyLock) -> bool:
         for lock in (left, right)
     ]
     return spans[0][0] <= spans[1][1] and spans[1][0] <= spans[0][1]
+
+
+def test_an_heir_passes_those_who_wait_only_for_what_it_inherits() -> None:
+    table = LockTable()
+    own, free, taken = (KeyLock(0, key, True) for key in (b"own", b"free", b"taken"))
+    assert table.try_lock("holder", [own]) and table.try_lock("other", [taken])
+    table.wait("waiter", [own])
+    assert not table.try_inherit("heir", [own, taken], "holder")
+    assert table.try_inherit("heir", [own, free], "holder")
+    assert table.release("holder") == []
+    assert table.release("heir") == ["waiter"]

@@ -1,0 +1,128 @@
+"""Requests of several clients share a transaction over shards; to each client it is as if they did not."""
+
+import pytest
+
+from makoredis.txn.messages import KeyLock
+from tests.sim.cluster.spread import SpreadWorld, replies
+
+CREATE = "local id = redis.call('INCR', KEYS[1]) redis.call('SET', 'job:' .. id, id) return id"
+NODES = (1, 2, 3)
+
+
+@pytest.fixture
+def world() -> SpreadWorld:
+    return SpreadWorld()
+
+
+def test_what_comes_together_is_one_transaction(world: SpreadWorld) -> None:
+    clients = [world.send(1, "MULTI", "INCR a", "INCR c", "EXEC") for _ in range(20)]
+    world.run(100)
+    assert [replies(client)[-1] for client in clients] == [[count, count] for count in range(1, 21)]
+    assert world.info(1, "coordinated_attempts") == 1
+
+
+def test_each_keeps_its_database_protocol_and_errors(world: SpreadWorld) -> None:
+    clients = [
+        world.send(1, "SELECT 1", "MSET a 1 c 2"),
+        world.send(1, "HELLO 3", "LMOVE a c LEFT LEFT"),
+        world.send(1, "RENAME a c"),
+        world.send(1, "LMOVE a c LEFT LEFT"),
+    ]
+    world.run(100)
+    assert [client.replies.splitlines()[-1] for client in clients] == [b"+OK", b"_", b"-ERR no such key", b"$-1"]
+    assert world.info(1, "coordinated_attempts") == 1
+
+
+@pytest.mark.parametrize("requests", [("MULTI", "INCR a", "DECR c", "EXEC"), ("INCR a", "DECR c")])
+def test_who_waits_for_a_hot_key_goes_with_all_who_come_meanwhile(
+    world: SpreadWorld, requests: tuple[str, ...]
+) -> None:
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"a", True)])
+    for _ in range(30):
+        world.send(1, *requests)
+        world.run(5)
+    assert len(world.participant(3).locks.waiting()) == 1
+    world.participant(3).unlock("somebody")
+    world.run(200)
+    assert (world.info(1, "bundles_committed"), world.info(1, "bundled_requests")) == (2, 30)
+    assert world.ask(2, "MGET a c") == ["30", "-30"]
+
+
+def test_nobody_waits_for_a_key_that_another_wants(world: SpreadWorld) -> None:
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
+    clients = [world.send(1, f"MSET {{a}}{number} x {{c}}{number} x") for number in range(4)]
+    world.run(50)
+    assert [replies(client) for client in clients] == [[], ["OK"], ["OK"], ["OK"]]
+
+
+def test_nobody_waits_for_a_node_that_another_needs(world: SpreadWorld) -> None:
+    """Not even before anybody knows that it is gone."""
+    world.node(3).pause()
+    unlucky, other = world.send(1, "MSET a 1 b 1 c 1"), world.send(1, "MGET {b}x {c}x")
+    world.run(20)
+    assert (replies(unlucky), replies(other)) == ([], [[None, None]])
+    assert world.ask(1, "MSET {b}x 1 {c}x 1") == "OK" and not replies(unlucky)
+    world.run(5000)
+    assert replies(unlucky) == ["OK"]
+
+
+def test_scripts_that_make_names_of_a_counter_do_not_starve_each_other(world: SpreadWorld) -> None:
+    """Each run once found another key, since somebody else had counted on since the last one."""
+    clients = [world.send(node, ["EVAL", CREATE, "2", "a", "b"]) for node in NODES for _ in range(20)]
+    world.run(1000)
+    assert sorted(replies(client) for client in clients) == [[id] for id in range(1, 61)]
+    assert sum(world.info(node, "coordinated_attempts") for node in NODES) < 20
+    assert world.ask(1, ["MGET", *(f"job:{id}" for id in range(1, 62))]) == [*map(str, range(1, 61)), None]
+    assert "cmdstat_incr:calls=20," in world.ask(1, "INFO commandstats"), "runs that were void do not count"
+
+
+@pytest.mark.parametrize(
+    ("script", "reply"),
+    [
+        ("return #redis.call('KEYS', 'nothing*')", 0),
+        ("for i = 1, 2500 do redis.call('GET', 'k' .. i) end return 7", 7),
+    ],
+)
+def test_a_script_that_needs_too_much_leaves_the_others(world: SpreadWorld, script: str, reply: int) -> None:
+    count = ("MULTI", "INCR a", "INCR c", "EXEC")
+    clients = [world.send(1, *count), world.send(1, ["EVAL", script, "2", "a", "c"]), world.send(1, *count)]
+    world.run(1000)
+    first, odd, second = (replies(client)[-1] for client in clients)
+    assert odd == reply and sorted([first, second]) == [[1, 1], [2, 2]]
+
+
+def test_who_has_left_takes_no_element(world: SpreadWorld) -> None:
+    world.ask(1, "RPUSH a x")
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"a", True)])
+    world.send(1, "EXISTS a c")
+    world.run(20)
+    gone = world.send(1, "BLPOP c a 0")
+    world.run(20)
+    assert world.ask(1, f"CLIENT KILL ID {gone.session.id}") == 1
+    world.participant(3).unlock("somebody")
+    world.run(500)
+    assert world.ask(1, "LLEN a") == 1
+
+
+def test_a_pipeline_that_has_met_a_lock_is_heard_of(world: SpreadWorld) -> None:
+    for node in NODES:
+        world.ask(node, "CONFIG SET notify-keyspace-events E$")
+    listener = world.send(2, "SUBSCRIBE __keyevent@0__:set")
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"a", True)])
+    client = world.send(1, "SET a 1", "SET c 2", "PING", "GET a")
+    world.run(100)
+    world.participant(3).unlock("somebody")
+    world.run(2000)
+    assert replies(client) == ["OK", "OK", "PONG", "1"]
+    assert [message[2] for message in replies(listener)[1:]] == ["a", "c"]
+
+
+def test_nothing_is_kept_of_equal_requests_that_were_answered_one_by_one(world: SpreadWorld) -> None:
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
+    clients = [world.send(1, f"INCR {{a}}{number}") for number in range(5)]
+    world.run(50)
+    under_way = world.node(1).server.router.requests.joint.under_way
+    assert under_way
+    world.participant(3).unlock("somebody")
+    world.run(200)
+    assert [replies(client) for client in clients] == [[1]] * 5 and not under_way

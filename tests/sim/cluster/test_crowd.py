@@ -1,0 +1,74 @@
+"""Many clients on few keys of several shards, under faults; and that broken rules of bundles and of borrowing show."""
+
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from makoredis.server.shards.borrowing import Borrowing
+from makoredis.server.shards.bundles import Bundles
+from makoredis.server.shards.scratch import Scratch
+from makoredis.txn.coordinator import Verdict
+from makoredis.txn.history import History
+from makoredis.txn.locks import LockTable
+from tests.sim.cluster.crowd import World
+
+SEEDS_MAX = 30
+
+
+def test_histories_are_strictly_serializable() -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(12):
+        world = World(seed)
+        world.run()
+        counts += world.counts()
+    assert counts["borrowed"] > 100 and counts["joined"] > 100, "what this is about has taken place"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(1000, 1300))
+def test_much_more_of_it(seed: int) -> None:
+    World(seed).run()
+
+
+def _nothing(*arguments: Any) -> None:
+    """In place of a rule."""
+
+
+def _apply_twice(
+    borrowing: Borrowing, values: Any, shard: int, row: Any, since: Any, sound: Any = Borrowing._borrow
+) -> Any:
+    values.changes += [effect for ts, effect in since.changes if ts <= borrowing.known_ts(shard)]
+    return sound(borrowing, values, shard, row, since)
+
+
+def _inherit_all(table: LockTable, owner: Any, wanted: Any, holder: Any) -> bool:
+    table._grant(table._claim(owner, wanted))
+    return True
+
+
+def _answer_at_once(bundles: Bundles, bundle: Any, results: Any, sound: Any = Bundles._combine) -> Any:
+    effects = sound(bundles, bundle, results)
+    if effects is not None:
+        members, bundle.members = bundle.members, []
+        for member in members:
+            bundles._answer(member, Verdict.DONE, 0)
+    return effects
+
+
+MUTATIONS = {
+    "keep-borrowed-changes": (Scratch, "close", _nothing),
+    "miss-changes": (History, "note", _nothing),
+    "apply-changes-twice": (Borrowing, "_borrow", _apply_twice),
+    "inherit-others-locks": (LockTable, "try_inherit", _inherit_all),
+    "answer-bundle-early": (Bundles, "_combine", _answer_at_once),
+}
+
+
+@pytest.mark.parametrize("name", MUTATIONS)
+def test_a_broken_rule_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*MUTATIONS[name])
+    with pytest.raises(AssertionError) as found:
+        for seed in range(SEEDS_MAX):
+            World(seed).run()
+    print(f"{name}: {str(found.value)[:100]}")
