@@ -64,6 +64,7 @@ class Scripting(Surroundings):
         """Whether other clients are being told that a script runs."""
         self._started = 0.0
         self._is_killed = False
+        self.kill_count = 0
         self.bounds: Bounds | None = None
         """What the present run may use, if it runs on a shard's leader."""
         self.nobody = Session(0, None, INTERNAL, INTERNAL, 0.0)
@@ -127,6 +128,7 @@ class Scripting(Surroundings):
         if self.server.stop_event.is_set():
             raise ServerStops
         if self._is_killed:
+            self.kill_count += 1
             raise RunEnded("ERR Script killed by user with SCRIPT KILL...")
 
     def _become_busy(self, elapsed: float) -> None:

@@ -21,7 +21,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, S
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from makoredis.base.record import record
+from makoredis.base.record import record, wire_encode
 from makoredis.data.effects import Effect
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.messages import (
@@ -176,11 +176,13 @@ class Coordinator:
         is_ordered: bool = False,
         replaces: TransactionId | None = None,
         result_bytes: int = 0,
+        combine_us: int = 0,
     ) -> TransactionId:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
         Args:
             result_bytes: how long the results will be, if that is known and much.
+            combine_us: how long it will take to combine them, if that is known.
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             is_ordered: whether the first attempt waits for locks already, because a conflict is likely.
@@ -189,7 +191,7 @@ class Coordinator:
         """
         key_count = sum(len(part.locks) for part in parts.values())
         size = sum(len(part.operation) for part in parts.values()) + result_bytes
-        patience_us = PATIENCE_PER_KEY_US * max(0, key_count - FEW_KEYS) + sending_us(size)
+        patience_us = PATIENCE_PER_KEY_US * max(0, key_count - FEW_KEYS) + sending_us(size) + 2 * combine_us
         patience_us = min(patience_us, PATIENCE_MAX_US)
         give_up_us = self.now_us + self.give_up_after_us + patience_us
         transaction = _Transaction(ticket, parts, is_read_only, combine, give_up_us, patience_us, is_tentative)
@@ -409,8 +411,8 @@ class Coordinator:
         return self.knowledge.is_broken(vector)
 
     def _announce_long_commit(self, transaction: _Transaction) -> None:
-        """What has come from one shard goes on to all. They have to wait for it, or would ask each other meanwhile."""
-        size = sum(len(vote.results) for vote in transaction.votes.values())
+        """All shards get all effects. They have to wait for them, or would ask each other meanwhile."""
+        size = max(sum(len(vote.results) for vote in transaction.votes.values()), len(wire_encode(transaction.effects)))
         transaction.sending_us = min(sending_us(size), PATIENCE_MAX_US)
         if transaction.sending_us > transaction.patience_us:
             transaction.patience_us = transaction.sending_us

@@ -173,3 +173,23 @@ def test_requests_for_all_shards_at_once(cluster: Cluster) -> None:
     finally:
         for each in sockets:
             each.close()
+
+
+@pytest.mark.parametrize("name", [b"EVAL", b"EVAL_RO"])
+def test_a_script_is_killed_once_and_those_beside_it_take_place_once(cluster: Cluster, name: bytes) -> None:
+    """Its transaction has taken too long for the other shards by then, and is repeated."""
+    client = cluster[LEADER].client()
+    client.config_set("busy-reply-threshold", 2500)
+    endless, *others = sockets = _connect(cluster)
+    try:
+        cluster[LEADER].pause()
+        for each in others:
+            each.sendall(b"EVAL \"return redis.call('INCR', KEYS[1])\" 2 a c\r\n")
+        endless.sendall(name + b' "while true do end" 2 a c\r\n')
+        cluster[LEADER].resume()
+        wait_for(client.script_kill, "the script is killed")
+        assert b"Script killed" in endless.recv(1000)
+        assert _answers(others) == list(range(1, CLIENTS))
+    finally:
+        for each in sockets:
+            each.close()

@@ -33,7 +33,6 @@ from makoredis.txn.messages import Part, TransactionId
 if TYPE_CHECKING:
     from makoredis.server.shards.combining import Combining
 
-
 NAMES_MAX = 2000
 """Keys of a bundle's jobs; the next job begins another one."""
 BYTES_MAX = 1024 * 1024
@@ -288,15 +287,16 @@ class Bundles:
     def finished(self, bundle: Bundle, result: Finished) -> None:
         """Its only attempt is over."""
         self._make_way(bundle)
+        members, bundle.members, bundle.owners = bundle.members, [], {}  # the coordinator keeps tickets for a while
         if result.verdict in (Verdict.DONE, Verdict.UNKNOWN):
             self.committed += 1
-            self.committed_jobs += len(bundle.members)
-            for member in bundle.members:
+            self.committed_jobs += len(members)
+            for member in members:
                 self._answer(member, result.verdict, result.ts)
             return
         blocked = {(lock.db, lock.key) for lock in result.blocked}
-        may_repeat = bool(blocked) or any(bool(member.missing) for member in bundle.members)
-        for member in bundle.members:
+        may_repeat = bool(blocked) or any(bool(member.missing) for member in members)
+        for member in members:
             job = member.job
             member.setbacks += 1
             if blocked and (member.setbacks >= CONFLICTS_MAX or not blocked.isdisjoint(job.names)):

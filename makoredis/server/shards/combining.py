@@ -57,7 +57,9 @@ class Combining:
         shards = {key: shard for shard, names in divided.items() for _, key in names}
         parts = {shard: self._part(job, shard, names) for shard, names in divided.items()}
         combine = None if is_read_only else partial(self._combine, job, shards=shards)
-        self.router.shards.coordinator.begin(ticket, parts, is_read_only=is_read_only, combine=combine)
+        self.router.shards.coordinator.begin(
+            ticket, parts, is_read_only=is_read_only, combine=combine, combine_us=int(job.seconds * 1e6)
+        )
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
         """What a shard has to fetch for a job."""
@@ -113,7 +115,10 @@ class Combining:
 
     def run(self, job: Job, scratch: Scratch) -> None:
         """Runs a job's commands, behind whatever has run there before."""
+        if job.is_killed:
+            return
         self.server.dispatcher.session = job.session
+        began, kill_count = self.server.node.now(), self.server.scripting.kill_count
         try:
             job.ran = scratch.run(job.run, job.refusal, inf if job.together is None else pipelines.SECONDS_MAX)
         except Fatal:
@@ -121,6 +126,8 @@ class Combining:
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
             self.server.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
             job.fail()
+        job.seconds = self.server.node.now() - began
+        job.is_killed = self.server.scripting.kill_count > kill_count and len(job.run.commands) == 1
 
     def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
         """Says whose a key is: whom it was fetched from, or who says so of itself."""

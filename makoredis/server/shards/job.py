@@ -34,6 +34,10 @@ class Job:
     began: float = 0.0
     """When the first run did, monotonic seconds."""
     ran: Ran | None = None
+    seconds: float = 0.0
+    """How long the last run took."""
+    is_killed: bool = False
+    """Whether it is a script that SCRIPT KILL has ended, before it wrote anything: `ran` stays what it is."""
     missing: Missing = field(default_factory=Missing)
     refusal: str | None = None
     """The error for what writes, when a shard's leader has said that its disk is full. Then the job only reads: what it

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from makoredis.data.effects import SetString
 from makoredis.txn.coordinator import (
     FEW_KEYS,
     PATIENCE_MAX_US,
@@ -286,3 +287,14 @@ def test_nor_do_they_wait_together_for_locks_that_its_node_may_have_left() -> No
     coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True, is_ordered=True)
     coordinator.suspect(frozenset([3]))
     assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.DECLINED]
+
+
+def test_participants_wait_for_long_effects_of_short_votes() -> None:
+    """The values may have been borrowed, or be the client's."""
+    coordinator, effect = Coordinator(1, 7, Knowledge([1, 2])), SetString(0, b"key", bytes(3 << 20))
+    coordinator.begin("ticket", PARTS, is_read_only=False, combine=lambda results: {1: [effect]})
+    sent(coordinator)
+    prepared(coordinator, 1)
+    prepared(coordinator, 2)
+    messages, _ = coordinator.take_output()
+    assert [each.patience_us for _, each in messages if isinstance(each, Prepare)] == [sending_us(3 << 20)] * 2
