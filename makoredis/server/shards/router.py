@@ -103,6 +103,8 @@ class Router:
             self.server.dispatcher.answer(session, self.server.error_reply(redirection), None)
             return
         if session.reads_here and "readonly" in route.row.flags:
+            if self._read_in_place(session, route, argv):
+                return
             stale = self.snapshot.refusal()
             if stale is not None:
                 self.server.dispatcher.answer(session, self.server.error_reply(stale), None)
@@ -123,6 +125,15 @@ class Router:
             self.waiting.start(session, route, argv)
             return
         self.begin(self.job_of(session, route, argv, lambda ran: self._reply(session, route, argv, ran)))
+
+    def _read_in_place(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Answers a plain read of a READONLY session from one replica, without a job. Returns whether it has."""
+        is_watched = session.tracking is not None or session.no_touch or self.server.notes_misses
+        shard = 0 if is_watched or argv[0] not in self.direct.routes else self.direct.shard_of(route, argv)
+        data = self.snapshot.read(session, shard, route, argv) if shard else None
+        if data is not None:
+            self.requests.reply(session, data)
+        return data is not None
 
     def _redirection(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
         """Where a client is sent that follows redirections (`redirect: moved`), if all keys are led elsewhere."""

@@ -6,15 +6,18 @@ leader, is answered by the leaders until the watermark has passed that.
 """
 
 from collections.abc import Collection, Iterable
+from time import perf_counter
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.values import Value
+from makoredis.server.routes import Route
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Answered, Ask, Look, Looked, Surveyed
 from makoredis.server.shards.performing import ask, look, survey
+from resp.encode import encode
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -34,6 +37,20 @@ class SnapshotReads:
             return False
         self.shards.freshness.read_at = self.server.node.now()
         return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
+
+    def read(self, session: "Session", shard: int, route: Route, argv: list[bytes]) -> bytes | None:
+        """The reply to a plain command that reads keys of one shard; None: they cannot be read here."""
+        if not self.may_read(session) or not self.has([(session.database, key) for key in route.row.keys(argv)]):
+            return None
+        server, snapshot, started = self.server, self.shards.snapshot, perf_counter()
+        space, rng = snapshot.local[shard].space, server.node.host.access.rng
+        access = Access(space, rng, session.database, server.now_ms, session.protocol)
+        access.is_replica = True
+        data = encode(route.answer(server, access, argv), session.protocol)
+        assert not access.effects, "a read has changed a snapshot"
+        session.seen_ts = max(session.seen_ts, snapshot.ts)
+        server.dispatcher.count(session, route, argv, perf_counter() - started)
+        return data
 
     def has(self, names: Iterable[Name]) -> bool:
         """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
