@@ -182,6 +182,9 @@ def test_a_script_is_killed_once_and_those_beside_it_take_place_once(cluster: Cl
     client.config_set("busy-reply-threshold", 2500)
     endless, *others = sockets = _connect(cluster)
     try:
+        _send_at_once(cluster, sockets, b"EXISTS a\r\n")
+        _answers(sockets)  # all are connected: who came behind the script would be told that the node is busy
+        assert client.ping()
         cluster[LEADER].pause()
         for each in others:
             each.sendall(b"EVAL \"return redis.call('INCR', KEYS[1])\" 2 a c\r\n")
