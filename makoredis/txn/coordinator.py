@@ -11,7 +11,7 @@ that timestamp. Nothing has been replicated up to here. The answer waits until
 
 Who is prepared holds back its shard's watermark, and with it everybody who depends on another shard's. So an attempt
 does not wait for a leader that is not heard (`suspect`) while others are prepared: it asks that one first, alone, and
-the others once it has voted.
+the others once it has voted. Long before a hung node is suspected its votes are *late*, and then the same is done.
 
 A broken vector or an `Aborted` means that the attempt has no effect and never will: the whole transaction starts again
 as a new attempt. Without either, after the time limit, the outcome is unknown and said to be so.
@@ -48,6 +48,8 @@ RESEND_AFTER_US = 50_000
 """An unanswered message goes out again after this."""
 PREPARE_TIMEOUT_US = 250_000
 """An attempt that is not prepared everywhere by then is given up and started again."""
+LATE_FACTOR = 4
+"""A vote is late after so many times as long as those of its shard have taken lately, and `RESEND_AFTER_US`."""
 ORDERED_PATIENCE = 8
 """So many times as long if it waits in queues: what it waits for moves on, and its place would be lost."""
 GIVE_UP_AFTER_US = 2_000_000
@@ -115,7 +117,7 @@ class _Transaction:
     is_ordered: bool = False
     replaces: TransactionId | None = None
     asked_first: frozenset[int] = frozenset()
-    """Shards that were silent when this attempt began: nobody else is asked before they have voted."""
+    """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
     phase: _Phase = _Phase.PAUSING
     phase_ends_us: int = 0
     resend_us: int = 0
@@ -157,6 +159,12 @@ class Coordinator:
         """Shards that the driver does not hear, and that have not answered since it said so."""
         self._suspected: frozenset[int] = frozenset()
         """Those it has named last."""
+        self._late: set[int] = set()
+        """Shards that have said nothing since a vote of theirs was late."""
+        self._heard_us: dict[int, int] = {}
+        """By shard, when it has answered last."""
+        self._vote_us: dict[int, int] = {}
+        """By shard, about the longest that its last votes took, of those that waited for no lock."""
         self._settled = -1
         """The version of what was known when `settle` was called last."""
         self._messages: list[tuple[int, Prepare | Commit | Abort]] = []
@@ -236,6 +244,8 @@ class Coordinator:
         """A participant answers. Answers to past attempts are ignored."""
         if message.shard in self._silent and (type(message) is not Refused or message.reason != Refusal.NOT_SERVING):
             self._silent -= {message.shard}
+        self._heard_us[message.shard] = self.now_us
+        self._late.discard(message.shard)
         transaction = self._by_id.get(message.id)
         if transaction is None:
             return
@@ -289,6 +299,8 @@ class Coordinator:
         transaction.started_ts = self.now_us
         transaction.phase = _Phase.PREPARING
         transaction.asked_first = self._silent.intersection(transaction.parts)
+        if self._late and not transaction.is_ordered and not transaction.asked_first:
+            transaction.asked_first = frozenset(self._late.intersection(transaction.parts))
         patience = ORDERED_PATIENCE if self._waits_in_queues(transaction) else 1
         transaction.phase_ends_us = self.now_us + self.prepare_timeout_us * patience + transaction.patience_us
         transaction.votes, transaction.committed = {}, set()
@@ -335,6 +347,9 @@ class Coordinator:
         if transaction.phase is not _Phase.PREPARING or vote.shard in transaction.votes:
             return
         transaction.votes[vote.shard] = vote
+        if not transaction.is_ordered:
+            before_us = self._vote_us.get(vote.shard, 0)
+            self._vote_us[vote.shard] = max(self.now_us - transaction.started_ts, before_us * 7 // 8)
         if len(transaction.votes) == len(transaction.parts):
             self._commit(transaction)
         elif self._waits_in_queues(transaction) or vote.shard in transaction.asked_first:
@@ -459,6 +474,11 @@ class Coordinator:
                 if self.hears(transaction.parts):
                     self._wait_longer(transaction)
             self._attempt(transaction)
+        elif late := self._late_shards(transaction):
+            self._late.update(late)
+            self._abort(transaction)
+            del self._by_id[transaction.id]  # nothing has failed: a tentative one goes on, too
+            self._attempt(transaction)
         elif now_us >= transaction.resend_us:
             if transaction.phase is _Phase.PREPARING:
                 self._send_prepares(transaction)
@@ -466,6 +486,20 @@ class Coordinator:
                     self._send_prepare(transaction, shard)
             elif transaction.phase is _Phase.COMMITTING:
                 self._send_commits(transaction)
+
+    def _late_shards(self, transaction: _Transaction) -> list[int]:
+        """Those that should have voted long ago, and have said nothing at all, while others are prepared."""
+        may_take_long = transaction.is_ordered or bool(transaction.asked_first) or transaction.patience_us > 0
+        waited_us = self.now_us - transaction.started_ts
+        if transaction.phase is not _Phase.PREPARING or not transaction.votes or may_take_long:
+            return []
+        return [
+            shard
+            for shard, vote_us in self._vote_us.items()
+            if shard in transaction.parts
+            and shard not in transaction.votes
+            and min(waited_us, self.now_us - self._heard_us[shard]) >= max(self.resend_after_us, LATE_FACTOR * vote_us)
+        ]
 
     def _wait_longer(self, transaction: _Transaction) -> None:
         """All leaders are there, but slow, as on machines with too much to do: the next attempt has more time, or it

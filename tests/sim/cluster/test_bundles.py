@@ -126,3 +126,17 @@ def test_nothing_is_kept_of_equal_requests_that_were_answered_one_by_one(world: 
     world.participant(3).unlock("somebody")
     world.run(200)
     assert [replies(client) for client in clients] == [[1]] * 5 and not under_way
+
+
+def test_a_node_that_hangs_does_not_hold_back_the_other_shards_until_it_is_suspected(world: SpreadWorld) -> None:
+    """That takes 0.3 s, and what waits for its vote is prepared there."""
+    world.ask(1, "MSET a 0 b 0 c 0")
+    world.node(3).pause()
+    unlucky = world.send(1, "MSET a 1 b 1 c 1")
+    world.run(5)
+    other = world.send(2, "MSET {b}x 1 {c}x 1")
+    world.run(120)
+    assert (replies(unlucky), replies(other)) == ([], ["OK"])
+    world.node(3).resume()
+    world.run(50)
+    assert replies(unlucky) == ["OK"]
