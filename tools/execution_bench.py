@@ -10,8 +10,8 @@ holds up everything that goes from node to node.
 * `share`: from none to all of the transactions go over several shards.
 * `skew`: how much some keys are preferred to others.
 
-Prints a line of JSON per pair of measurements. Retries are attempts beyond the first, per transaction over several
-shards.
+Prints a line of JSON per pair of measurements. `conflicts` is the share of two-phase commits that were aborted for a
+lock and tried again, `bundled` how many transactions of clients the others had on average.
 """
 
 import argparse
@@ -44,6 +44,7 @@ CROSS_SHARD_KEYS = 4
 Names = list[list[bytes]]
 Next = Callable[[], tuple[bytes, int]]
 """Draws a request, and says how many replies it has."""
+COUNTERS = ("coordinated_attempts", "coordinated_conflicts", "bundles_committed", "bundled_requests")
 EXECUTIONS = ("speculative", "synchronous")
 
 
@@ -185,10 +186,10 @@ class Load:
 
 def counters(cluster: Cluster) -> dict[str, float]:
     """What the nodes have counted so far, and their processor time in seconds."""
-    found = dict.fromkeys(("coordinated_transactions", "coordinated_attempts", "coordinated_conflicts", "cpu"), 0.0)
+    found = dict.fromkeys((*COUNTERS, "cpu"), 0.0)
     for node in cluster.nodes:
         info = node.client().info("mako")
-        for field in list(found)[:3]:
+        for field in COUNTERS:
             found[field] += info[field]
         assert node.process is not None
         found["cpu"] += cpu_seconds(node.process.pid)
@@ -210,7 +211,6 @@ def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: N
     finally:
         load.close()
     used = {field: after[field] - before[field] for field in after}
-    begun = max(1.0, used["coordinated_transactions"])
     latencies = sorted(load.single + load.across) or [0.0]
     across = sorted(load.across) or [0.0]
     return {
@@ -218,8 +218,8 @@ def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: N
         "median_ms": round(1000 * latencies[len(latencies) // 2], 1),
         "p99_ms": round(1000 * latencies[len(latencies) * 99 // 100], 1),
         "across_median_ms": round(1000 * across[len(across) // 2], 1),
-        "conflicts": round(used["coordinated_conflicts"] / begun, 3),
-        "retries": round(max(0.0, used["coordinated_attempts"] / begun - 1), 3),
+        "conflicts": round(used["coordinated_conflicts"] / max(1.0, used["coordinated_attempts"]), 3),
+        "bundled": round(used["bundled_requests"] / max(1.0, used["bundles_committed"]), 1),
         "failed": load.failed,
         "cpu_us": round(1e6 * used["cpu"] / len(latencies)),
     }
