@@ -237,10 +237,12 @@ class SubmitSeries(Wire, tag=26):
     """The first argument of all commands, the second, …"""
     after_ts: int
     """As in `Part`; 0 where there is one group."""
+    takes_parts: bool = False
+    """Whether some of them may be answered together, and others not."""
 
 
 class SeriesSubmitted(Wire, tag=27):
-    """The final answers to a `SubmitSeries` that was run as a whole. Otherwise there is one to each request, as to a
+    """The final answers to requests of a `SubmitSeries` that were run together. To any other there is one as to a
     `Submit`."""
 
     incarnation: int
@@ -254,6 +256,9 @@ class SeriesSubmitted(Wire, tag=27):
     """How long all commands took."""
     missed: int
     """How many replies are null."""
+    sessions: list[int] = field(default_factory=list)
+    sequences: list[int] = field(default_factory=list)
+    """Whose requests they are, if they are a part; else empty."""
 
 
 class Followed(Wire, tag=40):

@@ -153,7 +153,7 @@ class ShardReplica(LogOwner):
     def look(self) -> Participant | None:
         """The participant if transactions may run in place now: nobody else can have been elected."""
         participant = self.participant
-        if participant is None or not self.is_serving() or participant.is_synchronous or not self.has_lease():
+        if participant is None or not self.is_serving() or not self.has_lease():
             return None
         self.serving = participant
         return participant

@@ -58,7 +58,7 @@ from makoredis.txn.output import Output, Reply, Turned
 from makoredis.txn.participant import RESOLVE_AFTER_US, Participant
 from makoredis.txn.pending import PendingTransaction
 from makoredis.txn.replica import Replica
-from makoredis.txn.requests import RequestRecord
+from makoredis.txn.requests import JointAnswers, RequestRecord
 
 GIVE_UP_AFTER_US = 30_000_000
 """A transaction over several shards that has no outcome by then is answered with an error: about as long as a command
@@ -90,6 +90,14 @@ class Final:
     record: TransactionRecord
     origin: int
     """The client of this node that had it run in place; 0: another's."""
+
+
+@record
+class Logged:
+    """What a shard's log says that clients of this node were answered, whose requests were one transaction."""
+
+    answers: JointAnswers
+    ts: int
 
 
 class Shards:
@@ -139,7 +147,7 @@ class Shards:
         self._now = 0.0
         self._started_us = 0
         """What the wall clock showed when the monotonic one showed 0."""
-        self._results: list[Reply | Finished] = []
+        self._results: list[Reply | Finished | Logged] = []
         self._turned: list[Ticket] = []
         self._voided: list[Gate] = []
         self._reported: list[Final] = []
@@ -287,7 +295,7 @@ class Shards:
         if replica.participant is not None and replica.is_serving():
             replica.participant.submit(None, part)
 
-    def take_results(self) -> list[Reply | Finished]:
+    def take_results(self) -> list[Reply | Finished | Logged]:
         """Answers for clients of this node."""
         results, self._results = self._results, []
         return results
@@ -468,14 +476,10 @@ class Shards:
         for record_ in early:
             request, others = record_.request, record_.others
             if request is not None and request.incarnation == self.incarnation:
-                self._note_answer(request.session, request.sequence, request.reply, record_.ts)
+                ticket = Ticket(self.node, self.incarnation, request.session, request.sequence, ANY_ATTEMPT)
+                self._results.append(Reply(ticket, request.reply, record_.ts))
             if others is not None and others.incarnation == self.incarnation:
-                for session, sequence, reply in zip(others.sessions, others.sequences, others.replies):
-                    self._note_answer(session, sequence, reply, record_.ts)
-
-    def _note_answer(self, session: int, sequence: int, reply: bytes, ts: int) -> None:
-        ticket = Ticket(self.node, self.incarnation, session, sequence, ANY_ATTEMPT)
-        self._results.append(Reply(ticket, reply, ts))
+                self._results.append(Logged(others, record_.ts))
 
     def _tell_commits(self) -> bool:
         has_news = False

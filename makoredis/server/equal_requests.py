@@ -1,11 +1,12 @@
 """Equal requests of many sessions, taken together (`makoredis.server.series`)."""
 
 from collections.abc import Container, Iterable, Iterator, Sequence
-from itertools import chain, compress
+from itertools import accumulate, chain
 from math import ceil
 from operator import itemgetter
 from typing import Final
 
+from makoredis.base.record import changed
 from makoredis.cluster.messages import SubmitSeries
 from makoredis.server.request import ForwardKind, Request
 from makoredis.server.session import Session, Work
@@ -93,10 +94,9 @@ class Series:
 
     def of_sessions(self, places: Sequence[int]) -> "Series":
         """What some of the sessions have sent, by their places in `sessions`."""
-        wanted = set(places)
-        flags = [place in wanted for place, count in enumerate(self.counts) for _ in range(count)]
-        columns = None if self.columns is None else [list(compress(column, flags)) for column in self.columns]
-        requests = None if self._requests is None else list(compress(self._requests, flags))
+        commands = commands_at(places, self.counts)
+        columns = None if self.columns is None else [[column[at] for at in commands] for column in self.columns]
+        requests = None if self._requests is None else [self._requests[at] for at in commands]
         sessions = [self.sessions[place] for place in places]
         return Series(self.name, sessions, [self.counts[place] for place in places], columns, requests)
 
@@ -119,7 +119,7 @@ class Series:
         """What another node is asked; for the arguments see there."""
         first, names = self.sessions[0], [session.id for session in self.sessions]
         columns = [list(column) for column in self.columns or ()]
-        described = (self.counts, first.database, first.protocol, self.name, columns, after_ts)
+        described = (self.counts, first.database, first.protocol, self.name, columns, after_ts, shard != 0)
         return SubmitSeries(shard, term, incarnation, names, sequences, *described)
 
 
@@ -156,6 +156,26 @@ def by_command(
         else:
             items.append(item)
     return found, left
+
+
+def commands_at(places: Sequence[int], counts: Sequence[int]) -> Sequence[int]:
+    """Where the commands of some sessions are among those of all, who have sent so many each."""
+    if counts.count(1) == len(counts):
+        return places
+    ends = list(accumulate(counts))
+    return [at for place in places for at in range(ends[place] - counts[place], ends[place])]
+
+
+def part_of(message: SubmitSeries, places: Sequence[int]) -> SubmitSeries:
+    """What some of its sessions have sent."""
+    commands = commands_at(places, message.counts)
+    return changed(
+        message,
+        sessions=[message.sessions[place] for place in places],
+        sequences=[message.sequences[place] for place in places],
+        counts=[message.counts[place] for place in places],
+        columns=[[column[at] for at in commands] for column in message.columns],
+    )
 
 
 def requests_in(message: SubmitSeries) -> Iterator[tuple[int, int, list[list[bytes]]]]:

@@ -6,8 +6,8 @@
    gate opens, at once if there is none. If the gate is void, the transaction has to be submitted, under the same name:
    perhaps it was chosen after all.
 
-Reads need the leader's lease, which is the driver's to look at. Speculative execution only: with synchronous execution
-locks are held until what they are for is durable, and whoever reads waits for them.
+Reads need the leader's lease, which is the driver's to look at. With synchronous execution `commit` locks the keys
+until the entry is chosen, so whoever wants them meanwhile has to be submitted, and waits.
 """
 
 from collections.abc import Sequence
@@ -16,14 +16,13 @@ from typing import TYPE_CHECKING
 
 from makoredis.data.access import Access
 from makoredis.txn.gate import Gate, JointGate
+from makoredis.txn.locks import Name
 from makoredis.txn.messages import KeyLock
+from makoredis.txn.pending import PendingTransaction
 from makoredis.txn.requests import JointAnswers, RequestRecord
 
 if TYPE_CHECKING:
     from makoredis.txn.participant import Participant
-
-Name = tuple[int, bytes]
-"""Database and key."""
 
 
 class InPlace:
@@ -46,8 +45,12 @@ class InPlace:
             for _, key in names:
                 if shard_of(key) != shard:
                     return False
-        locks = participant.locks
-        return not locks or not locks.is_blocked([KeyLock(*name, is_exclusive) for name in names])
+        return not self.locked(names, is_exclusive=is_exclusive)
+
+    def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
+        """Those of them that somebody holds or waits for."""
+        locks = self.participant.locks
+        return locks.blocked_keys(names, is_exclusive=is_exclusive) if locks else []
 
     def commit(
         self, names: Sequence[Name], request: RequestRecord | None = None, others: JointAnswers | None = None
@@ -60,6 +63,8 @@ class InPlace:
         """
         participant = self.participant
         item = participant.execute(self.access, participant.pending.seen_on(names), request, others)
+        if participant.is_synchronous:
+            self._lock(item, names)
         if item.vector:
             return participant.gate_of_item(item)
         if self.entry_gate is None:
@@ -67,19 +72,21 @@ class InPlace:
         item.gate = self.entry_gate
         return item.gate
 
-    def depends_on_log(self, names: Sequence[Name]) -> bool:
-        """Whether what is to be run on these will depend on nothing but its place in the log: nothing that it may see
-        waits for other shards. Only then it is run for several clients, so that none waits on another's account."""
-        pending = self.participant.pending
-        return not pending.has_bound or not any(item.vector for item in pending.seen_on(names))
+    def _lock(self, item: PendingTransaction, names: Sequence[Name]) -> None:
+        written = {effect.key for effect in item.record.effects}
+        is_locked = self.participant.locks.try_lock(item, [KeyLock(db, key, key in written) for db, key in names])
+        assert is_locked, "they were free"
+        item.lock_owner = item
 
-    def may_run_first(
-        self, names: Sequence[Name], incarnation: int, sessions: Sequence[int], sequences: Sequence[int]
-    ) -> bool:
-        """Whether requests of another node's clients, asked for the first time, may run together now. They are free.
-        What is asked again is submitted."""
-        is_new = self.participant.asked.has_none_of(incarnation, sessions, sequences)
-        return is_new and self.depends_on_log(names)
+    def awaited_shards(self, names: Sequence[Name]) -> dict[Name, frozenset[int]]:
+        """Of the keys that show unfinished work of other shards, of which. Only those that wait for the same shards are
+        run for several clients together, so that no client waits on another's account for a shard that is down."""
+        pending = self.participant.pending
+        return pending.awaited_shards(names) if pending.has_bound else {}
+
+    def may_run_first(self, incarnation: int, sessions: Sequence[int], sequences: Sequence[int]) -> bool:
+        """Whether requests of another node's clients are asked for the first time; else they are submitted."""
+        return self.participant.asked.has_none_of(incarnation, sessions, sequences)
 
     def run_first(self, names: Sequence[Name], answers: JointAnswers, after_ts: int) -> Gate | None:
         """Takes what they did, or have seen. Returns the gate of all their answers; None if these need not wait.

@@ -10,16 +10,21 @@ from collections.abc import Hashable, Iterable, Sequence
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.messages import KeyLock
 
+Name = tuple[int, bytes]
+"""Database and key."""
+
 
 class _Claim:
     """Who wants what, numbered in order of arrival."""
 
-    __slots__ = ("number", "owner", "wanted")
+    __slots__ = ("keys", "number", "owner", "wanted")
 
-    def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock]) -> None:
+    def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock], keys: "list[_Key]") -> None:
         self.number = number
         self.owner = owner
         self.wanted = wanted
+        self.keys = keys
+        """One for each of `wanted`."""
 
 
 class _Key:
@@ -28,36 +33,40 @@ class _Key:
     __slots__ = ("exclusive_waiters", "holders", "waiters")
 
     def __init__(self) -> None:
-        self.holders: dict[Hashable, bool] = {}
-        self.waiters: dict[Hashable, bool] = {}
+        self.holders: dict[_Claim, bool] = {}
+        self.waiters: dict[_Claim, bool] = {}
         """In order of arrival."""
         self.exclusive_waiters = 0
 
     def is_taken(self, is_exclusive: bool) -> bool:
         """Whether a holder is in the way."""
         holders = self.holders
-        return bool(holders) and (is_exclusive or any(holders.values()))
+        return len(holders) > 0 and (is_exclusive or True in holders.values())
 
     def has_queue(self, is_exclusive: bool) -> bool:
         """Whether somebody who waits would be passed."""
         return bool(self.waiters) if is_exclusive else self.exclusive_waiters > 0
 
-    def is_first(self, owner: Hashable, is_exclusive: bool) -> bool:
+    def is_blocked(self, is_exclusive: bool) -> bool:
+        """Whether either is so."""
+        return self.is_taken(is_exclusive) or self.has_queue(is_exclusive)
+
+    def is_first(self, claim: _Claim, is_exclusive: bool) -> bool:
         """Whether nobody is in the way of this one in the queue."""
         for other, other_exclusive in self.waiters.items():
-            if other == owner:
+            if other is claim:
                 return True
             if is_exclusive or other_exclusive:
                 return False
         return True
 
-    def next_ones(self) -> list[Hashable]:
+    def next_ones(self) -> list[_Claim]:
         """Those at the front of the queue: one that wants it alone, or all that share."""
-        front: list[Hashable] = []
-        for owner, is_exclusive in self.waiters.items():
+        front: list[_Claim] = []
+        for claim, is_exclusive in self.waiters.items():
             if front and is_exclusive:
                 break
-            front.append(owner)
+            front.append(claim)
             if is_exclusive:
                 break
         return front
@@ -73,7 +82,7 @@ class LockTable:
     def __init__(self) -> None:
         self._held: dict[Hashable, _Claim] = {}
         self._waiting: dict[Hashable, _Claim] = {}
-        self._keys: dict[tuple[int, bytes], _Key] = {}
+        self._keys: dict[Name, _Key] = {}
         self._areas: dict[tuple[int, int], _Key] = {}
         """Runs of positions; few, and most of the time none."""
         self._arrivals = 0
@@ -102,21 +111,25 @@ class LockTable:
 
     def is_blocked(self, wanted: Sequence[KeyLock]) -> bool:
         """Whether `try_lock` would fail."""
-        if not self._held and not self._waiting:
-            return False
-        return not self._is_free(wanted) or any(self._would_pass(lock) for lock in wanted)
+        return len(self) > 0 and any(self._is_blocked(lock) for lock in wanted)
 
     def blocked(self, wanted: Iterable[KeyLock]) -> list[KeyLock]:
         """Those for which it would."""
-        return [lock for lock in wanted if self.is_blocked([lock])]
+        return [lock for lock in wanted if self._is_blocked(lock)]
+
+    def blocked_keys(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
+        """The same for single keys, without a lock's being made for each."""
+        if self._areas:
+            return [name for name in names if self._is_blocked(KeyLock(*name, is_exclusive))]
+        keys = self._keys
+        return [name for name in names if name in keys and keys[name].is_blocked(is_exclusive)]
 
     def wait(self, owner: Hashable, wanted: Sequence[KeyLock]) -> None:
         """Queues; a later `release` returns the owner when it has its locks."""
-        self._waiting[owner] = self._claim(owner, wanted)
-        for lock in wanted:
-            key = self._key(lock)
-            was_exclusive = key.waiters.get(owner, False)
-            key.waiters[owner] = was_exclusive or lock.is_exclusive
+        claim = self._waiting[owner] = self._claim(owner, wanted)
+        for lock, key in zip(wanted, claim.keys):
+            was_exclusive = key.waiters.get(claim, False)
+            key.waiters[claim] = was_exclusive or lock.is_exclusive
             key.exclusive_waiters += lock.is_exclusive and not was_exclusive
 
     def waiting(self) -> list[Hashable]:
@@ -125,74 +138,85 @@ class LockTable:
 
     def release(self, owner: Hashable) -> list[Hashable]:
         """Gives up locks, or the place in the queue. Returns who has got its locks by that, in order."""
-        claims = [self._held.pop(owner, None), self._waiting.pop(owner, None)]
-        wanted = [lock for claim in claims if claim is not None for lock in claim.wanted]
-        for lock in wanted:
-            key = self._key(lock)
-            key.holders.pop(owner, None)
-            key.exclusive_waiters -= key.waiters.pop(owner, False)
-        if not self._waiting:
-            self._drop(wanted)
-            return []
-        granted = self._grant_waiting(wanted)
-        self._drop(wanted)
+        claim = self._held.pop(owner, None)
+        if claim is not None:
+            for key in claim.keys:
+                key.holders.pop(claim, None)
+        else:
+            claim = self._waiting.get(owner)
+            if claim is None:
+                return []
+            self._leave_queues(claim)
+        granted = self._grant_waiting(claim) if self._waiting else []
+        self._drop(claim)
         return granted
 
     def _claim(self, owner: Hashable, wanted: Sequence[KeyLock]) -> _Claim:
+        assert owner not in self._held and owner not in self._waiting, "all locks are taken at once"
         self._arrivals += 1
-        return _Claim(self._arrivals, owner, wanted)
+        return _Claim(self._arrivals, owner, wanted, [self._key(lock) for lock in wanted])
 
     def _key(self, lock: KeyLock) -> _Key:
-        if lock.key is None:
+        word = lock.key
+        if word is None:
             return self._areas.setdefault((lock.first, lock.last), _Key())
-        name = (lock.db, lock.key)
-        key = self._keys.get(name)
-        if key is None:
-            key = self._keys[name] = _Key()
-        return key
+        return self._keys.setdefault((lock.db, word), _Key())
 
-    def _drop(self, wanted: Iterable[KeyLock]) -> None:
-        """Forgets keys that nobody wants any more."""
-        for lock in wanted:
-            if lock.key is not None:
-                key = self._keys.get((lock.db, lock.key))
-                if key is not None and not key.holders and not key.waiters:
-                    del self._keys[lock.db, lock.key]
-            else:
-                area = self._areas.get((lock.first, lock.last))
-                if area is not None and not area.holders and not area.waiters:
-                    del self._areas[lock.first, lock.last]
+    def _grant(self, claim: _Claim) -> None:
+        self._held[claim.owner] = claim
+        for lock, key in zip(claim.wanted, claim.keys):
+            key.holders[claim] = lock.is_exclusive or key.holders.get(claim, False)
 
-    def _grant_waiting(self, released: Sequence[KeyLock]) -> list[Hashable]:
+    def _leave_queues(self, claim: _Claim) -> None:
+        del self._waiting[claim.owner]
+        for key in claim.keys:
+            key.exclusive_waiters -= key.waiters.pop(claim, False)
+
+    def _drop(self, claim: _Claim) -> None:
+        """Forgets those of its keys that nobody wants any more."""
+        for lock, key in zip(claim.wanted, claim.keys):
+            if not key.holders and not key.waiters:
+                word = lock.key
+                if word is None:
+                    self._areas.pop((lock.first, lock.last), None)
+                else:
+                    self._keys.pop((lock.db, word), None)
+
+    def _grant_waiting(self, released: _Claim) -> list[Hashable]:
         granted: list[Hashable] = []
         for claim in self._candidates(released):
-            if self._is_free(claim.wanted) and self._is_next(claim):
-                del self._waiting[claim.owner]
-                for lock in claim.wanted:
-                    key = self._key(lock)
-                    key.exclusive_waiters -= key.waiters.pop(claim.owner, False)
+            if self._is_free(claim) and self._is_next(claim):
+                self._leave_queues(claim)
                 self._grant(claim)
                 granted.append(claim.owner)
         return granted
 
-    def _candidates(self, released: Sequence[KeyLock]) -> list[_Claim]:
+    def _candidates(self, released: _Claim) -> list[_Claim]:
         """Who may have something from a release, in order of arrival."""
-        is_wide = any(lock.key is None for lock in released)
-        if is_wide or (self._areas and any(area.waiters for area in self._areas.values())):
+        if self._areas and (
+            any(lock.key is None for lock in released.wanted) or any(area.waiters for area in self._areas.values())
+        ):
             return list(self._waiting.values())
-        owners = {owner for lock in released for owner in self._key(lock).next_ones()}
-        return sorted((self._waiting[owner] for owner in owners), key=_number)
+        return sorted({claim for key in released.keys if key.waiters for claim in key.next_ones()}, key=_number)
+
+    def _is_free(self, claim: _Claim) -> bool:
+        """Whether no holder is in its way."""
+        for lock, key in zip(claim.wanted, claim.keys):
+            is_exclusive = lock.is_exclusive
+            if key.is_taken(is_exclusive) or any(other.is_taken(is_exclusive) for other in self._overlapping(lock)):
+                return False
+        return True
 
     def _is_next(self, claim: _Claim) -> bool:
         """Whether granting it passes nobody that has waited longer."""
-        for lock in claim.wanted:
+        for lock, key in zip(claim.wanted, claim.keys):
             if lock.key is None:
                 if self._is_awaited_before(claim, lock):
                     return False
-            elif not self._key(lock).is_first(claim.owner, lock.is_exclusive) or any(
-                (lock.is_exclusive or is_exclusive) and self._waiting[owner].number < claim.number
-                for area in self._areas_over(lock)
-                for owner, is_exclusive in area.waiters.items()
+            elif not key.is_first(claim, lock.is_exclusive) or any(
+                (lock.is_exclusive or is_exclusive) and other.number < claim.number
+                for area in self._overlapping(lock)
+                for other, is_exclusive in area.waiters.items()
             ):
                 return False
         return True
@@ -207,50 +231,32 @@ class LockTable:
                     return True
         return False
 
-    def _areas_over(self, lock: KeyLock) -> list[_Key]:
-        """The runs of positions that share keys with a lock."""
+    def _is_blocked(self, lock: KeyLock) -> bool:
+        """Whether a newcomer with this lock would meet a holder, or pass somebody who waits."""
+        word = lock.key
+        if word is not None:
+            key = self._keys.get((lock.db, word))
+            if key is not None and key.is_blocked(lock.is_exclusive):
+                return True
+            if not self._areas:
+                return False
+        return any(other.is_blocked(lock.is_exclusive) for other in self._overlapping(lock))
+
+    def _overlapping(self, lock: KeyLock) -> list[_Key]:
+        """The runs of positions that share keys with a lock; and, if that is of such a run, the keys in it."""
+        word = lock.key
+        if word is None:
+            areas = [area for (first, last), area in self._areas.items() if first <= lock.last and last >= lock.first]
+            return areas + [key for name, key in self._keys.items() if lock.covers(*name)]
         if not self._areas:
             return []
-        if lock.key is None:
-            return [area for (first, last), area in self._areas.items() if first <= lock.last and last >= lock.first]
         is_in_run = lock.db != SLOT_TABLE_DB
-        position = position_of(lock.key)
+        position = position_of(word)
         return [
             area
             for (first, last), area in self._areas.items()
             if (first == 0 and last == POSITION_MAX) or (is_in_run and first <= position <= last)
         ]
-
-    def _would_pass(self, lock: KeyLock) -> bool:
-        """Whether somebody waits that a newcomer with this lock would be in the way of."""
-        if any(area.has_queue(lock.is_exclusive) for area in self._areas_over(lock)):
-            return True
-        if lock.key is None:
-            return any(
-                key.waiters and (lock.is_exclusive or key.exclusive_waiters) and lock.covers(*name)
-                for name, key in self._keys.items()
-            )
-        key = self._keys.get((lock.db, lock.key))
-        return key is not None and key.has_queue(lock.is_exclusive)
-
-    def _grant(self, claim: _Claim) -> None:
-        self._held[claim.owner] = claim
-        for lock in claim.wanted:
-            holders = self._key(lock).holders
-            holders[claim.owner] = holders.get(claim.owner, False) or lock.is_exclusive
-
-    def _is_free(self, wanted: Sequence[KeyLock]) -> bool:
-        for lock in wanted:
-            if any(area.is_taken(lock.is_exclusive) for area in self._areas_over(lock)):
-                return False
-            if lock.key is None:
-                if any(key.is_taken(lock.is_exclusive) and lock.covers(*name) for name, key in self._keys.items()):
-                    return False
-            else:
-                key = self._keys.get((lock.db, lock.key))
-                if key is not None and key.is_taken(lock.is_exclusive):
-                    return False
-        return True
 
 
 def _overlap(one: KeyLock, other: KeyLock) -> bool:

@@ -22,6 +22,8 @@ from makoredis.txn.request_table import RequestTable
 from makoredis.txn.requests import RequestRecord
 from makoredis.txn.vectors import Vector, join, join_into
 
+NO_SHARDS: frozenset[int] = frozenset()
+
 
 class PendingTransaction:
     """One transaction in the leader's memory."""
@@ -38,6 +40,8 @@ class PendingTransaction:
         """
         self.record = record
         self.vector = vector
+        self.shards = frozenset([shard for shard, _ in vector]) if vector else NO_SHARDS
+        """Those in its vector."""
         self.index = index
         self.origin = origin
         self.is_told = is_told
@@ -145,6 +149,21 @@ class PendingList:
             return list(seen.values())
         plain = max((position for position, item in seen.items() if not item.vector), default=0)
         return [item for position, item in sorted(seen.items()) if item.vector or position == plain]
+
+    def awaited_shards(self, names: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes], frozenset[int]]:
+        """Of those keys on which something shows that depends on other shards, on which."""
+        found: dict[tuple[int, bytes], frozenset[int]] = {}
+        if self.barrier is None and not self.handovers:
+            for name in names:
+                writer = self.writers.get(name)
+                if writer is not None and writer.vector:
+                    found[name] = writer.shards
+            return found
+        for name in names:
+            shards = frozenset([shard for item in self.seen_on([name]) for shard in item.shards])
+            if shards:
+                found[name] = shards
+        return found
 
     def _handovers_of(self, keys: Iterable[bytes]) -> list[PendingTransaction]:
         """By which some of these keys came here or left."""

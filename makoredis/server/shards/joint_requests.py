@@ -1,25 +1,25 @@
 """Equal commands of many clients for a shard that another node leads: one message, and mostly one answer. And pipelines
 for several shards: one transaction over them.
 
-To each client it is a request of its own, under its own name. While all goes well nothing is kept for any of them. As
-soon as one has to be looked at by itself (its client has sent more, the leader is gone, or answers them one by one) all
-are spread: each has its place among its session's replies then, and is one of `Requests.waiting` like any other.
+To each client it is a request of its own, under its own name. While all goes well nothing is kept for any of them. One
+that the leader answers by itself is *taken out*: it has its place among its session's replies then, and is one of
+`Requests.waiting` like any other. If a client has sent more, or the leader is gone, all are (`spread`).
 
 The leader's side is in `makoredis.server.shards.series`.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from itertools import accumulate, compress
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import wire_encode
 from makoredis.cluster.messages import SeriesSubmitted
-from makoredis.cluster.shards import Ticket
+from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
 from makoredis.server.equal_requests import MESSAGE_COMMANDS_MAX, Series, request_of
 from makoredis.server.request import INTERNAL_ERROR, NO_LEADER, ForwardKind
 from makoredis.server.routes import Route
-from makoredis.server.session import SEVERAL_SHARDS, Held
+from makoredis.server.session import SEVERAL_SHARDS, Held, Session
 from makoredis.server.shards.accounts import NULLS
 from makoredis.server.shards.operations import RunSeries, decode_ran
 from makoredis.txn.coordinator import Finished, Verdict
@@ -63,15 +63,14 @@ def _number(series: Series, joint: "JointRequest | JointTransaction", shard: int
     return after_ts
 
 
-def _answer(series: Series, replies: Iterable[bytes], ts: int) -> None:
-    """Hands out what sessions are answered that wait for nothing else."""
-    for session, data in zip(series.sessions, replies):
-        session.joint = None
-        if session.closed_reason is None:
-            if ts > session.seen_ts:
-                session.seen_ts = ts
-            session.out.append(data)
-            session.want_flush()
+def _answer(session: Session, data: bytes, ts: int) -> None:
+    """Hands out what a session is answered that waits for nothing else."""
+    session.joint = None
+    if session.closed_reason is None:
+        if ts > session.seen_ts:
+            session.seen_ts = ts
+        session.out.append(data)
+        session.want_flush()
 
 
 class JointRequest:
@@ -93,27 +92,50 @@ class JointRequest:
         self.since = since
         self.sequences: list[int] = []
         """The number of each session's request."""
-        self.is_spread = False
+        self.is_divided = False
+        """Whether it is known that no answer to all of them will come."""
+        self.left: dict[int, list[list[bytes]]] | None = None
+        """By session, the commands of those that still wait here; None: all do."""
+
+    def name(self) -> tuple[int, int]:
+        """Session and sequence of the first request."""
+        return self.series.sessions[0].id, self.sequences[0]
+
+    def leave(self, session: Session) -> list[list[bytes]]:
+        """A session waits here no longer. Returns its commands."""
+        if self.left is None:
+            self.left = {each.id: commands for each, commands in self.series.by_session()}
+        session.joint = None
+        commands = self.left.pop(session.id)
+        self.forget_if_over()
+        return commands
+
+    def forget_if_over(self) -> None:
+        """It is under way as long as somebody waits here, or an answer to all may come."""
+        if self.is_divided and self.left == {}:
+            self.requests.joint.under_way.pop(self.name(), None)
+
+    def take_out(self, session: Session) -> None:
+        """Has a session wait by itself."""
+        commands = self.leave(session)
+        if session.closed_reason is None:
+            self.route.calls += len(commands)
+            held = session.hold_place(Gate(0), request_of(session, session.sequence, commands, ForwardKind.SINGLE))
+            outstanding = self.requests.await_batch(session, held, self.shard, self.since)
+            outstanding.asked, outstanding.attempt = self.asked, 1
 
     def spread(self) -> None:
         """Has each session wait by itself."""
-        if self.is_spread:
-            return
-        self.is_spread = True
         for session in self.series.sessions:
-            session.joint = None
-        for (session, commands), sequence in zip(self.series.by_session(), self.sequences):
-            if session.closed_reason is None:
-                self.route.calls += len(commands)
-                held = session.hold_place(Gate(0), request_of(session, sequence, commands, ForwardKind.SINGLE))
-                outstanding = self.requests.await_batch(session, held, self.shard, self.since)
-                outstanding.asked, outstanding.attempt = self.asked, 1
+            if session.joint is self:
+                self.take_out(session)
 
     def answer(self, message: SeriesSubmitted) -> None:
-        """The leader has run them together, and they are not spread."""
+        """The leader has run them together, and all still wait here."""
         self.route.ran(message.micros / 1e6, self.series.total)
         self.route.missed += message.missed
-        _answer(self.series, message.replies, message.ts)
+        for session, data in zip(self.series.sessions, message.replies):
+            _answer(session, data, message.ts)
 
 
 class JointTransaction:
@@ -165,7 +187,8 @@ class JointTransaction:
         own = [replies[end - count : end] for end, count in zip(ends, self.series.counts)]
         if self.places is None:
             self.route.missed += sum(map(replies.count, NULLS))
-            _answer(self.series, map(b"".join, own), ts)
+            for session, each in zip(self.series.sessions, own):
+                _answer(session, b"".join(each), ts)
             return
         for session, held, each in zip(self.series.sessions, self.places, own):
             if session.closed_reason is None:
@@ -236,8 +259,7 @@ class JointRequests:
         for portion in series.portions():
             joint = JointRequest(requests, route, portion, shard, (leader, term), node.now())
             after_ts = _number(portion, joint, shard)
-            first = portion.sessions[0]
-            self.under_way[first.id, first.sequence] = joint
+            self.under_way[joint.name()] = joint
             message = portion.message(shard, term, shards.incarnation, joint.sequences, after_ts)
             shards.send(NodeId(leader), message)
             requests.server.forwarding.forwarded_count += 1
@@ -334,24 +356,60 @@ class JointRequests:
         return True
 
     def answered(self, message: SeriesSubmitted) -> None:
-        """A leader has run them together."""
-        shards = self.requests.shards
-        if message.incarnation != shards.incarnation:
+        """A leader has run them together, or some of them."""
+        if message.incarnation != self.requests.shards.incarnation:
             return  # an earlier process of this node has asked, whose clients had the same numbers
-        joint = self.under_way.pop((message.session, message.sequence), None)
-        if joint is None:
-            return
-        if not joint.is_spread:
-            joint.answer(message)
-            return
-        for session, sequence, data in zip(joint.series.sessions, joint.sequences, message.replies):
-            ticket = Ticket(shards.node, shards.incarnation, session.id, sequence)
-            self.requests.answered(Reply(ticket, data, message.ts))
+        name, sessions, sequences = (message.session, message.sequence), message.sessions, message.sequences
+        if sessions:
+            self.answered_apart(name)
+        else:
+            joint = self.under_way.pop(name, None)
+            if joint is None:
+                return
+            if joint.left is None:
+                joint.answer(message)
+                return
+            sessions, sequences = [session.id for session in joint.series.sessions], joint.sequences
+        route, count = self._hand_out(sessions, sequences, message.replies, message.ts, 1)
+        if route is not None:
+            route.ran(message.micros / 1e6, count)
+            route.missed += message.missed
+
+    def logged(self, found: Logged) -> None:
+        """A log has their answers, before its leader knows that they are final."""
+        answers = found.answers
+        route, count = self._hand_out(answers.sessions, answers.sequences, answers.replies, found.ts, ANY_ATTEMPT)
+        if route is not None:
+            route.calls += count
+
+    def _hand_out(
+        self, sessions: Sequence[int], sequences: Sequence[int], replies: Sequence[bytes], ts: int, attempt: int
+    ) -> tuple[Route | None, int]:
+        """Answers requests that were run together. Returns what is still to be counted: which command, how often."""
+        shards, by_id = self.requests.shards, self.requests.server.by_id
+        route, count = None, 0
+        for id, sequence, data in zip(sessions, sequences, replies):
+            session = by_id.get(id)
+            joint = None if session is None or session.sequence != sequence else session.joint
+            if session is not None and isinstance(joint, JointRequest):
+                route = joint.route
+                count += len(joint.leave(session))
+                _answer(session, data, ts)
+            elif (id, sequence) in self.requests.waiting:
+                self.requests.answered(Reply(Ticket(shards.node, shards.incarnation, id, sequence, attempt), data, ts))
+        return route, count
 
     def answered_apart(self, name: tuple[int, int]) -> None:
-        """A leader has answered one request by itself. If that is the first of several, no answer to all will come."""
-        if name in self.under_way:
-            self._give_up(name)
+        """A leader has answered a request, and not all of its series. The first one's answer stands for that."""
+        joint = self.under_way.get(name)
+        if joint is not None:
+            joint.is_divided = True
+            joint.forget_if_over()
+
+    def session_closed(self, session: Session) -> None:
+        """A client is gone."""
+        if isinstance(session.joint, JointRequest):
+            session.joint.leave(session)
 
     def end_turn(self) -> None:
         """Each is asked anew by itself where another node leads by now."""

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import wire_encode
 from makoredis.cluster.messages import Submit
-from makoredis.cluster.shards import ANY_ATTEMPT, Shards, Ticket
+from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
 from makoredis.server.request import ANSWER_SECONDS_MAX, NO_LEADER, Request
 from makoredis.server.session import Held, Session
 from makoredis.server.shards.accounts import Accounts
 from makoredis.server.shards.bundles import Bundle, Bundles
-from makoredis.server.shards.joint_requests import NO_ANSWER, JointRequests
+from makoredis.server.shards.joint_requests import NO_ANSWER, JointRequest, JointRequests
 from makoredis.server.shards.keys import Name, locks_on
 from makoredis.server.shards.operations import Run, decode_ran
 from makoredis.txn.coordinator import Finished, Verdict
@@ -296,7 +296,9 @@ class Requests:
         """Hands over what has been answered since the last call. Returns whether there was anything."""
         results = self.shards.take_results()
         for result in results:
-            if isinstance(result.ticket, Bundle):
+            if isinstance(result, Logged):
+                self.joint.logged(result)
+            elif isinstance(result.ticket, Bundle):
                 assert isinstance(result, Finished)
                 self._bundles().finished(result.ticket, result)
             else:
@@ -328,9 +330,9 @@ class Requests:
         outstanding = self.waiting.get(name)
         if outstanding is None:
             session = self.server.by_id.get(ticket.session)
-            if session is None or session.joint is None or ticket.sequence != session.sequence:
+            if session is None or not isinstance(session.joint, JointRequest) or ticket.sequence != session.sequence:
                 return None
-            session.joint.spread()  # asked together with others, it may be answered by itself
+            session.joint.take_out(session)  # asked together with others, it is answered by itself
             outstanding = self.waiting.get(name)
         if outstanding is None:
             return None
@@ -477,6 +479,7 @@ class Requests:
 
     def session_closed(self, session: Session) -> None:
         """A client is gone."""
+        self.joint.session_closed(session)
         for key in [key for key in self.waiting if key[0] == session.id]:
             del self.waiting[key]
         self._redirections.pop(session.id, None)

@@ -1,31 +1,35 @@
 """The fastest path where there are several shards: equal commands for one shard, run together by its leader.
 
-As `makoredis.server.series`, with the same limits, for commands with one key. What several sessions write is one
-transaction if it depends on nothing but its place in the log: then nothing can become of one's without the others'.
-What another node leads goes there together, too (`joint_requests`). Whatever meets a lock, or depends on other shards,
-is left to `Direct`, or run request by request for the other node.
+As `makoredis.server.series`, with the same limits, for commands with one key. What another node leads goes there
+together, too (`joint_requests`). What several sessions write is one transaction. Where transactions over several shards
+are in the way, a series falls into parts:
+
+* Who wants a key that is locked is left to `Direct`, or submitted for the other node, and waits for the lock.
+* The others are one transaction for each set of shards whose unfinished work they see; mostly there is none. So no
+  client waits on another's account for a shard that is down.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.record import wire_encode
+from makoredis.base.record import changed, record, wire_encode
 from makoredis.cluster.messages import SeriesSubmitted, Submit, SubmitSeries
 from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
-from makoredis.server.equal_requests import SERIES_MIN, Series, by_command, requests_in
+from makoredis.server.equal_requests import SERIES_MIN, Series, by_command, part_of, requests_in
 from makoredis.server.routes import Route
-from makoredis.server.session import Session, Work
+from makoredis.server.session import SEVERAL_SHARDS, Session, Work
 from makoredis.server.shards.keys import Name, locks_on
 from makoredis.server.shards.operations import Run
 from makoredis.server.shards.performing import CUT_BYTES
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import Part
 from makoredis.txn.participant import Participant
+from makoredis.txn.pending import NO_SHARDS
 from makoredis.txn.requests import JointAnswers
 from resp.encode import encode_runs
 
@@ -38,6 +42,16 @@ REPLY_BYTES_MAX = 64 * 1024
 Finish = Callable[[Access, Sequence[Any], list[bytes], float], bool]
 """Takes what equal commands have done: their replies, the same encoded for each session, and when they began. False: it
 is to be taken back."""
+
+
+@record
+class Parts:
+    """Sessions of a series, by their places in it."""
+
+    locked: list[int]
+    """They want a key that is."""
+    free: list[list[int]]
+    """The others, by the shards that they will wait for; the fewest first, since later ones may see what these do."""
 
 
 class AnswerElsewhere:
@@ -93,38 +107,44 @@ class ShardSeries:
         first = column[0]
         shard_of = self.direct.router.slots.shard_of
         if column[-1] == first and column.count(first) == len(column):  # often it is one key
-            return () if self._run_in(shard_of(first), route, series, [first]) else everyone
-        owners = {key: shard_of(key) for key in set(column)}
+            return self._run_in(shard_of(first), route, series, [first])
+        owners: dict[bytes, int] = {key: shard_of(key) for key in column}
         shards = set(owners.values())
         if len(shards) == 1:
-            return () if self._run_in(shards.pop(), route, series, list(owners)) else everyone
-        joint = self.direct.router.requests.joint
-        if len(everyone) == 1:
-            return () if joint.coordinate(route, series, owners) else everyone
+            return self._run_in(ShardId(shards.pop()), route, series, list(owners))
         left: list[int] = []
-        wide: list[int] = []
-        by_shard: dict[ShardId, list[int]] = {}
-        end = 0
-        for place, count in enumerate(series.counts):
-            end += count
-            shards = {owners[key] for key in column[end - count : end]}
-            (by_shard.setdefault(shards.pop(), []) if len(shards) == 1 else wide).append(place)
-        for shard, places in by_shard.items():
+        for shard, places in _by_shard(column, series.counts, owners).items():
             part = series.of_sessions(places)
             assert part.columns is not None
-            if not self._run_in(shard, route, part, list(set(part.columns[0]))):
+            if shard != SEVERAL_SHARDS:
+                keys = list(dict.fromkeys(part.columns[0]))
+                left += [places[at] for at in self._run_in(ShardId(shard), route, part, keys)]
+            elif not self.direct.router.requests.joint.coordinate(route, part, owners):
                 left += places
-        if wide and not joint.coordinate(route, series.of_sessions(wide), owners):
-            left += wide
         self.shard = ShardId(0)
         return left
 
-    def _run_in(self, shard: ShardId, route: Route, series: Series, keys: list[bytes]) -> bool:
-        """Has a shard run a series. False: nothing has happened, and each request is to be run by itself."""
+    def _run_in(self, shard: ShardId, route: Route, series: Series, keys: list[bytes]) -> Collection[int]:
+        """Has a shard run a series. Returns whose requests are left, each to be run by itself."""
+        everyone = range(len(series.sessions))
         participant = self._serving(shard)
         if participant is None:
-            return self.direct.router.requests.joint.ask(route, series, shard)
-        return self._owns(participant, keys) and self._run(route, shard, participant, series, keys)
+            return () if self.direct.router.requests.joint.ask(route, series, shard) else everyone
+        if not self._owns(participant, keys):
+            return everyone
+        assert series.columns is not None
+        database = series.sessions[0].database
+        names = [(database, key) for key in keys]
+        parts = _parts(participant, route, names, series.columns[0], series.counts)
+        if parts is None:
+            return () if self._run(route, shard, participant, series, names) else everyone
+        left = parts.locked
+        for places in parts.free:
+            part = series.of_sessions(places)
+            assert part.columns is not None
+            if not self._run(route, shard, participant, part, _names(database, part.columns[0])):
+                left += places
+        return left
 
     def _serving(self, shard: ShardId) -> Participant | None:
         if self.server.node.now() >= self.direct.shards.tick_due:
@@ -136,12 +156,9 @@ class ShardSeries:
         shard_of = (participant.space.slot_table or self.direct.router.slots.table).shard_of
         return {shard_of(key) for key in keys} == {participant.shard}
 
-    def _run(self, route: Route, shard: ShardId, participant: Participant, series: Series, keys: list[bytes]) -> bool:
-        """Runs a series here."""
+    def _run(self, route: Route, shard: ShardId, participant: Participant, series: Series, names: list[Name]) -> bool:
+        """Runs a series here. False: nothing has happened."""
         session = series.sessions[0]
-        names = [(session.database, key) for key in keys]
-        if route.is_write and len(series.sessions) > 1 and not participant.in_place.depends_on_log(names):
-            return False
         assert series.columns is not None
         finish = partial(self._finish, route, shard, participant, series, names)
         return self._execute(
@@ -164,7 +181,7 @@ class ShardSeries:
         Args:
             session: see `Direct.begin`.
         """
-        if participant.locks and not participant.in_place.is_free(names, is_exclusive=route.is_write):
+        if participant.in_place.locked(names, is_exclusive=route.is_write):
             return False
         assert route.series is not None
         access = self.direct.begin(participant, names[0][0], protocol, session)
@@ -223,23 +240,46 @@ class ShardSeries:
     # -- other nodes
 
     def serve(self, sender: NodeId, message: SubmitSeries) -> None:
-        """Runs a series for clients of another node, or each of its requests by itself."""
-        shard = ShardId(message.shard)
-        replica = self.direct.shards.replicas.get(shard)
-        participant = self._serving(shard) if replica is not None and replica.term == message.term else None
-        if participant is None or not self._run_elsewhere(sender, message, participant):
-            for submit in self._apart(message):
+        """Runs a series for clients of another node: together what can be, and the other requests one by one."""
+        for left in self._serve_together(sender, message):
+            for submit in self._apart(left):
                 self.direct.shards.asked(sender, submit)
 
-    def _run_elsewhere(self, sender: NodeId, message: SubmitSeries, participant: Participant) -> bool:
-        route = self.routes.get(message.name)
-        keys = list(set(message.columns[0]))
-        if route is None or not self.server.series.is_calm() or not self._owns(participant, keys):
-            return False
-        names = [(message.database, key) for key in keys]
-        if not participant.in_place.may_run_first(names, message.incarnation, message.sessions, message.sequences):
-            return False
-        finish = partial(self._finish_elsewhere, sender, message, route, participant, names)
+    def _serve_together(self, sender: NodeId, message: SubmitSeries) -> list[SubmitSeries]:
+        """Returns what is left."""
+        shard, route = ShardId(message.shard), self.routes.get(message.name)
+        replica = self.direct.shards.replicas.get(shard)
+        participant = self._serving(shard) if replica is not None and replica.term == message.term else None
+        if participant is None or route is None or not self.server.series.is_calm():
+            return [message]
+        is_new = participant.in_place.may_run_first(message.incarnation, message.sessions, message.sequences)
+        if not is_new or not self._owns(participant, message.columns[0]):
+            return [message]
+        names = _names(message.database, message.columns[0])
+        parts = _parts(participant, route, names, message.columns[0], message.counts)
+        if parts is None:
+            return [] if self._run_elsewhere(sender, message, route, participant, names, is_part=False) else [message]
+        if not message.takes_parts:
+            return [message]
+        left = [part_of(message, parts.locked)] if parts.locked else []
+        for places in parts.free:
+            part = part_of(message, places)
+            names = _names(part.database, part.columns[0])
+            if not self._run_elsewhere(sender, part, route, participant, names, is_part=True):
+                left.append(part)
+        return left
+
+    def _run_elsewhere(
+        self,
+        sender: NodeId,
+        message: SubmitSeries,
+        route: Route,
+        participant: Participant,
+        names: list[Name],
+        *,
+        is_part: bool,
+    ) -> bool:
+        finish = partial(self._finish_elsewhere, sender, message, route, participant, names, is_part)
         return self._execute(
             participant, route, names, message.columns, message.counts, message.protocol, None, finish
         )
@@ -251,6 +291,7 @@ class ShardSeries:
         route: Route,
         participant: Participant,
         names: list[Name],
+        is_part: bool,
         access: Access,
         replies: Sequence[Any],
         answers: list[bytes],
@@ -267,6 +308,8 @@ class ShardSeries:
         micros = int((perf_counter() - started) * 1e6)
         name = (message.incarnation, message.sessions[0], message.sequences[0])
         answer = SeriesSubmitted(*name, answers, participant.clock.last, micros, replies.count(None))
+        if is_part:
+            answer = changed(answer, sessions=message.sessions, sequences=message.sequences)
         AnswerElsewhere(self.direct.shards, sender, message, answer).wait_at(gate)
         return True
 
@@ -283,6 +326,47 @@ class ShardSeries:
             locks = locks_on([(message.database, argv[1]) for argv in commands], is_exclusive=not is_read_only)
             part = Part(wire_encode(run), locks, after_ts=message.after_ts)
             yield Submit(message.shard, message.term, message.incarnation, session, sequence, part, 1)
+
+
+def _names(database: int, column: Sequence[bytes]) -> list[Name]:
+    return [(database, key) for key in dict.fromkeys(column)]
+
+
+def _by_shard(column: Sequence[bytes], counts: list[int], owners: Mapping[bytes, int]) -> dict[int, list[int]]:
+    """The places of the sessions by the shard of their keys, or `SEVERAL_SHARDS`."""
+    found: dict[int, list[int]] = {}
+    end = 0
+    for place, count in enumerate(counts):
+        shard = owners[column[end]]
+        if count > 1 and any(owners[key] != shard for key in column[end : end + count]):
+            shard = SEVERAL_SHARDS
+        end += count
+        found.setdefault(shard, []).append(place)
+    return found
+
+
+def _parts(
+    participant: Participant, route: Route, names: list[Name], column: Sequence[bytes], counts: list[int]
+) -> Parts | None:
+    """How a series on these keys falls apart; None: nothing is in its way."""
+    in_place = participant.in_place
+    locked = {key for _, key in in_place.locked(names, is_exclusive=route.is_write)}
+    awaited = {key: shards for (_, key), shards in in_place.awaited_shards(names).items()}
+    if not locked and not awaited:
+        return None
+    waiting: list[int] = []
+    free: dict[frozenset[int], list[int]] = {}
+    end = 0
+    for place, count in enumerate(counts):
+        shards, is_locked = NO_SHARDS, False
+        for at in range(end, end + count):
+            is_locked = is_locked or column[at] in locked
+            more = awaited.get(column[at])
+            if more is not None:
+                shards = shards | more if shards else more
+        end += count
+        (waiting if is_locked else free.setdefault(shards, [])).append(place)
+    return Parts(waiting, [free[shards] for shards in sorted(free, key=len)])
 
 
 def _is_fit(route: Route) -> bool:

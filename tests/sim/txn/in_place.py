@@ -51,7 +51,7 @@ def run_together(
     """
     names = [(lock.db, lock.key) for part, _ in asked for lock in part.locks if lock.key is not None]
     in_place = participant.in_place
-    if len(asked) < 2 or not in_place.is_free(names, is_exclusive=True) or not in_place.depends_on_log(names):
+    if len(asked) < 2 or not in_place.is_free(names, is_exclusive=True):
         return None
     access = in_place.access
     access.now_ms = participant.now_us // 1000
@@ -72,7 +72,7 @@ def run_elsewhere(
     incarnation = asked[0][1].incarnation
     if not in_place.is_free(names, is_exclusive=is_exclusive):
         return None
-    if not in_place.may_run_first(names, incarnation, sessions, sequences):
+    if not in_place.may_run_first(incarnation, sessions, sequences):
         return None
     access = in_place.access
     access.now_ms = participant.now_us // 1000

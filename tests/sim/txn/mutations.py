@@ -314,8 +314,8 @@ class ReadsPendingInPlace(InPlace):
 class RunsCopiesTogether(InPlace):
     """What comes from another node's clients together is run, whether it is known or not."""
 
-    def may_run_first(self, names: Any, incarnation: int, sessions: Any, sequences: Any) -> bool:
-        return self.depends_on_log(names)
+    def may_run_first(self, incarnation: int, sessions: Any, sequences: Any) -> bool:
+        return True
 
 
 def in_place(kind: type[InPlace]) -> Machines:

@@ -546,7 +546,7 @@ class World:
     def _serving(self, node: Any, shard: int) -> Participant | None:
         """Who may run something in place now."""
         participant: Participant | None = node.participants.get(shard)
-        if participant is None or not participant.is_serving or participant.is_synchronous:
+        if participant is None or not participant.is_serving:
             return None
         if not self.has_lease(shard, node):
             return None

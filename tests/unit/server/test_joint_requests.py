@@ -25,7 +25,7 @@ def joint_requests(incarnation: int) -> JointRequests:
 def test_a_late_answer_to_an_earlier_process_takes_nothing_from_clients() -> None:
     """Sessions and their requests are numbered from 1 in every process."""
     joint, answers = joint_requests(incarnation=2), []
-    under_way: Any = SimpleNamespace(is_spread=False, answer=answers.append)
+    under_way: Any = SimpleNamespace(left=None, answer=answers.append)
     joint.under_way[1, 1] = under_way
     joint.answered(SeriesSubmitted(1, 1, 1, [b"+OK\r\n"], 5, 1, 0))
     assert not answers

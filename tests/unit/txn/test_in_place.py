@@ -99,7 +99,6 @@ def answer(session: int) -> RequestRecord:
 def put_together(participant: Participant, sessions: int) -> Gate:
     """Clients that each write a key, called by their number, at the same time."""
     names = [(0, b"%d" % session) for session in range(sessions)]
-    assert participant.in_place.depends_on_log(names)
     for name in names:
         participant.in_place.access.apply(SetString(*name, b"value"))
     return participant.in_place.commit(names, others=joint([answer(session) for session in range(sessions)]))
@@ -159,11 +158,11 @@ def test_answers_can_be_in_records_of_their_own() -> None:
     assert [follower.requests.find(1, session, 1) for session in range(3)] == [b"reply 0", b"reply 1", b"reply 2"]
 
 
-def test_what_sees_the_unfinished_work_of_other_shards_is_not_run_together() -> None:
+def test_it_is_known_which_keys_show_unfinished_work_of_which_shards() -> None:
     participant = fresh()
     ts = commit_across_shards(participant)
-    assert not participant.in_place.depends_on_log([J, K]) and participant.in_place.depends_on_log([J])
+    assert participant.in_place.awaited_shards([J, K]) == {K: {0, 1}}
     end_turn(participant, 2)
     participant.knowledge.hear(Watermark(1, 3, ts, []))
     participant.settle()
-    assert participant.in_place.depends_on_log([J, K])
+    assert not participant.in_place.awaited_shards([J, K])
