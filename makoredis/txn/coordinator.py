@@ -17,6 +17,7 @@ A broken vector or an `Aborted` means that the attempt has no effect and never w
 as a new attempt. Without either, after the time limit, the outcome is unknown and said to be so.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -150,7 +151,7 @@ class Coordinator:
         """All of them took so many."""
         self.conflicts = 0
         """Attempts that met a lock of somebody else."""
-        self.authors: dict[TransactionId, Hashable] = {}
+        self.authors: OrderedDict[TransactionId, Hashable] = OrderedDict()
         """The tickets of the last transactions that wrote."""
         self._by_id: dict[TransactionId, _Transaction] = {}
         self._epochs: dict[int, int] = {}
@@ -436,7 +437,7 @@ class Coordinator:
 
     def _note_author(self, transaction: _Transaction) -> None:
         if len(self.authors) >= AUTHORS_MAX:
-            del self.authors[next(iter(self.authors))]
+            self.authors.popitem(last=False)
         self.authors[transaction.id] = transaction.ticket
 
     def _send_commits(self, transaction: _Transaction) -> None:

@@ -6,7 +6,7 @@ same order in the log and in time, so that is a state which can be gone on with.
 gives it back when it steps down.
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Mapping
 
 from makoredis.base.record import record
@@ -59,8 +59,9 @@ class Replica:
         self.clock_ts = 0
         self.undecided: deque[LoggedTransaction] = deque()
         self.facts: list[ClosedEpochs] = []
-        self.committed: dict[tuple[int, int], int] = {}
-        """Timestamps of what was committed over several shards, visible here and later than `committed_floor`."""
+        self.committed: OrderedDict[tuple[int, int], int] = OrderedDict()
+        """Timestamps of what was committed over several shards, visible here and later than `committed_floor`. Not a
+        plain dict: to find the first of one, Python goes over all that were removed before it."""
         self.committed_floor = 0
         self.version = 0
         """Counts transactions that became visible here, or were executed by a leader here."""
@@ -252,7 +253,7 @@ class Replica:
         replica.undecided.extend(LoggedTransaction(index, record_) for index, record_ in saved.undecided)
         replica.facts = list(saved.facts)
         replica.requests.load(saved.requests, saved.gone)
-        replica.committed = {(incarnation, number): ts for incarnation, number, ts in saved.committed}
+        replica.committed = OrderedDict([((incarnation, number), ts) for incarnation, number, ts in saved.committed])
         replica.committed_floor = saved.committed_floor
         replica.written = WriteTimes(saved.clock_ts)
         return replica

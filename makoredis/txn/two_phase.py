@@ -6,6 +6,7 @@ taken back. A commit appends its effects. Whoever hears nothing asks the other p
 is frozen: then only their answers decide, not the coordinator (`resolution`).
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -83,7 +84,7 @@ class Refusals:
     def __init__(self) -> None:
         self.floors: dict[int, int] = {}
         """By coordinator, since the time is its own: what has started before is refused, remembered or not."""
-        self._started: dict[TransactionId, int] = {}
+        self._started: OrderedDict[TransactionId, int] = OrderedDict()
 
     def __contains__(self, id: TransactionId) -> bool:
         return id in self._started
@@ -92,8 +93,8 @@ class Refusals:
         """Remembers one, in place of the oldest if there are too many."""
         self._started[id] = started_ts
         if len(self._started) > REFUSED_MAX:
-            oldest = next(iter(self._started))
-            self.floors[oldest[0]] = max(self.floors.get(oldest[0], 0), self._started.pop(oldest))
+            (incarnation, _), oldest_ts = self._started.popitem(last=False)
+            self.floors[incarnation] = max(self.floors.get(incarnation, 0), oldest_ts)
 
 
 class TwoPhaseCommit:
