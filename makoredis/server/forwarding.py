@@ -465,7 +465,7 @@ class Forwarding:
             if self.server.router is None:
                 self.proxies.serve_series(sender, message)
             else:
-                self.server.router.direct.series.serve(sender, message)
+                self.server.router.direct.served.serve(sender, message)
         elif type(message) is SeriesSubmitted:
             if self.server.router is not None:
                 self.server.router.requests.joint.answered(message)

@@ -22,7 +22,8 @@ from makoredis.server.request import ARGUMENTS_MANY, ForwardKind, Request
 from makoredis.server.routes import Route
 from makoredis.server.session import SEVERAL_SHARDS, Held, Session, Work
 from makoredis.server.shards.keys import Name, Reach
-from makoredis.server.shards.series import AnswerElsewhere, ShardSeries
+from makoredis.server.shards.series import ShardSeries
+from makoredis.server.shards.served_series import AnswerElsewhere, ServedSeries
 from makoredis.txn.gate import Gate
 from makoredis.txn.participant import Participant
 from makoredis.txn.requests import JointAnswers, RequestRecord
@@ -68,6 +69,7 @@ class Direct:
         self._access: Access | None = None
         """Of the batch that is being run."""
         self.series = ShardSeries(self)
+        self.served = ServedSeries(self.series)
 
     def run(self, work: Iterable[Work]) -> None:
         """Executes requests, those of one session in order. What it raises concerns the dispatcher's `running`."""

@@ -5,7 +5,7 @@ To each client it is a request of its own, under its own name. While all goes we
 that the leader answers by itself is *taken out*: it has its place among its session's replies then, and is one of
 `Requests.waiting` like any other. If a client has sent more, or the leader is gone, all are (`spread`).
 
-The leader's side is in `makoredis.server.shards.series`.
+The leader's side is in `makoredis.server.shards.served_series`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set

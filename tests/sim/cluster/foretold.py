@@ -64,6 +64,7 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.shards.router._NAMES_PER_TURN": (1, 5),
     "server.shards.scratch.WEIGHT_MIN": (0, 2),
     "server.shards.series.REPLY_BYTES_MAX": (10, 100),
+    "server.shards.served_series.REPLY_BYTES_MAX": (10, 100),
     "txn.handover.SCAN_KEYS": (1, 3),
     "txn.history.CHANGES_MAX": (1, 5),
     "txn.history.KEYS_MAX": (1, 3),

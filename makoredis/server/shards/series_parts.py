@@ -1,0 +1,53 @@
+"""How a series falls apart where transactions over several shards are in its way (docs/adr/0065).
+
+* Who wants a key that is locked goes on by itself, and waits for the lock.
+* The others are one transaction for each set of shards whose unfinished work they see; mostly there is none. So no
+  client waits on another's account for a shard that is down.
+"""
+
+from collections.abc import Sequence
+
+from makoredis.base.record import record
+from makoredis.server.routes import Route
+from makoredis.server.shards.keys import Name
+from makoredis.txn.participant import Participant
+from makoredis.txn.pending import NO_SHARDS
+
+
+@record
+class Parts:
+    """Sessions of a series, by their places in it."""
+
+    locked: list[int]
+    """They want a key that is."""
+    free: list[list[int]]
+    """The others, by the shards that they will wait for; the fewest first, since later ones may see what these do."""
+
+
+def distinct_names(database: int, column: Sequence[bytes]) -> list[Name]:
+    """Each key of a series once."""
+    return [(database, key) for key in dict.fromkeys(column)]
+
+
+def parts_of(
+    participant: Participant, route: Route, names: list[Name], column: Sequence[bytes], counts: list[int]
+) -> Parts | None:
+    """How a series on these keys falls apart; None: nothing is in its way."""
+    in_place = participant.in_place
+    locked = {key for _, key in in_place.locked(names, is_exclusive=route.is_write)}
+    awaited = {key: shards for (_, key), shards in in_place.awaited_shards(names).items()}
+    if not locked and not awaited:
+        return None
+    waiting: list[int] = []
+    free: dict[frozenset[int], list[int]] = {}
+    end = 0
+    for place, count in enumerate(counts):
+        shards, is_locked = NO_SHARDS, False
+        for at in range(end, end + count):
+            is_locked = is_locked or column[at] in locked
+            more = awaited.get(column[at])
+            if more is not None:
+                shards = shards | more if shards else more
+        end += count
+        (waiting if is_locked else free.setdefault(shards, [])).append(place)
+    return Parts(waiting, [free[shards] for shards in sorted(free, key=len)])
