@@ -44,6 +44,8 @@ class Hello(Wire, tag=1):
     takes_pieces: bool = False
     """Whether long messages may come in pieces (`lanes`), and scripts to the leader of their keys. An earlier version
     does not know either."""
+    takes_mixed: bool = False
+    """Whether a `SubmitSeries` may be of different commands."""
 
 
 class Consensus(Wire, tag=2):
@@ -239,6 +241,9 @@ class SubmitSeries(Wire, tag=26):
     """As in `Part`; 0 where there is one group."""
     takes_parts: bool = False
     """Whether some of them may be answered together, and others not."""
+    mixed: list[list[bytes]] = field(default_factory=list)
+    """If the commands are not equal: the only one of each session, all reads or all writes. Then there is no `name`,
+    and `columns` has the keys alone. For nodes that say `Hello.takes_mixed`."""
 
 
 class SeriesSubmitted(Wire, tag=27):

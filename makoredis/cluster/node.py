@@ -211,6 +211,7 @@ class Node:
             settings.secret,
             FORMAT_VERSION,
             takes_pieces=True,
+            takes_mixed=True,
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional

@@ -14,10 +14,14 @@ from makoredis.txn.gate import Gate
 
 SERIES_MIN: Final = 3
 """Fewer requests are as cheap one by one."""
+UNMIXED_MIN: Final = 16
+"""Where there are several shards, fewer equal requests go together with the other commands that are there."""
 MESSAGE_BYTES_MAX: Final = 256 * 1024
 """Of arguments that go to another node together."""
 MESSAGE_COMMANDS_MAX: Final = 1024
 """So many commands do."""
+MIXED: Final = b""
+"""The name of a series of different commands."""
 _NAME = itemgetter(0)
 
 
@@ -63,6 +67,21 @@ class Series:
         columns = list(zip(*requests))[1:] if len(set(map(len, requests))) == 1 else None
         return cls(name, sessions, counts, columns, requests)
 
+    @classmethod
+    def of_mixed(cls, sessions: list[Session], requests: list[list[bytes]]) -> "Series":
+        """Of different commands, one of each session, where there are several shards. Its only column is the keys."""
+        return cls(MIXED, sessions, [1] * len(sessions), [[argv[1] for argv in requests]], requests)
+
+    @property
+    def mixed(self) -> list[list[bytes]]:
+        """The requests if they are different commands; else none."""
+        return self.requests if self.name == MIXED else []
+
+    def note_last_commands(self) -> None:
+        """For CLIENT LIST."""
+        for session, words in zip(self.sessions, self.mixed or [[self.name]] * len(self.sessions)):
+            session.last_command = words
+
     @property
     def requests(self) -> list[list[bytes]]:
         """All of them, one behind the other."""
@@ -102,7 +121,7 @@ class Series:
 
     def size(self) -> int:
         """Bytes of all arguments, where `columns` are given."""
-        return sum([sum(map(len, column)) for column in self.columns or ()])
+        return sum([sum(map(len, column)) for column in self.mixed or self.columns or ()])
 
     def portions(self, commands_max: int = MESSAGE_COMMANDS_MAX) -> "Iterator[Series]":
         """What of it goes to another node together."""
@@ -119,8 +138,13 @@ class Series:
         """What another node is asked; for the arguments see there."""
         first, names = self.sessions[0], [session.id for session in self.sessions]
         columns = [list(column) for column in self.columns or ()]
-        described = (self.counts, first.database, first.protocol, self.name, columns, after_ts, shard != 0)
-        return SubmitSeries(shard, term, incarnation, names, sequences, *described)
+        described = (self.counts, first.database, first.protocol, self.name, columns, after_ts)
+        return SubmitSeries(shard, term, incarnation, names, sequences, *described, shard != 0, self.mixed)
+
+
+def may_join(session: Session) -> bool:
+    """Whether it is a plain one, whose requests may be run with those of others."""
+    return not (session.is_special or session.remote_count or session.closed_reason is not None)
 
 
 def by_command(
@@ -142,9 +166,7 @@ def by_command(
         items = found.get(name)
         if (
             (items is None and name not in names)
-            or session.is_special
-            or session.remote_count
-            or session.closed_reason is not None
+            or not may_join(session)
             or (have_none_held and session.held)
             or (len(requests) > 1 and list(map(_NAME, requests)).count(name) != len(requests))
         ):
@@ -175,12 +197,13 @@ def part_of(message: SubmitSeries, places: Sequence[int]) -> SubmitSeries:
         sequences=[message.sequences[place] for place in places],
         counts=[message.counts[place] for place in places],
         columns=[[column[at] for at in commands] for column in message.columns],
+        mixed=[message.mixed[at] for at in commands] if message.mixed else [],
     )
 
 
 def requests_in(message: SubmitSeries) -> Iterator[tuple[int, int, list[list[bytes]]]]:
     """Session, sequence and commands of each request."""
-    commands = [[message.name, *arguments] for arguments in zip(*message.columns)]
+    commands = message.mixed or [[message.name, *arguments] for arguments in zip(*message.columns)]
     end = 0
     for session, sequence, count in zip(message.sessions, message.sequences, message.counts):
         end += count

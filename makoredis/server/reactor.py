@@ -505,7 +505,7 @@ class Reactor:
             if gate is not None:
                 session.check_gate()
             is_small = session.held_bytes < HELD_BYTES_LOOK and not session.unsent and not session.is_full
-            if is_small and session.held and not session.out:
+            if is_small and not session.out and (session.joint is not None or session.held):
                 continue  # all it has waits for the log
             try:
                 done = session.flush(bytes_free)

@@ -35,7 +35,7 @@ from makoredis.base.ids import ShardId
 from makoredis.cluster.host import ShardHost
 from makoredis.cluster.replica import ShardReplica
 from makoredis.data.access import Access
-from makoredis.server.equal_requests import SERIES_MIN, Series, SeriesReplies, by_command, request_of
+from makoredis.server.equal_requests import SERIES_MIN, UNMIXED_MIN, Series, SeriesReplies, by_command, request_of
 from makoredis.server.pipelines import Pipelines
 from makoredis.server.request import ForwardKind
 from makoredis.server.rounds import Round
@@ -175,7 +175,8 @@ class SeriesRunner:
         is_led_elsewhere = not self.is_alone and router is None and not self.server.node.serves()
         if is_led_elsewhere and self.server.node.settings.redirects:
             return chunks
-        if len(chunks) < SERIES_MIN and sum(each.count(b"\r\n*") + 1 for each in data) < SERIES_MIN:
+        least = SERIES_MIN if router is None or len(chunks) == chunk_count else UNMIXED_MIN
+        if len(chunks) < least and sum(each.count(b"\r\n*") + 1 for each in data) < least:
             return chunks
         split = split_columns(data)
         route = None if split is None else routes.get(split.name)
@@ -276,9 +277,7 @@ class SeriesRunner:
             for session in series.sessions:
                 session.want_flush()
             self._answer(access, route, series, answers, gate)
-        words = [series.name]
-        for session in series.sessions:
-            session.last_command = words
+        series.note_last_commands()
         route.missed += replies.count(None)
         route.ran(perf_counter() - started, series.total)
         return True

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from itertools import zip_longest
 from typing import TYPE_CHECKING
 
+from makoredis.server.equal_requests import Series
 from makoredis.server.latencies import record_latency
 from makoredis.server.routes import Route
 from makoredis.server.shards.operations import Command
@@ -47,6 +48,20 @@ class Accounts:
                 record_latency(route.latencies, seconds)
                 if seconds > self.server.slow_seconds:
                     self.server.note_slow(session, argv, each)
+
+    def series_answered(self, route: Route, series: Series, answers: list[bytes], seconds: float, missed: int) -> None:
+        """Requests are answered that were run together, in so many seconds; of equal ones `missed` had a null."""
+        if not series.mixed:
+            route.ran(seconds, series.total)
+            route.missed += missed
+        for argv, reply in zip(series.mixed, answers):
+            self.mixed_answered(argv, reply, seconds / series.total)
+
+    def mixed_answered(self, argv: list[bytes], reply: bytes, seconds: float) -> None:
+        """The same for one of different commands, with its share of their time."""
+        route = self.server.routes.direct[argv[0]]
+        route.ran(seconds)
+        route.missed += reply in NULLS
 
     @contextmanager
     def trying(self, commands: Sequence[Command], missing: "Missing") -> Iterator[None]:

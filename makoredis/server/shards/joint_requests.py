@@ -1,5 +1,5 @@
-"""Equal commands of many clients for a shard that another node leads: one message, and mostly one answer. And pipelines
-for several shards: one transaction over them.
+"""A series of many clients for a shard that another node leads: one message, and mostly one answer. And pipelines for
+several shards: one transaction over them.
 
 To each client it is a request of its own, under its own name. While all goes well nothing is kept for any of them. One
 that the leader answers by itself is *taken out*: it has its place among its session's replies then, and is one of
@@ -8,7 +8,7 @@ that the leader answers by itself is *taken out*: it has its place among its ses
 The leader's side is in `makoredis.server.shards.served_series`.
 """
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Set
 from itertools import accumulate, compress
 from typing import TYPE_CHECKING
 
@@ -26,6 +26,7 @@ from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import KeyLock, Part
 from makoredis.txn.output import Reply
+from makoredis.txn.requests import JointAnswers
 from resp.encode import encode
 from resp.replies import Error
 
@@ -50,14 +51,13 @@ def _number(series: Series, joint: "JointRequest | JointTransaction", shard: int
 
     Returns: the timestamp that what they do now has to be behind.
     """
-    words = [series.name]
+    series.note_last_commands()
     after_ts = 0
     for session in series.sessions:
         session.sequence = sequence = session.sequence + 1
         joint.sequences.append(sequence)
         session.held_shard = shard
         session.joint = joint
-        session.last_command = words
         if session.seen_ts > after_ts:
             after_ts = session.seen_ts
     return after_ts
@@ -119,7 +119,7 @@ class JointRequest:
         """Has a session wait by itself."""
         commands = self.leave(session)
         if session.closed_reason is None:
-            self.route.calls += len(commands)
+            self.requests.server.routes.direct[commands[0][0]].calls += len(commands)
             held = session.hold_place(Gate(0), request_of(session, session.sequence, commands, ForwardKind.SINGLE))
             outstanding = self.requests.await_batch(session, held, self.shard, self.since)
             outstanding.asked, outstanding.attempt = self.asked, 1
@@ -132,8 +132,8 @@ class JointRequest:
 
     def answer(self, message: SeriesSubmitted) -> None:
         """The leader has run them together, and all still wait here."""
-        self.route.ran(message.micros / 1e6, self.series.total)
-        self.route.missed += message.missed
+        seconds = message.micros / 1e6
+        self.requests.accounts.series_answered(self.route, self.series, message.replies, seconds, message.missed)
         for session, data in zip(self.series.sessions, message.replies):
             _answer(session, data, message.ts)
 
@@ -255,6 +255,8 @@ class JointRequests:
         leader, term = shards.leaders.of(shard)
         if leader in (0, shards.node) or not node.is_connected(NodeId(leader)) or node.settings.redirects:
             return False
+        if series.mixed and (node.transport is None or leader not in node.transport.callers.take_mixed):
+            return False
         shards.replicas[shard].core.wake()  # the leader may be gone, and nobody have noticed
         for portion in series.portions():
             joint = JointRequest(requests, route, portion, shard, (leader, term), node.now())
@@ -370,34 +372,33 @@ class JointRequests:
                 joint.answer(message)
                 return
             sessions, sequences = [session.id for session in joint.series.sessions], joint.sequences
-        route, count = self._hand_out(sessions, sequences, message.replies, message.ts, 1)
-        if route is not None:
-            route.ran(message.micros / 1e6, count)
-            route.missed += message.missed
+        answers = JointAnswers(message.incarnation, sessions, sequences, message.replies)
+        self._hand_out(answers, message.ts, 1, message.micros / 1e6, message.missed)
 
     def logged(self, found: Logged) -> None:
         """A log has their answers, before its leader knows that they are final."""
-        answers = found.answers
-        route, count = self._hand_out(answers.sessions, answers.sequences, answers.replies, found.ts, ANY_ATTEMPT)
-        if route is not None:
-            route.calls += count
+        self._hand_out(found.answers, found.ts, ANY_ATTEMPT, 0.0, 0)
 
-    def _hand_out(
-        self, sessions: Sequence[int], sequences: Sequence[int], replies: Sequence[bytes], ts: int, attempt: int
-    ) -> tuple[Route | None, int]:
-        """Answers requests that were run together. Returns what is still to be counted: which command, how often."""
-        shards, by_id = self.requests.shards, self.requests.server.by_id
+    def _hand_out(self, answers: JointAnswers, ts: int, attempt: int, seconds: float, missed: int) -> None:
+        """Answers requests that were run together, wherever each waits. For the last two see `Accounts`."""
+        requests, by_id = self.requests, self.requests.server.by_id
         route, count = None, 0
-        for id, sequence, data in zip(sessions, sequences, replies):
+        for id, sequence, data in zip(answers.sessions, answers.sequences, answers.replies):
             session = by_id.get(id)
             joint = None if session is None or session.sequence != sequence else session.joint
             if session is not None and isinstance(joint, JointRequest):
-                route = joint.route
-                count += len(joint.leave(session))
+                commands = joint.leave(session)
                 _answer(session, data, ts)
-            elif (id, sequence) in self.requests.waiting:
-                self.requests.answered(Reply(Ticket(shards.node, shards.incarnation, id, sequence, attempt), data, ts))
-        return route, count
+                if joint.series.mixed:
+                    requests.accounts.mixed_answered(commands[0], data, seconds / len(answers.replies))
+                else:
+                    route, count = joint.route, count + len(commands)
+            elif (id, sequence) in requests.waiting:
+                ticket = Ticket(requests.shards.node, answers.incarnation, id, sequence, attempt)
+                requests.answered(Reply(ticket, data, ts))
+        if route is not None:
+            route.ran(seconds, count)
+            route.missed += missed
 
     def answered_apart(self, name: tuple[int, int]) -> None:
         """A leader has answered a request, and not all of its series. The first one's answer stands for that."""

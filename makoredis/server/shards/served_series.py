@@ -68,7 +68,7 @@ class ServedSeries:
 
     def _serve_together(self, sender: NodeId, message: SubmitSeries) -> list[SubmitSeries]:
         """Returns what is left."""
-        shard, route = ShardId(message.shard), self.series.routes.get(message.name)
+        shard, route = ShardId(message.shard), self._route_of(message)
         replica = self.shards.replicas.get(shard)
         participant = self.series.serving(shard) if replica is not None and replica.term == message.term else None
         if participant is None or route is None or not self.server.series.is_calm():
@@ -90,6 +90,13 @@ class ServedSeries:
                 left.append(part)
         return left
 
+    def _route_of(self, message: SubmitSeries) -> Route | None:
+        """That of the first command, if this node runs all of them in a series: the other may be of a newer version."""
+        if not message.mixed:
+            return self.series.routes.get(message.name)
+        routes = [self.series.route_in_mixed(argv) for argv in message.mixed]
+        return None if None in routes else routes[0]
+
     def _run_elsewhere(
         self,
         sender: NodeId,
@@ -101,9 +108,7 @@ class ServedSeries:
         is_part: bool,
     ) -> bool:
         finish = partial(self._finish_elsewhere, sender, message, route, participant, names, is_part)
-        return self.series.execute(
-            participant, route, names, message.columns, message.counts, message.protocol, None, finish
-        )
+        return self.series.execute(participant, route, names, message, message.protocol, None, finish)
 
     def _finish_elsewhere(
         self,
@@ -139,9 +144,9 @@ class ServedSeries:
 
         This node may not know the command, if the other one is of a newer version: `Router.run_part` says so.
         """
-        route = self.series.routes.get(message.name)
-        is_read_only = route is not None and not route.is_write
         for session, sequence, commands in requests_in(message):
+            route = self.series.direct.routes.get(commands[0][0])
+            is_read_only = route is not None and not route.is_write
             words = [(message.database, argv) for argv in commands]
             run = Run(message.protocol, words, is_read_only, may_cut=is_read_only)
             locks = locks_on([(message.database, argv[1]) for argv in commands], is_exclusive=not is_read_only)
