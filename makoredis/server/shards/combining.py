@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import Fatal
-from makoredis.base.record import wire_encode
+from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.shards import Ticket
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
@@ -22,7 +22,7 @@ from makoredis.server.shards.borrowing import Borrowing, Values
 from makoredis.server.shards.bundles import Bundles, Member, may_join
 from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, lock_on_all, locks_on
-from makoredis.server.shards.operations import Fetch, Run, Survey, Surveyed, decode_fetched, decode_surveyed
+from makoredis.server.shards.operations import Fetch, Survey, Surveyed, decode_fetched, decode_surveyed
 from makoredis.server.shards.performing import refusal_among
 from makoredis.server.shards.scratch import Scratch
 from makoredis.txn.coordinator import Finished, Verdict
@@ -150,7 +150,7 @@ class Combining:
             return
         if finished.verdict is Verdict.DECLINED and not job.missing:
             if job.refusal is not None:
-                job.run = Run(job.run.protocol, job.run.commands, is_read_only=True, no_touch=job.run.no_touch)
+                job.run = changed(job.run, is_read_only=True, may_block=False)
             self.router.begin(job)
             return
         if job.run.is_read_only and finished.results:  # in a bundle it has run already

@@ -8,7 +8,8 @@ session has at most one batch under way, so its requests take effect in its orde
 what was taken back with a lost leadership can be asked again, as the request that it was, without regard to others.
 Whatever a session wants while a batch is under way waits in its backlog, and becomes the next one.
 
-Everything else, and what meets a lock of a transaction over several shards, goes the way of `router`.
+Everything else, and what meets a lock of a transaction over several shards, goes the way of `router`; so does a short
+batch together with the scripts and transactions behind it (`pipelines`).
 """
 
 from collections.abc import Iterable, Sequence
@@ -108,8 +109,11 @@ class Direct:
                     return
                 assert route is not None
                 count = self._run_plain(session, ShardId(shard), route, requests, at)
+                at += count
+                if session.blocked is not None:
+                    session.backlog.extend(requests[at:])
+                    return
                 if count:
-                    at += count
                     continue
             if session.held and self._must_drain(session, argv):
                 self.drain(session, requests[at:])
@@ -144,6 +148,10 @@ class Direct:
         redirects = self.server.node.settings.redirects
         if not redirects and (participant is None or (route.is_write and len(requests) - at > 1)):
             batch, shards = self._gather(requests, at)
+            if at + len(batch) < len(requests):
+                count = self.router.pipelines.begin(session, requests, at, len(batch))
+                if count:
+                    return count
             if len(set(shards)) > 1:
                 held = self._hold(session, batch, SEVERAL_SHARDS)
                 self.router.requests.coordinate_batch(session, held, shards)
@@ -329,7 +337,7 @@ class Direct:
         if session.held_shard:
             return True
         route = self.server.routes.by_name.get(argv[0].decode("latin-1").upper())
-        return route is None or self.router.takes(route) or route.name in ("EXEC", "WATCH")
+        return route is None or self.router.takes(route) or route.name in ("MULTI", "EXEC", "WATCH")
 
     def drain(self, session: Session, requests: Sequence[list[bytes]]) -> None:
         """Has a session wait until all its replies are out; then it goes on with these requests."""

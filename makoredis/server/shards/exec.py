@@ -23,6 +23,12 @@ _REFUSED = encode(Error(DISK_FULL_TEXT), 2)
 """The reply of a command that may not write because of a full disk."""
 
 
+def refusal_of_all(replies: list[bytes]) -> bytes:
+    """What EXEC answers in place of these replies if a disk is full; else nothing. All that writes was refused then, so
+    nothing was done without the rest."""
+    return b"-EXECABORT Transaction discarded because of: " + _REFUSED[1:] if _REFUSED in replies else b""
+
+
 class QueuedCommands:
     """The commands of MULTI … EXEC: those on keys, and what else is answered between them."""
 
@@ -74,9 +80,9 @@ class QueuedCommands:
         if ran is None:
             router.requests.reply(session, encode(NULL_ARRAY, session.protocol))
             return
-        if _REFUSED in ran.replies:
-            # Of everything that writes, so there is nothing that was done without the rest.
-            router.requests.reply(session, b"-EXECABORT Transaction discarded because of: " + _REFUSED[1:])
+        refusal = refusal_of_all(ran.replies)
+        if refusal:
+            router.requests.reply(session, refusal)
             return
         on_keys, durations = iter(ran.replies), iter(ran.micros)
         replies: list[bytes] = []

@@ -36,6 +36,8 @@ class Run(Wire, tag=1):
     """Keys that the commands do not name, and which are locked, too."""
     has_scripts: bool = False
     """There are scripts, which may use more keys (`scripts`)."""
+    uncut: list[int] = field(default_factory=list)
+    """The places of commands that are run if the one before is. An earlier version does not know: no `may_cut` then."""
 
 
 class Fetch(Wire, tag=2):

@@ -167,7 +167,8 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
     size, is_cut, began = 0, False, perf_counter()
     for number, words in operation.commands:
         started = perf_counter()
-        if (operation.may_cut and size > CUT_BYTES) or (replies and started - began > seconds_max):
+        is_enough = (operation.may_cut and size > CUT_BYTES) or (len(replies) > 0 and started - began > seconds_max)
+        if is_enough and len(replies) not in operation.uncut:
             is_cut = True
             break
         access.select(number)

@@ -1,8 +1,9 @@
-"""Pipelines of scripts, and of commands over several shards.
+"""Pipelines of scripts, of MULTI … EXEC, of commands over several shards, and of all these among plain commands.
 
-Each of them would wait for the disks of its shards before the next one is run, since a client has one request under
-way at a time. So those that follow each other are one transaction, with a reply for each. Should that touch many keys
-that they do not name, each goes on by itself.
+That is what a client sends that shares one connection among all its callers. Each of them would wait for the disks of
+its shards before the next one is run, since a client has one request under way at a time. So those that follow each
+other are one transaction, with a reply for each (docs/adr/0066). Should that touch many keys that they do not name,
+each goes on by itself.
 """
 
 from collections.abc import Sequence
@@ -10,108 +11,185 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.server.routes import Route
+from makoredis.server.shards.exec import refusal_of_all
 from makoredis.server.shards.keys import Name, Reach, names_of
 from makoredis.server.shards.operations import Ran, Run
+from resp.replies import OK, QUEUED
 
 if TYPE_CHECKING:
     from makoredis.server.session import Session
     from makoredis.server.shards.router import Router
 
-REQUESTS_MAX = 64
+STEPS_MAX = 64
 """In one transaction."""
-REQUESTS_FIRST = 16
+STEPS_FIRST = 16
 """In a session's first one; then twice as many, or as many as the last one had time for."""
+BYTES_MAX = 256 * 1024
+"""Of their arguments: every shard that takes part logs all that they write."""
 SECONDS_MAX = 0.02
 """After this no further one is run in the same transaction: others wait meanwhile."""
 NAMES_MAX = 2000
 """With more keys, some of them not named by the requests, they had better be run one by one."""
+_ECHOES = frozenset(("PING", "ECHO"))
+"""They need no keys, and nothing of their connection."""
+_MESSAGES = frozenset(("PUBLISH", "SPUBLISH"))
+"""Within MULTI they leave when the transaction is final. By themselves they go ahead of what the client does next."""
+
+
+class Step:
+    """One command; or MULTI, commands, and EXEC."""
+
+    def __init__(self, requests: Sequence[list[bytes]], commands: list[tuple[Route, list[bytes]]]) -> None:
+        self.requests = requests
+        self.commands = commands
+        self.is_multi = len(requests) > 1
+        self.first_replies = OK.encoded + QUEUED.encoded * len(commands) if self.is_multi else b""
+        """To all requests but the last."""
 
 
 class Together:
-    """Consecutive requests of a session that are run as one transaction."""
+    """Consecutive steps of a session that are run as one transaction."""
 
-    def __init__(self, router: "Router", session: "Session", requests: list[tuple[Route, list[bytes]]]) -> None:
+    def __init__(self, router: "Router", session: "Session", steps: list[Step]) -> None:
         self.router = router
         self.session = session
-        self.requests = requests
+        self.steps = steps
         database, databases = session.database, router.server.config.databases
         self.names: list[Name] = []
-        for route, argv in requests:
-            self.names += names_of(route, argv, database, databases)
-        self.is_open = any(router.reaches[route.name] is Reach.OPEN for route, _ in requests)
-        is_read_only = all("readonly" in route.row.flags for route, _ in requests)
-        self.run = Run(session.protocol, [(database, argv) for _, argv in requests], is_read_only)
+        commands: list[tuple[Route, list[bytes]]] = []
+        uncut: list[int] = []
+        for step in steps:
+            uncut += range(len(commands) + 1, len(commands) + len(step.commands))
+            commands += step.commands
+        for route, argv in commands:
+            if router.takes(route):
+                self.names += names_of(route, argv, database, databases)
+        self.is_open = any(router.reaches[route.name] is Reach.OPEN for route, _ in commands)
+        is_read_only = all("readonly" in route.row.flags or route.name in _ECHOES for route, _ in commands)
+        words = [(database, argv) for _, argv in commands]
+        self.run = Run(session.protocol, words, is_read_only, may_cut=not uncut, uncut=uncut)
 
     def finish(self, ran: Ran | None) -> None:
         """Answers those that were run."""
         assert ran is not None
-        router, session = self.router, self.session
-        router.publish(session, ran)
-        durations = iter(ran.micros)
-        for (route, argv), reply in zip(self.requests, ran.replies):
-            router.requests.accounts.answered(session, route, argv, reply, next(durations, 0))
-        router.pipelines.answer(self, ran)
+        self.router.publish(self.session, ran)
+        answers: list[bytes] = []
+        end = 0
+        for step in self.steps:
+            start, end = end, end + len(step.commands)
+            if start < len(ran.replies):
+                answers.append(self._answer(step, ran.replies[start:end], ran.micros[start:end]))
+        self.router.pipelines.answer(self, answers)
+
+    def _answer(self, step: Step, replies: list[bytes], micros: list[int]) -> bytes:
+        assert len(replies) == len(step.commands), "nothing is cut within a step"
+        accounts, session = self.router.requests.accounts, self.session
+        durations = iter(micros)
+        for (route, argv), reply in zip(step.commands, replies):
+            accounts.answered(session, route, argv, reply, next(durations, 0))
+        if not step.is_multi:
+            return replies[0]
+        for argv in (step.requests[0], step.requests[-1]):
+            accounts.answered(session, self.router.server.routes.find(argv), argv, b"", 0)
+        return step.first_replies + (refusal_of_all(replies) or b"*%d\r\n" % len(replies) + b"".join(replies))
 
 
 class Pipelines:
-    """Finds such requests."""
+    """Finds such steps. Nothing here looks at what a request may be refused for: it is for plain sessions alone."""
 
     def __init__(self, router: "Router") -> None:
         self.router = router
         self._alone: dict[int, int] = {}
-        """By session, how many of its next requests are to be run by themselves."""
+        """By session, how many of its next steps are to be run by themselves."""
         self._most: dict[int, int] = {}
         """By session, how many may be run together."""
 
-    def begin(self, session: "Session", requests: Sequence[list[bytes]], at: int) -> int:
-        """Begins the requests from there on that can be run together. Returns how many; 0: there are not several."""
+    def begin(self, session: "Session", requests: Sequence[list[bytes]], at: int, least: int = 1) -> int:
+        """Begins the requests from there on that can be run together. Returns how many; 0: nothing has happened.
+
+        Args:
+            least: so many steps would be run together in any case; it has to be more.
+        """
         if session.id in self._alone:
             left = self._alone.pop(session.id) - 1
             if left:
                 self._alone[session.id] = left
             return 0
-        found = self._gather(requests[at : at + self._most.get(session.id, REQUESTS_FIRST)])
-        if len(found) < 2:
+        most = self._most.get(session.id, STEPS_FIRST)
+        steps = self._gather(session, requests, at, most) if least < most else []
+        if len(steps) <= least:
             return 0
-        self.router.begin_together(Together(self.router, session, found))
-        return len(found)
+        self.router.begin_together(Together(self.router, session, steps))
+        return sum([len(step.requests) for step in steps])
 
-    def answer(self, together: Together, ran: Ran) -> None:
-        """Sends the replies. The requests for which there was no time are the session's next ones again."""
-        session, count, data = together.session, len(ran.replies), b"".join(ran.replies)
-        if ran.is_cut:
+    def answer(self, together: Together, answers: list[bytes]) -> None:
+        """Sends the replies to its first steps. Those for which there was no time are the session's next ones again."""
+        session, count, data = together.session, len(answers), b"".join(answers)
+        session.judge_answers(len(data), count)
+        if count < len(together.steps):
             self._most[session.id] = max(count, 2)
-            self._begin_anew(session, together.requests[count:], data)
+            self._begin_anew(session, together.steps[count:], data)
         else:
-            self._most[session.id] = min(2 * self._most.get(session.id, REQUESTS_FIRST), REQUESTS_MAX)
+            self._most[session.id] = min(2 * self._most.get(session.id, STEPS_FIRST), STEPS_MAX)
             self.router.requests.reply(session, data)
 
-    def _gather(self, requests: Sequence[list[bytes]]) -> list[tuple[Route, list[bytes]]]:
-        router, direct = self.router, self.router.direct
-        found: list[tuple[Route, list[bytes]]] = []
-        for argv in requests:
-            try:
-                route = router.server.routes.find_any_arity(argv)
-            except ClientError:
+    def _gather(self, session: "Session", requests: Sequence[list[bytes]], at: int, most: int) -> list[Step]:
+        """The steps from there on; the first and the last are about keys."""
+        steps: list[Step] = []
+        size = count = 0
+        while at < len(requests) and len(steps) < most:
+            step = self._step(session, requests, at)
+            if step is None:
                 break
-            if router.reaches[route.name] not in (Reach.NAMED, Reach.OPEN) or "blocking" in route.row.flags:
+            size += sum([sum(map(len, argv)) for argv in step.requests])
+            has_keys = any(self.router.takes(route) for route, _ in step.commands)
+            if size > BYTES_MAX or not (steps or has_keys):
                 break
-            if not route.row.accepts(len(argv)) or (argv[0] in direct.routes and direct.shard_of(route, argv)):
-                break
-            found.append((route, argv))
-        return found
+            steps.append(step)
+            at += len(step.requests)
+            count = len(steps) if has_keys else count
+        return steps[:count]
+
+    def _step(self, session: "Session", requests: Sequence[list[bytes]], at: int) -> Step | None:
+        """The one that begins there, if all of it is here, and may be run with others."""
+        route = self._route(requests[at])
+        if route is not None and self._may_join(route):
+            return Step([requests[at]], [(route, requests[at])])
+        if route is None or route.name != "MULTI" or session.watch_marks:
+            return None
+        commands: list[tuple[Route, list[bytes]]] = []
+        for end in range(at + 1, len(requests)):
+            route = self._route(requests[end])
+            if route is not None and route.name == "EXEC" and commands:
+                return Step(requests[at : end + 1], commands)
+            if route is None or not (self._may_join(route) or route.name in _MESSAGES):
+                return None
+            commands.append((route, requests[end]))
+        return None
+
+    def _route(self, argv: list[bytes]) -> Route | None:
+        """None: it is an error."""
+        try:
+            route = self.router.server.routes.find_any_arity(argv)
+        except ClientError:
+            return None
+        return route if route.row.accepts(len(argv)) else None
+
+    def _may_join(self, route: Route) -> bool:
+        is_on_keys = self.router.reaches[route.name] in (Reach.NAMED, Reach.OPEN)
+        return (is_on_keys and route.row.flags.isdisjoint(("blocking", "no_multi"))) or route.name in _ECHOES
 
     def run_apart(self, together: Together) -> None:
         """Nothing was done: each of them begins anew."""
-        self._alone[together.session.id] = len(together.requests)
-        self._begin_anew(together.session, together.requests, b"")
+        self._alone[together.session.id] = len(together.steps)
+        self._begin_anew(together.session, together.steps, b"")
 
-    def _begin_anew(self, session: "Session", requests: list[tuple[Route, list[bytes]]], data: bytes) -> None:
+    def _begin_anew(self, session: "Session", steps: list[Step], data: bytes) -> None:
         """Has these run in the next turn, behind replies to those before."""
 
         def go_on() -> None:
             if session.closed_reason is None:
-                session.backlog.extendleft(argv for _, argv in reversed(requests))
+                session.backlog.extendleft(reversed([argv for step in steps for argv in step.requests]))
                 self.router.requests.reply(session, data)
 
         self.router.requests.hold_up(session)  # nothing may have been asked yet

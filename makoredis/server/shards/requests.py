@@ -92,8 +92,8 @@ class Requests:
         self._leaderships: list[tuple[int, int]] = []
         self._redirections: dict[int, int] = {}
         """By session, how often its request was sent on."""
-        self._expected: dict[int, int] = {}
-        """By session, how many replies its present request has, if several."""
+        self._expected: dict[int, list[bytes]] = {}
+        """By session, if what it waits for has several answers: see `expect`."""
         self._later: list[tuple[Session, Again]] = []
 
     def is_asking(self) -> bool:
@@ -379,7 +379,7 @@ class Requests:
         else:
             assert self.server.router is not None
             self.server.router.waiting.forget(session)  # if it was one that waits for keys
-            self.reply(session, data * self._expected.get(session.id, 1))
+            self.reply(session, b"".join([before + data for before in self._expected.get(session.id, [b""])]))
 
     def _send_on(self, outstanding: Outstanding, results: Iterable[bytes]) -> None:
         """Some keys are in another shard."""
@@ -406,9 +406,9 @@ class Requests:
         for data in late or ():
             session.push(data)
 
-    def expect(self, session: Session, count: int) -> None:
-        """What is asked for next has so many replies."""
-        self._expected[session.id] = count
+    def expect(self, session: Session, before: list[bytes]) -> None:
+        """What is asked for next has several answers, also if it fails; each behind these replies, which are known."""
+        self._expected[session.id] = before
 
     def reply(self, session: Session, data: bytes) -> None:
         """Answers a client for good, and goes on with what it has sent meanwhile."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.ids import ShardId
-from makoredis.base.record import wire_encode
+from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.host import nothing
 from makoredis.cluster.shards import Shards
 from makoredis.commands.search.questions import QUESTIONS
@@ -226,7 +226,7 @@ class Router:
         """Several requests of one client, as one transaction."""
         session = together.session
         job = Job(session, together.run, together.names, together.finish, together.is_open, together=together)
-        self.requests.expect(session, len(together.requests))
+        self.requests.expect(session, [step.first_replies for step in together.steps])
         self.begin(job)
 
     def _fail(self, job: Job, error: ClientError) -> None:
@@ -252,9 +252,7 @@ class Router:
             job.finish(ran)
             return
         job.names += ran.missing
-        run = job.run
-        others = [*run.others, *ran.missing]
-        job.run = Run(run.protocol, run.commands, run.is_read_only, no_touch=run.no_touch, others=others)
+        job.run = changed(job.run, others=[*job.run.others, *ran.missing])
         self.begin(job)
 
     def complete(self, job: Job) -> None:

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import ShardId
+from makoredis.base.record import changed
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
@@ -105,9 +106,7 @@ def for_leader(router: "Router", job: "Job", shard: ShardId) -> Run | None:
         elif route.row.group != "pubsub" and router.reaches[route.name] is not Reach.NAMED:
             return None
         commands.append((number, argv))
-    run_ = job.run
-    may_cut = job.together is not None
-    return Run(run_.protocol, commands, run_.is_read_only, no_touch=run_.no_touch, may_cut=may_cut, has_scripts=True)
+    return changed(job.run, commands=commands, has_scripts=True)
 
 
 def _with_text(server: "Server", argv: list[bytes]) -> list[bytes]:

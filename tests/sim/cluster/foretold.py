@@ -59,10 +59,14 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.shards.joint_requests.MESSAGE_COMMANDS_MAX": (2, 5),
     "server.shards.joint_requests.FEWEST_COMMANDS": (1, 2),
     "server.shards.joint_requests.QUEUED_BYTES_MAX": (100, 1000),
+    "server.shards.pipelines.BYTES_MAX": (40, 300),
+    "server.shards.pipelines.SECONDS_MAX": (-1,),
+    "server.shards.pipelines.STEPS_FIRST": (2, 4),
     "server.shards.performing.CUT_BYTES": (10, 200),
     "server.shards.requests.REDIRECTIONS_MAX": (0, 1),
     "server.shards.router._NAMES_PER_TURN": (1, 5),
     "server.shards.scratch.WEIGHT_MIN": (0, 2),
+    "server.shards.series.UNMIXED_MIN": (3,),
     "server.shards.series.REPLY_BYTES_MAX": (10, 100),
     "server.shards.served_series.REPLY_BYTES_MAX": (10, 100),
     "txn.handover.SCAN_KEYS": (1, 3),
@@ -291,6 +295,8 @@ class ForetoldProcess(ShardsProcess):
         if self.world.shards == 1:
             self.node_class = SimulatedNode
         super().start()
+        for replica in self.node.shards.replicas.values() if self.node.shards is not None else ():
+            replica.is_synchronous = self.world.is_synchronous
 
     def turn(self) -> None:
         self.inbox.append(self._look_at_sockets)
@@ -334,6 +340,7 @@ class World(chaos.World):
         self.ended: list[tuple[bytes, list[bytes], list[State]]] = []
         """Whose keys are not used any more, and what may be stored there; nothing: that is not known."""
         self.shards = self.rng.randint(1, 4) if shards is None else shards
+        self.is_synchronous = seed % 7 == 6
         self.togetherness = self.rng.choice((0.1, 0.5, 0.95))
         """How often clients speak at the same moments."""
         self.fault_ms = self.rng.choice((60, 200, 400))

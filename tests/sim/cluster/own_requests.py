@@ -68,6 +68,7 @@ class OwnRequests:
                 self._count,
                 self._get_all,
                 self._set_all,
+                lambda: self.rng.choice((*self.reads, *self.writes))(),
             )
         )
         return [make() for _ in range(moment.choice((1, 1, self.rng.choice(BATCHES))))]

@@ -1,0 +1,86 @@
+"""What a client sends that shares one connection among its callers is few transactions, whatever is in it."""
+
+import pytest
+
+from makoredis.cluster import shards
+from makoredis.cluster.full_disk import DISK_FULL_TEXT
+from makoredis.server.shards import pipelines
+from tests.sim.cluster.spread import SpreadWorld, replies
+
+COUNT = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"]
+TRANSFER = ("MULTI", "DECR a", "INCR c", "EXEC")
+
+
+@pytest.fixture
+def world() -> SpreadWorld:
+    return SpreadWorld()
+
+
+def said(world: SpreadWorld, *requests: str | list[str], milliseconds: int = 200) -> list[object]:
+    """All replies to a pipeline through node 1; errors as their first word."""
+    client = world.send(1, *requests)
+    world.run(milliseconds)
+    return [str(reply).split()[0] if isinstance(reply, Exception) else reply for reply in replies(client)]
+
+
+def test_all_kinds_of_request_are_one_transaction(world: SpreadWorld) -> None:
+    answers = said(world, "SET a 10", *TRANSFER, "PING", COUNT, "MGET a b c", *TRANSFER, "GET c")
+    queued = ["OK", "QUEUED", "QUEUED"]
+    assert answers == ["OK", *queued, [9, 1], "PONG", 1, ["9", "1", "1"], *queued, [8, 2], "2"]
+    assert world.info(1, "coordinated_transactions") == 1
+    stats = world.ask(1, "INFO commandstats")
+    assert all(f"cmdstat_{name}:calls=2," in stats for name in ("multi", "decr", "exec"))
+
+
+def test_transactions_of_one_shard_are_one_of_that_shard(world: SpreadWorld) -> None:
+    before = world.participant(3).pending.executed
+    answers = said(world, *("MULTI", "INCR a", "EXPIRE a 100", "EXEC") * 10)
+    assert answers[3::4] == [[count, 1] for count in range(1, 11)]
+    assert (world.participant(3).pending.executed - before, world.info(1, "coordinated_transactions")) == (1, 0)
+
+
+@pytest.mark.parametrize(
+    ("odd", "expected"),
+    [
+        (("MULTI", "INCR a", "INCR", "EXEC"), ["OK", "QUEUED", "ERR", "EXECABORT"]),
+        (("MULTI", "INCR a", "DISCARD"), ["OK", "QUEUED", "OK"]),
+        (("MULTI", "EXEC"), ["OK", []]),
+        (("MULTI", "MULTI", "EXISTS x", "EXEC"), ["OK", "ERR", "QUEUED", [0]]),
+        (("MULTI", "BLPOP x 0", "EXEC"), ["OK", "QUEUED", [None]]),
+        (("WATCH x", "SET x 1", "SET c 1", *TRANSFER), ["OK", "OK", "OK", "OK", "QUEUED", "QUEUED", None]),
+    ],
+)
+def test_a_transaction_that_is_odd_goes_by_itself(world: SpreadWorld, odd: tuple[str, ...], expected: list) -> None:
+    answers = said(world, *TRANSFER, *odd, *TRANSFER, "GET a")
+    assert answers[4:-5] == expected and answers[-1] == "-2"
+
+
+def test_nothing_is_cut_within_a_transaction(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    """There is time for one step in each run."""
+    monkeypatch.setattr(pipelines, "SECONDS_MAX", -1)
+    answers = said(world, *TRANSFER * 3)
+    assert answers[3::4] == [[-1, 1], [-2, 2], [-3, 3]]
+    assert world.info(1, "coordinated_transactions") == 3
+
+
+def test_what_transactions_publish_is_heard_in_order(world: SpreadWorld) -> None:
+    listener = world.send(2, "SUBSCRIBE news")
+    world.run(50)
+    blocks = [request for word in "xy" for request in ("MULTI", "INCR a", f"PUBLISH news {word}", "EXEC")]
+    said(world, "PUBLISH news w", *blocks, "PUBLISH news z")
+    assert [message[2] for message in replies(listener)[1:]] == ["w", "x", "y", "z"]
+
+
+def test_a_full_disk_refuses_what_writes_and_answers_the_rest(world: SpreadWorld) -> None:
+    world.ask(1, "SET a 5")
+    world.node(3).node.full_disk.refusal = DISK_FULL_TEXT
+    refused = DISK_FULL_TEXT.split()[0]
+    assert said(world, *TRANSFER, "GET a", "SET a 6") == ["OK", "QUEUED", "QUEUED", "EXECABORT", "5", refused]
+
+
+def test_when_shards_are_down_each_request_has_its_reply(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shards, "GIVE_UP_AFTER_US", 500_000)
+    world = SpreadWorld()
+    world.isolate(world.node(1))
+    answers = said(world, *TRANSFER, "MGET a c", "PING", milliseconds=3000)
+    assert answers == ["OK", "QUEUED", "QUEUED", "CLUSTERDOWN", "CLUSTERDOWN", "PONG"]
