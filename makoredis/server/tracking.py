@@ -242,6 +242,8 @@ class TrackingTable:
         for route, argv in commands:
             may_change = route.is_write or (route.runs_scripts and "readonly" not in route.row.flags)
             tracking.may_change |= may_change and not tracking.no_loop
+            if may_change and route.runs_scripts:
+                tracking.stale.update(tracking.reading)  # it need not name what it changes
             if route.row.group == "scripting" or "readonly" in route.row.flags:
                 for key in route.row.keys(argv):
                     self._note_asked(session, key)
