@@ -248,6 +248,11 @@ class AccessControl:
             return ClientError("NOPERM " + self.text_of(session, row, denied))
         return self.unnamed_refusal(session, row, argv) if session.multi is None else None
 
+    def permits(self, session: Session, row: CommandRow, argv: list[bytes]) -> bool:
+        """Whether a client may run this request; nothing is noted."""
+        user = session.user
+        return user is None or (user.check(row, argv) is None and self.unnamed_refusal(session, row, argv) is None)
+
     def unnamed_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
         """Why a client may not run a request that names no forbidden key. It is looked at when the command runs."""
         return acl_unnamed.refusal(session.user, row, argv, self.server.node.host.space.catalog)

@@ -159,7 +159,7 @@ class Scripting(Surroundings):
 
     def is_restricted(self) -> bool:
         session = self.server.dispatcher.session
-        is_user = session is not None and session.user is not None and not session.user.is_unrestricted
+        is_user = session is not None and session.is_restricted()
         return is_user or self.bounds is not None
 
     def permission_refusal(self, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:

@@ -228,13 +228,13 @@ class Server:
 
     def acl_refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
         """Why this user may not run this request."""
-        if session.user is None or session.user.is_unrestricted:
+        if not session.is_restricted():
             return None
         return self.acl.refusal(session, route.row, argv)
 
     def permission_refusal(self, session: Session, route: Route, argv: list[bytes]) -> Error | None:
         """Why a queued command may not run: permissions may have changed since."""
-        if session.user is None or session.user.is_unrestricted:
+        if not session.is_restricted():
             return None
         denied = self.acl.check(session, route.row, argv, "multi")
         if denied is None:

@@ -242,19 +242,27 @@ class Session:
 
     def refresh_special(self) -> None:
         """To be called after any change of what decides about the fast path."""
-        self.is_special = (
+        self.is_special = self.is_occupied() or self.has_modes() or self.is_restricted()
+
+    def is_occupied(self) -> bool:
+        """Whether its next request is not simply run and answered, whatever its user may do."""
+        return (
             not self.authenticated
             or self.multi is not None
             or self.is_monitor
             or bool(self.reply_mode)
-            or self.tracking is not None
             or self.blocked is not None
             or self.close_after_reply
-            or self.reads_here
-            or self.no_touch
             or self.subscription_count() > 0
-            or (self.user is not None and not self.user.is_unrestricted)
         )
+
+    def has_modes(self) -> bool:
+        """Whether it has asked for its commands on keys to be run in another way than those of others."""
+        return self.tracking is not None or self.reads_here or self.no_touch
+
+    def is_restricted(self) -> bool:
+        """Whether there is anything that its user may not do."""
+        return self.user is not None and not self.user.is_unrestricted
 
     def channel_count(self) -> int:
         """Channels and patterns, as SUBSCRIBE's replies count them."""

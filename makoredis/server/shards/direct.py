@@ -1,4 +1,4 @@
-"""The fast path where there are several shards: plain commands of plain clients, as many at a time as go to one shard.
+"""The fast path where there are several shards: plain commands, as many at a time as go to one shard.
 
 Consecutive requests of a session, each for keys of one shard, are a *batch*, and take effect as one transaction. If
 this node leads the shard, they run in place on the leader's state, and their replies wait at a gate
@@ -91,43 +91,41 @@ class Direct:
 
     def _serve(self, session: Session, requests: Sequence[list[bytes]]) -> None:
         """Runs a session's requests, up to one that has to wait."""
-        node, shards, routes = self.server.node, self.shards, self.routes
-        if node.now() >= shards.tick_due:
+        node = self.server.node
+        if node.now() >= self.shards.tick_due:
             node.account_time()
-        dispatcher = self.server.dispatcher
-        at, end = 0, len(requests)
-        while at < end:
-            argv = requests[at]
-            route = routes.get(argv[0])
-            shard = 0
-            is_plain = not session.is_special and not self.server.is_special
-            if is_plain and route is not None and route.row.accepts(len(argv)):
-                shard = self.shard_of(route, argv)
-            if shard:
-                if session.held:
-                    self.drain(session, requests[at:])
-                    return
-                assert route is not None
-                count = self._run_plain(session, ShardId(shard), route, requests, at)
-                at += count
-                if session.blocked is not None:
-                    session.backlog.extend(requests[at:])
-                    return
-                if count:
-                    continue
-            if session.held and self._must_drain(session, argv):
+        permitted: Sequence[list[bytes]] = ()
+        at = 0
+        while at < len(requests):
+            if session.held and self._must_drain(session, requests[at]):
                 self.drain(session, requests[at:])
                 return
-            session.held_shard = 0
-            count = 0
-            if is_plain and at + 1 < end and not node.settings.redirects:
-                count = self.router.pipelines.begin(session, requests, at)
+            session.held_shard = count = 0
+            if not self.server.is_special and not (session.is_special and session.is_occupied()):
+                if at >= len(permitted):
+                    permitted = self.router.pipelines.permitted(session, requests, at)
+                count = self._run_some(session, permitted, at) if at < len(permitted) else 0
             if not count:
-                dispatcher.process(session, argv)
+                self.server.dispatcher.process(session, requests[at])
+                if requests[at][0] not in self.routes:
+                    permitted = ()  # it may have been AUTH
             at += count or 1
             if session.blocked is not None or session.close_after_reply:
                 session.backlog.extend(requests[at:])
                 return
+
+    def _run_some(self, session: Session, requests: Sequence[list[bytes]], at: int) -> int:
+        """Runs requests that nothing refuses, from there on. Returns how many; 0: the first is for the dispatcher."""
+        argv = requests[at]
+        route = self.routes.get(argv[0])
+        if route is not None and route.row.accepts(len(argv)) and not (session.is_special and session.has_modes()):
+            shard = self.shard_of(route, argv)
+            count = self._run_plain(session, ShardId(shard), route, requests, at) if shard else 0
+            if count:
+                return count
+        if at + 1 == len(requests) or self.server.node.settings.redirects:
+            return 0
+        return self.router.pipelines.begin(session, requests, at)
 
     def shard_of(self, route: Route, argv: list[bytes]) -> int:
         """The shard of all keys of a request; 0: there is more than one, or none."""

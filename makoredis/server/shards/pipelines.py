@@ -34,6 +34,7 @@ _ECHOES = frozenset(("PING", "ECHO"))
 """They need no keys, and nothing of their connection."""
 _MESSAGES = frozenset(("PUBLISH", "SPUBLISH"))
 """Within MULTI they leave when the transaction is final. By themselves they go ahead of what the client does next."""
+_OF_TRANSACTIONS = _MESSAGES | {"MULTI", "EXEC"}
 
 
 class Step:
@@ -56,7 +57,8 @@ class Together:
         self.steps = steps
         database, databases = session.database, router.server.config.databases
         self.names: list[Name] = []
-        commands: list[tuple[Route, list[bytes]]] = []
+        self.commands: list[tuple[Route, list[bytes]]] = []
+        commands = self.commands
         uncut: list[int] = []
         for step in steps:
             uncut += range(len(commands) + 1, len(commands) + len(step.commands))
@@ -67,7 +69,7 @@ class Together:
         self.is_open = any(router.reaches[route.name] is Reach.OPEN for route, _ in commands)
         is_read_only = all("readonly" in route.row.flags or route.name in _ECHOES for route, _ in commands)
         words = [(database, argv) for _, argv in commands]
-        self.run = Run(session.protocol, words, is_read_only, may_cut=not uncut, uncut=uncut)
+        self.run = Run(session.protocol, words, is_read_only, no_touch=session.no_touch, may_cut=not uncut, uncut=uncut)
 
     def finish(self, ran: Ran | None) -> None:
         """Answers those that were run."""
@@ -95,7 +97,7 @@ class Together:
 
 
 class Pipelines:
-    """Finds such steps. Nothing here looks at what a request may be refused for: it is for plain sessions alone."""
+    """Finds such steps, among requests that nothing refuses."""
 
     def __init__(self, router: "Router") -> None:
         self.router = router
@@ -103,6 +105,18 @@ class Pipelines:
         """By session, how many of its next steps are to be run by themselves."""
         self._most: dict[int, int] = {}
         """By session, how many may be run together."""
+
+    def permitted(self, session: "Session", requests: Sequence[list[bytes]], at: int) -> Sequence[list[bytes]]:
+        """The requests up to the first from there on that the session's user may not run, or that may change who that
+        is, or what it may."""
+        if not session.is_restricted():
+            return requests
+        for end in range(at, len(requests)):
+            route = self._route(requests[end])
+            is_known = route is not None and (self._may_join(route) or route.name in _OF_TRANSACTIONS)
+            if route is None or not is_known or not self.router.server.acl.permits(session, route.row, requests[end]):
+                return requests[:end]
+        return requests
 
     def begin(self, session: "Session", requests: Sequence[list[bytes]], at: int, least: int = 1) -> int:
         """Begins the requests from there on that can be run together. Returns how many; 0: nothing has happened.
@@ -114,6 +128,8 @@ class Pipelines:
             left = self._alone.pop(session.id) - 1
             if left:
                 self._alone[session.id] = left
+            return 0
+        if session.has_modes() and self._is_apart(session, requests[at]):
             return 0
         most = self._most.get(session.id, STEPS_FIRST)
         steps = self._gather(session, requests, at, most) if least < most else []
@@ -132,6 +148,14 @@ class Pipelines:
         else:
             self._most[session.id] = min(2 * self._most.get(session.id, STEPS_FIRST), STEPS_MAX)
             self.router.requests.reply(session, data)
+
+    def _is_apart(self, session: "Session", argv: list[bytes]) -> bool:
+        """Whether a session's next request is run otherwise than those behind it: CLIENT CACHING was said of it, or the
+        node's snapshot may answer it."""
+        if session.tracking is not None and session.tracking.is_caching:
+            return True
+        route = self._route(argv)
+        return session.reads_here and route is not None and "readonly" in route.row.flags
 
     def _gather(self, session: "Session", requests: Sequence[list[bytes]], at: int, most: int) -> list[Step]:
         """The steps from there on; the first and the last are about keys."""
@@ -176,7 +200,7 @@ class Pipelines:
         return route if route.row.accepts(len(argv)) else None
 
     def _may_join(self, route: Route) -> bool:
-        is_on_keys = self.router.reaches[route.name] in (Reach.NAMED, Reach.OPEN)
+        is_on_keys = self.router.reaches[route.name] in (Reach.NAMED, Reach.OPEN, Reach.TIED)
         return (is_on_keys and route.row.flags.isdisjoint(("blocking", "no_multi"))) or route.name in _ECHOES
 
     def run_apart(self, together: Together) -> None:

@@ -225,6 +225,8 @@ class Router:
     def begin_together(self, together: Together) -> None:
         """Several requests of one client, as one transaction."""
         session = together.session
+        if session.tracking is not None:
+            self.server.tracking.asks(session, [each for each in together.commands if self.takes(each[0])])
         job = Job(session, together.run, together.names, together.finish, together.is_open, together=together)
         self.requests.expect(session, [step.first_replies for step in together.steps])
         self.begin(job)

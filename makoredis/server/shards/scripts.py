@@ -89,8 +89,7 @@ class Bounds:
 def for_leader(router: "Router", job: "Job", shard: ShardId) -> Run | None:
     """What a shard's leader is asked for a job whose named keys are all there; None: it had better run on this node."""
     server, session = router.server, job.session
-    is_restricted = session.user is not None and not session.user.is_unrestricted
-    if not job.names or job.runs > 1 or is_restricted or session.tracking is not None:
+    if not job.names or job.runs > 1 or session.is_restricted() or session.tracking is not None:
         return None
     leader, _ = router.shards.leaders.of(shard)
     transport = server.node.transport

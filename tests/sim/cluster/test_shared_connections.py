@@ -84,3 +84,57 @@ def test_when_shards_are_down_each_request_has_its_reply(monkeypatch: pytest.Mon
     world.isolate(world.node(1))
     answers = said(world, *TRANSFER, "MGET a c", "PING", milliseconds=3000)
     assert answers == ["OK", "QUEUED", "QUEUED", "CLUSTERDOWN", "CLUSTERDOWN", "PONG"]
+
+
+@pytest.mark.parametrize("mode", ["AUTH app secret", "CLIENT NO-TOUCH ON", "READONLY", "CLIENT TRACKING ON"])
+def test_the_same_for_connections_that_are_not_plain(world: SpreadWorld, mode: str) -> None:
+    world.ask(1, "ACL SETUSER app on >secret ~* +@all -@dangerous")
+    answers = said(world, mode, "SET a 1", "GET a", "SET c 1", "TS.ADD b 5 1", "RENAME a d", "GET d")
+    assert answers == ["OK", "OK", "1", "OK", 5, "OK", "1"]
+    assert world.info(1, "coordinated_transactions") == 1
+
+
+@pytest.mark.parametrize(
+    ("denied", "expected"),
+    [
+        (["SET c 1"], ["NOPERM"]),
+        (["APPEND a 1"], ["NOPERM"]),
+        (["MSET a 1 c 1"], ["NOPERM"]),
+        (["SORT b BY c*"], ["ERR"]),
+        (["MULTI", "INCR a", "SET c 1", "EXEC"], ["OK", "QUEUED", "NOPERM", "EXECABORT"]),
+        (["MULTI", "INCR a", "PUBLISH news 1", "EXEC"], ["OK", "QUEUED", "NOPERM", "EXECABORT"]),
+        ([["EVAL", "return redis.call('SET', 'c', 1)", "1", "a"]], ["ERR"]),
+    ],
+)
+def test_nothing_that_a_user_may_not_do_goes_with_what_it_may(world: SpreadWorld, denied: list, expected: list) -> None:
+    world.ask(1, "ACL SETUSER app on >secret ~a ~b resetchannels +@all -append")
+    answers = said(world, "AUTH app secret", "INCR a", "INCR b", *denied, "INCR a", "DEL b")
+    assert answers == ["OK", 1, 1, *expected, 2, 1]
+    assert world.ask(1, "EXISTS c") == 0
+
+
+def test_what_a_user_may_do_changes_within_a_pipeline(world: SpreadWorld) -> None:
+    world.ask(1, "ACL SETUSER app on >secret ~* +@all -append")
+    world.ask(1, "ACL SETUSER reader on >secret ~* +get")
+    requests = ("AUTH app secret", "EXISTS b", "ACL SETUSER app -exists", "EXISTS b", "AUTH reader secret", "SET b 1")
+    assert said(world, *requests, "GET b") == ["OK", 0, "OK", "NOPERM", "OK", "NOPERM", None]
+
+
+@pytest.mark.parametrize("change", ["INCR b", COUNT, "MSET b 1 c 1"])
+def test_who_changes_what_it_has_just_read_is_told_to_forget_it(world: SpreadWorld, change: str | list[str]) -> None:
+    answers = said(world, "HELLO 3", "CLIENT TRACKING ON", "SET a 1", "GET b", change, "GET c", milliseconds=1000)
+    assert answers[-1] == ["invalidate", ["b"]] and answers.count(answers[-1]) == 1
+
+
+def test_the_same_within_a_transaction(world: SpreadWorld) -> None:
+    """It once kept the old value."""
+    answers = said(world, "HELLO 3", "CLIENT TRACKING ON", "MULTI", "GET b", COUNT, "EXEC", milliseconds=1000)
+    assert answers[-2:] == [[None, 1], ["invalidate", ["b"]]]
+
+
+def test_client_caching_is_about_one_request(world: SpreadWorld) -> None:
+    client = world.send(1, "HELLO 3", "CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "GET a", "GET c", "GET b")
+    world.run(100)
+    world.ask(2, "MSET a 1 b 1 c 1")
+    world.run(1000)
+    assert replies(client)[6:] == [["invalidate", ["a"]]]
