@@ -243,7 +243,7 @@ class SubmitSeries(Wire, tag=26):
     """Whether some of them may be answered together, and others not."""
     mixed: list[list[bytes]] = field(default_factory=list)
     """If the commands are not equal: the only one of each session, all reads or all writes. Then there is no `name`,
-    and `columns` has the keys alone. For nodes that say `Hello.takes_mixed`."""
+    and no `columns`. For nodes that say `Hello.takes_mixed`."""
 
 
 class SeriesSubmitted(Wire, tag=27):
@@ -264,6 +264,8 @@ class SeriesSubmitted(Wire, tag=27):
     sessions: list[int] = field(default_factory=list)
     sequences: list[int] = field(default_factory=list)
     """Whose requests they are, if they are a part; else empty."""
+    mixed_micros: list[int] = field(default_factory=list)
+    """How long each of different commands took."""
 
 
 class Followed(Wire, tag=40):

@@ -7,11 +7,10 @@ on the connection or the server). A name with `|` is a subcommand; its arity cou
 
 import json
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import cache
 from importlib.resources import files
 from typing import Any
-
-from makoredis.base.record import record
 
 FILES = ("table.json", "own_table.json")
 """Redis's commands, and makoredis's own ones."""
@@ -26,7 +25,7 @@ DENY_OOM = "denyoom"
 NO_SCRIPT = "noscript"
 
 
-@record
+@dataclass(slots=True)
 class KeySpec:
     """One rule that finds keys among the arguments, as Redis 7 defines them.
 
@@ -50,9 +49,12 @@ class KeySpec:
     """A remark for COMMAND."""
 
 
-@record
+@dataclass(slots=True, eq=False)
 class CommandRow:
-    """One command of the table. `row` is what `table.json` says, for COMMAND DOCS and the generated docs."""
+    """One command of the table. `row` is what `table.json` says, for COMMAND DOCS and the generated docs.
+
+    Never changed; no `@record` only because mypyc makes no native class of that, and each request asks a row.
+    """
 
     name: str
     arity: int

@@ -69,8 +69,8 @@ class Series:
 
     @classmethod
     def of_mixed(cls, sessions: list[Session], requests: list[list[bytes]]) -> "Series":
-        """Of different commands, one of each session, where there are several shards. Its only column is the keys."""
-        return cls(MIXED, sessions, [1] * len(sessions), [[argv[1] for argv in requests]], requests)
+        """Of different commands, one of each session, where there are several shards."""
+        return cls(MIXED, sessions, [1] * len(sessions), None, requests)
 
     @property
     def mixed(self) -> list[list[bytes]]:
@@ -120,7 +120,7 @@ class Series:
         return Series(self.name, sessions, [self.counts[place] for place in places], columns, requests)
 
     def size(self) -> int:
-        """Bytes of all arguments, where `columns` are given."""
+        """Bytes of all arguments, where `columns` are given, or it is mixed."""
         return sum([sum(map(len, column)) for column in self.mixed or self.columns or ()])
 
     def portions(self, commands_max: int = MESSAGE_COMMANDS_MAX) -> "Iterator[Series]":

@@ -49,19 +49,16 @@ class Accounts:
                 if seconds > self.server.slow_seconds:
                     self.server.note_slow(session, argv, each)
 
-    def series_answered(self, route: Route, series: Series, answers: list[bytes], seconds: float, missed: int) -> None:
-        """Requests are answered that were run together, in so many seconds; of equal ones `missed` had a null."""
+    def series_answered(
+        self, route: Route, series: Series, answers: list[bytes], micros: list[int], missed: int
+    ) -> None:
+        """Requests are answered that were run together; for the last two see `series.Outcome`."""
         if not series.mixed:
-            route.ran(seconds, series.total)
+            route.ran(micros[0] / 1e6, series.total)
             route.missed += missed
-        for argv, reply in zip(series.mixed, answers):
-            self.mixed_answered(argv, reply, seconds / series.total)
-
-    def mixed_answered(self, argv: list[bytes], reply: bytes, seconds: float) -> None:
-        """The same for one of different commands, with its share of their time."""
-        route = self.server.routes.direct[argv[0]]
-        route.ran(seconds)
-        route.missed += reply in NULLS
+        routes = self.server.routes.direct
+        for session, argv, reply, each in zip(series.sessions, series.mixed, answers, micros):
+            self.answered(session, routes[argv[0]], argv, reply, each)
 
     @contextmanager
     def trying(self, commands: Sequence[Command], missing: "Missing") -> Iterator[None]:

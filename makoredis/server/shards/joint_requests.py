@@ -132,8 +132,8 @@ class JointRequest:
 
     def answer(self, message: SeriesSubmitted) -> None:
         """The leader has run them together, and all still wait here."""
-        seconds = message.micros / 1e6
-        self.requests.accounts.series_answered(self.route, self.series, message.replies, seconds, message.missed)
+        micros = message.mixed_micros or [message.micros]
+        self.requests.accounts.series_answered(self.route, self.series, message.replies, micros, message.missed)
         for session, data in zip(self.series.sessions, message.replies):
             _answer(session, data, message.ts)
 
@@ -373,31 +373,32 @@ class JointRequests:
                 return
             sessions, sequences = [session.id for session in joint.series.sessions], joint.sequences
         answers = JointAnswers(message.incarnation, sessions, sequences, message.replies)
-        self._hand_out(answers, message.ts, 1, message.micros / 1e6, message.missed)
+        self._hand_out(answers, message.ts, 1, message.mixed_micros or [message.micros], message.missed)
 
     def logged(self, found: Logged) -> None:
         """A log has their answers, before its leader knows that they are final."""
-        self._hand_out(found.answers, found.ts, ANY_ATTEMPT, 0.0, 0)
+        self._hand_out(found.answers, found.ts, ANY_ATTEMPT, [0] * len(found.answers.replies), 0)
 
-    def _hand_out(self, answers: JointAnswers, ts: int, attempt: int, seconds: float, missed: int) -> None:
-        """Answers requests that were run together, wherever each waits. For the last two see `Accounts`."""
+    def _hand_out(self, answers: JointAnswers, ts: int, attempt: int, micros: list[int], missed: int) -> None:
+        """Answers requests that were run together, wherever each waits. For the last two see `series.Outcome`."""
         requests, by_id = self.requests, self.requests.server.by_id
         route, count = None, 0
-        for id, sequence, data in zip(answers.sessions, answers.sequences, answers.replies):
+        for place, (id, sequence, data) in enumerate(zip(answers.sessions, answers.sequences, answers.replies)):
             session = by_id.get(id)
             joint = None if session is None or session.sequence != sequence else session.joint
             if session is not None and isinstance(joint, JointRequest):
                 commands = joint.leave(session)
                 _answer(session, data, ts)
                 if joint.series.mixed:
-                    requests.accounts.mixed_answered(commands[0], data, seconds / len(answers.replies))
+                    own = requests.server.routes.direct[commands[0][0]]
+                    requests.accounts.answered(session, own, commands[0], data, micros[place])
                 else:
                     route, count = joint.route, count + len(commands)
             elif (id, sequence) in requests.waiting:
                 ticket = Ticket(requests.shards.node, answers.incarnation, id, sequence, attempt)
                 requests.answered(Reply(ticket, data, ts))
         if route is not None:
-            route.ran(seconds, count)
+            route.ran(micros[0] / 1e6, count)
             route.missed += missed
 
     def answered_apart(self, name: tuple[int, int]) -> None:

@@ -133,7 +133,8 @@ class Pipelines:
             return 0
         most = self._most.get(session.id, STEPS_FIRST)
         steps = self._gather(session, requests, at, most) if least < most else []
-        if len(steps) <= least:
+        is_multi = len(steps) == 1 and steps[0].is_multi
+        if len(steps) <= least and not is_multi:
             return 0
         self.router.begin_together(Together(self.router, session, steps))
         return sum([len(step.requests) for step in steps])

@@ -14,6 +14,20 @@ from makoredis.txn.participant import Participant
 from makoredis.txn.pending import NO_SHARDS
 
 
+class Keys:
+    """Those of a series."""
+
+    def __init__(self, database: int, column: Sequence[bytes], counts: list[int]) -> None:
+        """
+        Args:
+            column: those of the first session, of the second, …
+            counts: how many that are of each.
+        """
+        self.column = column
+        self.counts = counts
+        self.names: list[Name] = [(database, key) for key in dict.fromkeys(column)]
+
+
 @record
 class Parts:
     """Sessions of a series, by their places in it."""
@@ -24,15 +38,9 @@ class Parts:
     """The others, by the shards that they will wait for; the fewest first, since later ones may see what these do."""
 
 
-def distinct_names(database: int, column: Sequence[bytes]) -> list[Name]:
-    """Each key of a series once."""
-    return [(database, key) for key in dict.fromkeys(column)]
-
-
-def parts_of(
-    participant: Participant, route: Route, names: list[Name], column: Sequence[bytes], counts: list[int]
-) -> Parts | None:
+def parts_of(participant: Participant, route: Route, keys: Keys) -> Parts | None:
     """How a series on these keys falls apart; None: nothing is in its way."""
+    names, column = keys.names, keys.column
     in_place = participant.in_place
     locked = {key for _, key in in_place.locked(names, is_exclusive=route.is_write)}
     awaited = {key: shards for (_, key), shards in in_place.awaited_shards(names).items()}
@@ -41,7 +49,7 @@ def parts_of(
     waiting: list[int] = []
     free: dict[frozenset[int], list[int]] = {}
     end = 0
-    for place, count in enumerate(counts):
+    for place, count in enumerate(keys.counts):
         shards, is_locked = NO_SHARDS, False
         for at in range(end, end + count):
             is_locked = is_locked or column[at] in locked

@@ -3,13 +3,13 @@
 What cannot be run together is submitted request by request, as if each had come alone.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
-from time import perf_counter
-from typing import Any
 
+from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.record import changed, wire_encode
+from makoredis.base.record import wire_encode
 from makoredis.cluster.messages import SeriesSubmitted, Submit, SubmitSeries
 from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
@@ -18,8 +18,8 @@ from makoredis.server.routes import Route
 from makoredis.server.shards.keys import Name, locks_on
 from makoredis.server.shards.operations import Run
 from makoredis.server.shards.performing import CUT_BYTES
-from makoredis.server.shards.series import REPLY_BYTES_MAX, ShardSeries
-from makoredis.server.shards.series_parts import distinct_names, parts_of
+from makoredis.server.shards.series import REPLY_BYTES_MAX, Outcome, ShardSeries
+from makoredis.server.shards.series_parts import parts_of
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import Part
 from makoredis.txn.participant import Participant
@@ -73,21 +73,20 @@ class ServedSeries:
         participant = self.series.serving(shard) if replica is not None and replica.term == message.term else None
         if participant is None or route is None or not self.server.series.is_calm():
             return [message]
+        keys = self.series.keys_of(message, message.database)
         is_new = participant.in_place.may_run_first(message.incarnation, message.sessions, message.sequences)
-        if not is_new or not self.series.owns(participant, message.columns[0]):
+        if not is_new or not self.series.owns(participant, keys.names):
             return [message]
-        names = distinct_names(message.database, message.columns[0])
-        parts = parts_of(participant, route, names, message.columns[0], message.counts)
+        parts = parts_of(participant, route, keys)
         if parts is None:
-            return [] if self._run_elsewhere(sender, message, route, participant, names, is_part=False) else [message]
+            return self._run(sender, message, route, participant, keys.names, is_part=False)
         if not message.takes_parts:
             return [message]
         left = [part_of(message, parts.locked)] if parts.locked else []
         for places in parts.free:
             part = part_of(message, places)
-            names = distinct_names(part.database, part.columns[0])
-            if not self._run_elsewhere(sender, part, route, participant, names, is_part=True):
-                left.append(part)
+            names = self.series.keys_of(part, part.database).names
+            left += self._run(sender, part, route, participant, names, is_part=True)
         return left
 
     def _route_of(self, message: SubmitSeries) -> Route | None:
@@ -97,7 +96,7 @@ class ServedSeries:
         routes = [self.series.route_in_mixed(argv) for argv in message.mixed]
         return None if None in routes else routes[0]
 
-    def _run_elsewhere(
+    def _run(
         self,
         sender: NodeId,
         message: SubmitSeries,
@@ -106,11 +105,13 @@ class ServedSeries:
         names: list[Name],
         *,
         is_part: bool,
-    ) -> bool:
-        finish = partial(self._finish_elsewhere, sender, message, route, participant, names, is_part)
-        return self.series.execute(participant, route, names, message, message.protocol, None, finish)
+    ) -> list[SubmitSeries]:
+        """Returns what is left."""
+        finish = partial(self._finish, sender, message, route, participant, names, is_part)
+        count = self.series.execute(participant, route, names, message, message.protocol, None, finish)
+        return [part_of(message, range(count, len(message.sessions)))] if count < len(message.sessions) else []
 
-    def _finish_elsewhere(
+    def _finish(
         self,
         sender: NodeId,
         message: SubmitSeries,
@@ -119,23 +120,23 @@ class ServedSeries:
         names: list[Name],
         is_part: bool,
         access: Access,
-        replies: Sequence[Any],
-        answers: list[bytes],
-        started: float,
+        outcome: Outcome,
     ) -> bool:
         """Answers sessions of another node."""
-        in_place, has_written = participant.in_place, bool(access.effects)
+        answers, has_written = outcome.answers, bool(access.effects)
         if sum(map(len, answers)) > (REPLY_BYTES_MAX if has_written else CUT_BYTES) or (
             has_written and not route.is_write
         ):
             return False
+        if len(answers) < len(message.sessions):
+            message, is_part = part_of(message, range(len(answers))), True
         joint = JointAnswers(message.incarnation, message.sessions, message.sequences, answers)
-        gate = in_place.run_first(names, joint, message.after_ts)
-        micros = int((perf_counter() - started) * 1e6)
+        gate = participant.in_place.run_first(names, joint, message.after_ts)
         name = (message.incarnation, message.sessions[0], message.sequences[0])
-        answer = SeriesSubmitted(*name, answers, participant.clock.last, micros, replies.count(None))
-        if is_part:
-            answer = changed(answer, sessions=message.sessions, sequences=message.sequences)
+        whose = (message.sessions, message.sequences) if is_part else ([], [])
+        each = outcome.micros if message.mixed else []
+        took = (sum(outcome.micros), outcome.missed)
+        answer = SeriesSubmitted(*name, answers, participant.clock.last, *took, *whose, each)
         AnswerElsewhere(self.shards, sender, message, answer).wait_at(gate)
         return True
 
@@ -145,11 +146,14 @@ class ServedSeries:
         This node may not know the command, if the other one is of a newer version: `Router.run_part` says so.
         """
         for session, sequence, commands in requests_in(message):
-            route = self.series.direct.routes.get(commands[0][0])
-            is_read_only = route is not None and not route.is_write
+            keys: list[bytes] = []
+            is_read_only = False
+            with suppress(ClientError):
+                row = self.server.routes.find_any_arity(commands[0]).row
+                keys, is_read_only = [key for argv in commands for key in row.keys(argv)], not row.is_write
             words = [(message.database, argv) for argv in commands]
             run = Run(message.protocol, words, is_read_only, may_cut=is_read_only)
-            locks = locks_on([(message.database, argv[1]) for argv in commands], is_exclusive=not is_read_only)
+            locks = locks_on([(message.database, key) for key in keys], is_exclusive=not is_read_only)
             part = Part(wire_encode(run), locks, after_ts=message.after_ts)
             yield Submit(message.shard, message.term, message.incarnation, session, sequence, part, 1)
 

@@ -1,11 +1,13 @@
 """Requests of many clients are run together by a shard's leader, as far as nothing is in the way of each."""
 
+import time
 from typing import Any
 
 import pytest
 
 from makoredis.base.record import changed
 from makoredis.server.equal_requests import Series
+from makoredis.server.shards import series
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 
@@ -103,7 +105,7 @@ def test_different_commands_are_one_transaction(world: SpreadWorld, node: int) -
         assert f"cmdstat_{name}:calls=1," in stats and f"cmd={name} " in listed
 
 
-def test_commands_with_several_keys_are_not_among_them(world: SpreadWorld) -> None:
+def test_commands_over_several_shards_are_not_among_them(world: SpreadWorld) -> None:
     world.ask(1, "MSET a 1 c 1")
     clients = [world.send(1, request) for request in ("EXISTS a c", "MGET a c", "EXISTS a", "STRLEN a")]
     world.run(50)
@@ -155,3 +157,40 @@ def test_synchronous_execution_holds_the_keys_of_a_series_until_it_is_chosen(wor
     del replica.propose
     world.run(200)
     assert last_replies(clients) == [1, 1, 1, 1, 2, 1, 1] and not len(leader.locks)
+
+
+@HERE_AND_ELSEWHERE
+def test_all_keys_of_a_command_count(world: SpreadWorld, node: int) -> None:
+    leader = world.participant(3)
+    assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}1", True)])
+    clients = [world.send(node, request) for request in ("MSET {a}0 x {a}1 x", "MSET {a}2 x {a}3 x", "DEL {a}4 {a}2")]
+    world.run(50)
+    assert last_replies(clients) == [None, "OK", 1]
+    leader.unlock("somebody")
+    world.run(50)
+    assert last_replies(clients) == ["OK", "OK", 1]
+
+
+@HERE_AND_ELSEWHERE
+def test_behind_long_answers_the_others_go_alone(world: SpreadWorld, node: int) -> None:
+    """The log keeps the answers. Nothing is run twice for that."""
+    long = "x" * (series.REPLY_BYTES_MAX // 3)
+    for number in range(5):
+        world.ask(1, f"RPUSH a {number}{long}")
+    before = world.participant(3).pending.executed
+    clients = [world.send(node, f"{name} a") for name in ("LPOP", "RPOP", "LPOP", "RPOP", "LPOP")]
+    world.run(200)
+    assert sorted(reply[0] for reply in last_replies(clients)) == list("01234")
+    assert world.participant(3).pending.executed - before == 4 and is_nothing_kept(world, node)
+
+
+@HERE_AND_ELSEWHERE
+def test_a_slow_one_among_them_is_in_the_slow_log(
+    world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    route = world.node(3).server.routes.by_name["HGETALL"]
+    monkeypatch.setattr(route, "handler", lambda access, key: time.sleep(0.02))
+    for request in ("STRLEN a", "HGETALL a", "TYPE a"):
+        world.send(node, request)
+    world.run(50)
+    assert ["HGETALL", "a"] in [entry[3] for entry in world.ask(node, "SLOWLOG GET")]
