@@ -153,6 +153,8 @@ class Coordinator:
         """Attempts that met a lock of somebody else."""
         self.authors: OrderedDict[TransactionId, Hashable] = OrderedDict()
         """The tickets of the last transactions that wrote."""
+        self.combined: TransactionId = (0, 0)
+        """The attempt whose `combine` was called last."""
         self._by_id: dict[TransactionId, _Transaction] = {}
         self._epochs: dict[int, int] = {}
         """The latest epoch by shard that a refusal has named."""
@@ -186,7 +188,7 @@ class Coordinator:
         replaces: TransactionId | None = None,
         result_bytes: int = 0,
         combine_us: int = 0,
-    ) -> TransactionId:
+    ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
         Args:
@@ -195,8 +197,7 @@ class Coordinator:
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             is_ordered: whether the first attempt waits for locks already, because a conflict is likely.
-            replaces: an attempt whose `combine` is running, and will decline it; see `Prepare`.
-        Returns: the name of the first attempt.
+            replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
         """
         key_count = sum(len(part.locks) for part in parts.values())
         size = sum(len(part.operation) for part in parts.values()) + result_bytes
@@ -208,7 +209,6 @@ class Coordinator:
         transaction.is_ordered, transaction.replaces = is_ordered, replaces
         self.begun += 1
         self._attempt(transaction)
-        return transaction.id
 
     def suspect(self, silent: frozenset[int]) -> None:
         """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
@@ -226,6 +226,7 @@ class Coordinator:
 
     def wait_for(self, shards: Collection[int]) -> None:
         """Something long is under way from the leaders of these, perhaps a vote: to begin anew would send it again."""
+        self._heard_us.update(dict.fromkeys(shards, self.now_us))
         for transaction in self._by_id.values():
             missing = transaction.parts.keys() - transaction.votes.keys()
             if transaction.phase is _Phase.PREPARING and not missing.isdisjoint(shards):
@@ -397,6 +398,7 @@ class Coordinator:
                 self._abort(transaction)
                 self._pause(transaction)
                 return
+            self.combined = transaction.id
             combined = transaction.combine({shard: vote.results for shard, vote in votes.items()})
         if combined is None:
             self._abort(transaction)

@@ -83,7 +83,6 @@ class Bundle:
         """The shard of each key."""
         self.name_count = 0
         self.size = 0
-        self.id: TransactionId = (0, 0)
         self.growths = 0
         """How many have passed their locks on to this one."""
         self.is_ordered = False
@@ -234,7 +233,7 @@ class Bundles:
         for shard, names in divided.items():
             fetch = Fetch(names, to_write=writes, known_ts=self.combining.borrowing.known_ts(shard))
             parts[shard] = Part(wire_encode(fetch), locks_on(names, is_exclusive=writes), after_ts=after_ts)
-        bundle.id = self.shards.coordinator.begin(
+        self.shards.coordinator.begin(
             bundle,
             parts,
             is_read_only=not writes,
@@ -294,7 +293,7 @@ class Bundles:
         heir.owners, heir.growths = bundle.owners | more, bundle.growths + 1
         if is_in_wave:
             self._wave.add(heir)
-        self._prepare(heir, replaces=bundle.id)
+        self._prepare(heir, replaces=self.shards.coordinator.combined)
 
     def _make_way(self, bundle: Bundle) -> None:
         """Its commit, or its abort, reaches the leaders ahead of whatever begins now."""

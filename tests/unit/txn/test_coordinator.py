@@ -167,6 +167,20 @@ def test_a_vote_that_may_be_under_way_is_waited_for() -> None:
     assert (1, Abort) in sent(coordinator)
 
 
+@pytest.mark.parametrize("is_under_way", [False, True])
+def test_nor_is_it_late(is_under_way: bool) -> None:
+    coordinator = begun(is_read_only=False)
+    prepared(coordinator, 1)
+    prepared(coordinator, 2)
+    coordinator.begin("next", PARTS, is_read_only=False)
+    coordinator.step(Prepared(list(coordinator._by_id)[-1], 2, 1, 200, [], b"result"))
+    coordinator.take_output()
+    for _ in range(3):
+        coordinator.wait_for([1] if is_under_way else [])
+        coordinator.tick(coordinator.now_us + coordinator.resend_after_us * 2 // 3)
+    assert ((2, Abort) in sent(coordinator)) != is_under_way
+
+
 def test_patience_has_an_end() -> None:
     coordinator = Coordinator(1, 7, Knowledge([1]))
     locks = [KeyLock(0, b"%d" % number, True) for number in range(200_000)]
@@ -265,9 +279,9 @@ def test_a_tentative_transaction_is_declined_where_another_would_begin_anew() ->
 def test_a_vote_that_is_known_to_be_void_is_not_combined(lost: int) -> None:
     """What it says may not fit the replicas of this node."""
     coordinator, combined = Coordinator(1, 7, Knowledge([1, 2, 3])), []
-    id = coordinator.begin("ticket", PARTS, is_read_only=False, combine=combined.append)
+    coordinator.begin("ticket", PARTS, is_read_only=False, combine=combined.append)
     sent(coordinator)
-    coordinator.step(Prepared(id, 1, 1, 101, [(3, 1, 90)], b"result"))
+    coordinator.step(Prepared(next(iter(coordinator._by_id)), 1, 1, 101, [(3, 1, 90)], b"result"))
     coordinator.knowledge.learn([ClosedEpochs(lost, 0, 1, 80)])
     prepared(coordinator, 2)
     assert not combined and sent(coordinator) == [(1, Abort), (2, Abort)]
@@ -276,8 +290,8 @@ def test_a_vote_that_is_known_to_be_void_is_not_combined(lost: int) -> None:
 def test_several_clients_do_not_come_to_depend_on_a_silent_shard_together() -> None:
     coordinator = Coordinator(1, 7, Knowledge([1, 2, 3]))
     coordinator.suspect(frozenset([3]))
-    id = coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True)
-    coordinator.step(Prepared(id, 1, 1, 101, [(3, 1, 90)], b"result"))
+    coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True)
+    coordinator.step(Prepared(next(iter(coordinator._by_id)), 1, 1, 101, [(3, 1, 90)], b"result"))
     prepared(coordinator, 2)
     assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.DECLINED]
 
