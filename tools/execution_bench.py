@@ -10,13 +10,18 @@ holds up everything that goes from node to node.
 * `share`: from none to all of the transactions go over several shards.
 * `skew`: how much some keys are preferred to others.
 
-Prints a line of JSON per pair of measurements. `conflicts` is the share of two-phase commits that were aborted for a
-lock and tried again, `bundled` how many transactions of clients the others had on average.
+Clients that wait for their answers get no more done than there are round trips, so it takes thousands to find out what
+a cluster can do at 50 ms, and few to see its latency. With several numbers behind `--clients` each is measured, and the
+best of one `execution` is compared with the best of the other, as papers compare peak throughput.
+
+Prints a line of JSON per comparison. `conflicts` is the share of two-phase commits that were aborted for a lock and
+tried again, `bundled` how many transactions of clients the others had on average.
 """
 
 import argparse
 import json
-import selectors
+import resource
+import select
 import socket
 import sys
 import tempfile
@@ -25,7 +30,7 @@ from bisect import bisect
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from itertools import accumulate
+from itertools import accumulate, cycle
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -38,8 +43,8 @@ from tests.cluster.processes import Cluster, wait_for
 from tools.cluster_bench import cpu_seconds
 
 SHARDS = 3
-KEYS = 1000
-"""Per shard."""
+DRAWN = 50_000
+"""So many transactions are drawn beforehand, and sent in turn: the clients share the processors with the nodes."""
 CROSS_SHARD_KEYS = 4
 Names = list[list[bytes]]
 Next = Callable[[], tuple[bytes, int]]
@@ -58,11 +63,11 @@ class Case:
     skew: float = 0.0
 
 
-def cases(sweeps: list[str], delays: list[int]) -> Iterator[Case]:
+def cases(sweeps: list[str], delays: list[int], skews: list[float]) -> Iterator[Case]:
     """What is to be measured; those of one network together."""
     for delay_ms in delays if "delay" in sweeps else ():
         for are_leaders_near in (False, True):
-            for skew in (0.0, 0.99):
+            for skew in skews:
                 yield Case(delay_ms, are_leaders_near, skew=skew)
     for delay_ms in (0, 20):
         near = delay_ms > 0
@@ -72,14 +77,14 @@ def cases(sweeps: list[str], delays: list[int]) -> Iterator[Case]:
             yield Case(delay_ms, near, skew=skew)
 
 
-def keys_by_shard() -> Names:
-    """Names of keys, as many in each shard."""
+def keys_by_shard(count: int) -> Names:
+    """Names of keys, so many in each shard."""
     found: Names = [[] for _ in range(SHARDS)]
     number = 0
-    while any(len(names) < KEYS for names in found):
+    while any(len(names) < count for names in found):
         name = b"k%d" % number
         names = found[slot_of(name) * SHARDS // SLOT_COUNT]
-        if len(names) < KEYS:
+        if len(names) < count:
             names.append(name)
         number += 1
     return found
@@ -92,7 +97,7 @@ class Draw:
         self.rng = Random(7)
         self.share = case.share
         self.names = names
-        self.weights = list(accumulate(1 / (rank + 1) ** case.skew for rank in range(SHARDS * KEYS)))
+        self.weights = list(accumulate(1 / (rank + 1) ** case.skew for rank in range(sum(map(len, names)))))
 
     def _rank(self) -> int:
         return bisect(self.weights, self.rng.random() * self.weights[-1])
@@ -110,6 +115,11 @@ class Draw:
     def _increment(self, rank: int) -> bytes:
         name = self.names[rank % SHARDS][rank // SHARDS]
         return b"*2\r\n$4\r\nINCR\r\n$%d\r\n%s\r\n" % (len(name), name)
+
+
+def drawn(draw: Next, count: int = DRAWN) -> Next:
+    """The same at no cost while the clock runs."""
+    return cycle([draw() for _ in range(count)]).__next__
 
 
 class Client:
@@ -134,7 +144,7 @@ class Client:
 
     def receive(self) -> bool:
         """Whether the transaction is answered."""
-        self.reader.feed(self.socket.recv(65_536))
+        self.reader.feed(self.socket.recv(16_384))
         while self.missing:
             reply = self.reader.gets()
             if reply is False:
@@ -148,10 +158,11 @@ class Load:
     """Many clients in one thread."""
 
     def __init__(self, ports: list[int], count: int, draw: Next) -> None:
-        self.selector = selectors.DefaultSelector()
+        self.epoll = select.epoll()
         self.clients = [Client(ports[number % len(ports)], draw) for number in range(count)]
+        self.by_fd = {client.socket.fileno(): client for client in self.clients}
         for client in self.clients:
-            self.selector.register(client.socket, selectors.EVENT_READ, client)
+            self.epoll.register(client.socket, select.EPOLLIN)
             client.send()
         self.single: list[float] = []
         self.across: list[float] = []
@@ -160,8 +171,8 @@ class Load:
     def run(self, seconds: float) -> None:
         ends_at = time.monotonic() + seconds
         while time.monotonic() < ends_at:
-            for key, _ in self.selector.select(0.1):
-                client: Client = key.data
+            for fd, _ in self.epoll.poll(0.1):
+                client = self.by_fd[fd]
                 if client.receive():
                     (self.across if client.is_across else self.single).append(time.monotonic() - client.sent_at)
                     self.failed += client.has_failed
@@ -171,15 +182,15 @@ class Load:
         """Waits for what is under way, which would weigh on the next measurement."""
         ends_at = time.monotonic() + 60
         while any(client.missing for client in self.clients) and time.monotonic() < ends_at:
-            for key, _ in self.selector.select(0.1):
-                key.data.receive()
+            for fd, _ in self.epoll.poll(0.1):
+                self.by_fd[fd].receive()
 
     def forget(self) -> None:
         """Begins to count anew."""
         self.single, self.across, self.failed = [], [], 0
 
     def close(self) -> None:
-        self.selector.close()
+        self.epoll.close()
         for client in self.clients:
             client.socket.close()
 
@@ -199,7 +210,7 @@ def counters(cluster: Cluster) -> dict[str, float]:
 def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: Names) -> dict[str, Any]:
     """Transactions per second and their latency under one load."""
     nodes = cluster.nodes[:1] if case.are_leaders_near else cluster.nodes
-    load = Load([node.port for node in nodes], clients, Draw(case, names).next)
+    load = Load([node.port for node in nodes], clients, drawn(Draw(case, names).next))
     try:
         load.run(1 + 0.02 * case.delay_ms)
         load.forget()
@@ -214,6 +225,7 @@ def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: N
     latencies = sorted(load.single + load.across) or [0.0]
     across = sorted(load.across) or [0.0]
     return {
+        "clients": clients,
         "per_second": round(len(latencies) / taken),
         "median_ms": round(1000 * latencies[len(latencies) // 2], 1),
         "p99_ms": round(1000 * latencies[len(latencies) * 99 // 100], 1),
@@ -222,6 +234,20 @@ def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: N
         "bundled": round(used["bundled_requests"] / max(1.0, used["bundles_committed"]), 1),
         "failed": load.failed,
         "cpu_us": round(1e6 * used["cpu"] / len(latencies)),
+    }
+
+
+def peaks(
+    clusters: dict[str, Cluster], case: Case, counts: list[int], seconds: float, names: Names
+) -> dict[str, dict[str, Any]]:
+    """By execution, the best of its measurements with these numbers of clients, and the rates of all."""
+    rows: dict[str, list[dict[str, Any]]] = {execution: [] for execution in clusters}
+    for clients in counts:
+        for execution, cluster in clusters.items():
+            rows[execution].append(measure(cluster, case, clients, seconds, names))
+    return {
+        execution: {**max(each, key=lambda row: row["per_second"]), "rates": [row["per_second"] for row in each]}
+        for execution, each in rows.items()
     }
 
 
@@ -252,24 +278,25 @@ def start(stack: ExitStack, folder: Path, execution: str, case: Case) -> Cluster
 def main() -> int:
     parser = argparse.ArgumentParser(description="Speculative against synchronous execution")
     parser.add_argument("sweeps", nargs="*", default=["delay", "share", "skew"])
-    parser.add_argument("--clients", type=int, default=150)
+    parser.add_argument("--clients", type=int, nargs="+", default=[150])
+    parser.add_argument("--keys", type=int, default=3000, help="in all shards together")
+    parser.add_argument("--skews", type=float, nargs="+", default=[0.0, 0.99], help="for the sweep of delays")
     parser.add_argument("--seconds", type=float, default=4)
     parser.add_argument("--delays", type=int, nargs="*", default=[0, 5, 20, 50])
     options = parser.parse_args()
-    names = keys_by_shard()
+    names = keys_by_shard(options.keys // SHARDS)
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     network: Case | None = None
     with ExitStack() as outer:
         stack = outer.enter_context(ExitStack())
         clusters: dict[str, Cluster] = {}
-        for case in cases(options.sweeps, options.delays):
+        for case in cases(options.sweeps, options.delays, options.skews):
             if network != (network := Case(case.delay_ms, case.are_leaders_near)):
                 stack.close()
                 folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
                 clusters = {execution: start(stack, folder, execution, case) for execution in EXECUTIONS}
-            rows = {
-                execution: measure(clusters[execution], case, options.clients, options.seconds, names)
-                for execution in EXECUTIONS
-            }
+            rows = peaks(clusters, case, options.clients, options.seconds, names)
             ratio = rows["speculative"]["per_second"] / max(1, rows["synchronous"]["per_second"])
             print(json.dumps({**case.__dict__, "ratio": round(ratio, 2), **rows}), flush=True)
     return 0

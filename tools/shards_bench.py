@@ -1,0 +1,123 @@
+"""What shards cost those who need only one at a time: `python -m tools.shards_bench [TABLE …]`.
+
+Two clusters of three nodes, with one shard and with three, take turns under the same loads. Each figure is the median
+of the rounds' ratios, three shards to one; the rates are those with one shard.
+
+* `commands`: many clients, keys of one shard; at its leader, and through another node.
+* `random`: many clients at all nodes, keys of all shards.
+* `pipelines`: one connection that many callers share, keys of all shards; through a node that does not lead them all.
+"""
+
+import argparse
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+
+from resp.encode import encode_command
+from tests.cluster.processes import Cluster
+from tools.execution_bench import Case, Load, drawn, start
+
+KEYS = 10_000
+DEPTH = 100
+"""So many callers share a connection."""
+TAG = "{b}"
+"""Of keys in the shard that the first node leads."""
+SCRIPT = "EVAL return(redis.call('INCR',KEYS[1])) 1 @"
+MULTI = "MULTI, INCR @, EXPIRE @ 1000, EXEC"
+MIXED = "GET @ | GET @ | SET @ 1 EX 1000 | INCR @ | HSET h@ f 1 | HGETALL h@ | EXPIRE @ 1000 | ZADD z@ 1 m | EXISTS @"
+"""One of these is drawn. `@` stands for a key, `#` for another one; commas are between requests that go together."""
+COMMANDS = (
+    *("SET @ 1", "GET @", "SET @ 1 EX 1000", "HGETALL h@", "ZINCRBY z@ 1 m", "MSET @ 1 # 1", "MGET @ #", MIXED, MULTI),
+    *(SCRIPT, f"WATCH @, {MULTI}", "RPUSH l@ 1, BLPOP l@ 0"),
+)
+RANDOM = ("SET @ 1", "GET @", MIXED)
+PIPELINES = (MIXED, MULTI, f"{MIXED} | {SCRIPT} | MGET @ # | {MULTI}", "TS.ADD t@ * 1 ON_DUPLICATE LAST")
+
+
+def measure(ports: list[int], load: str, clients: int, seconds: float, tag: str = "", depth: int = 1) -> float:
+    """How many of what is drawn from `load` are answered in a second."""
+    rng, choices = Random(7), load.split("|")
+
+    def draw() -> tuple[bytes, int]:
+        requests: list[str] = []
+        for _ in range(depth):
+            one, other = (f"{tag}{rng.randrange(KEYS)}" for _ in range(2))
+            requests += rng.choice(choices).replace("@", one).replace("#", other).split(",")
+        return b"".join(encode_command(request.encode().split()) for request in requests), len(requests)
+
+    running = Load(ports, clients, drawn(draw, KEYS // depth))
+    try:
+        running.run(seconds / 3)
+        running.forget()
+        started = time.monotonic()
+        running.run(seconds)
+        rate = depth * len(running.single + running.across) / (time.monotonic() - started)
+        running.finish()
+    finally:
+        running.close()
+    assert not running.failed, f"{load} was answered with errors"
+    return rate
+
+
+def compare(one: list[int], three: list[int], rounds: int, rate_at: Callable[[list[int]], float]) -> str:
+    """Two cells of a table, for these ports of either cluster. Who goes first changes with each round."""
+    pairs = []
+    for number in range(rounds):
+        step = 1 if number % 2 else -1
+        pairs.append([rate_at(ports) for ports in (one, three)[::step]][::step])
+    ratio = statistics.median(sharded / plain for plain, sharded in pairs)
+    return f"{statistics.median(plain for plain, _ in pairs):,.0f} | {ratio:.2f}"
+
+
+def print_tables(one: list[int], three: list[int], options: argparse.Namespace) -> None:
+    """The first of either cluster's ports is that of the leader of `TAG`."""
+
+    def cells(nodes: slice, load: str, clients: int, tag: str = "", depth: int = 1) -> str:
+        def rate_at(ports: list[int]) -> float:
+            return measure(ports, load, clients, options.seconds, tag, depth)
+
+        return compare(one[nodes], three[nodes], options.rounds, rate_at)
+
+    def row(load: str, *found: str) -> None:
+        print("|", " | ".join([load.replace(MIXED, "mixed").replace("|", "or"), *found]), "|", flush=True)
+
+    leader, other, everywhere = slice(0, 1), slice(1, 2), slice(None)
+    if "commands" in options.tables:
+        print("\n| | at the leader | ratio | through another node | ratio |\n|---|---|---|---|---|")
+        for load in COMMANDS:
+            row(load, *(cells(nodes, load, options.clients, TAG) for nodes in (leader, other)))
+    if "random" in options.tables:
+        counts = (options.clients, 10 * options.clients)
+        print(f"\n| | {counts[0]} clients | ratio | {counts[1]} clients | ratio |\n|---|---|---|---|---|")
+        for load in RANDOM:
+            row(load, *(cells(everywhere, load, clients) for clients in counts))
+    if "pipelines" in options.tables:
+        print("\n| | one connection | ratio |\n|---|---|---|")
+        for load in PIPELINES:
+            row(load, cells(other, load, 1, depth=DEPTH))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description="Three shards beside one, for commands that need one of them")
+    parser.add_argument("tables", nargs="*", default=["commands", "random", "pipelines"])
+    parser.add_argument("--clients", type=int, default=50)
+    parser.add_argument("--seconds", type=float, default=0.3, help="of each measurement")
+    parser.add_argument("--rounds", type=int, default=6)
+    options = parser.parse_args()
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        three = start(stack, folder, "speculative", Case())
+        one = stack.enter_context(Cluster(folder / "one", **three.settings | {"shards": 1}).start())
+        leader = one.leader()
+        ports = [node.port for node in (leader, *one.followers(leader))]
+        print_tables(ports, [node.port for node in three.nodes], options)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
