@@ -13,6 +13,7 @@ from unittest.mock import patch
 import hiredis
 
 from makoredis.server.shards import borrowing
+from makoredis.server.shards.combining import Combining
 from tests.sim.cluster import foretold
 from tests.sim.cluster.chaos import MS
 from tests.sim.cluster.foretold import MOMENT_US, Connection
@@ -40,6 +41,8 @@ class Client:
         self.rng = Random(f"client {world.seed} {number}")
         self.connection: Connection | None = None
         self.event: Event | None = None
+        self._is_plain = False
+        """Whether its present transaction is a single command in any case."""
         self.connect()
 
     def connect(self) -> None:
@@ -47,6 +50,7 @@ class Client:
         if process is None:
             self.world.clock.after(100 * MS, self.connect)
             return
+        self.world.coordinators.add(process.server.router.combining)
         self.life = self.world.next_number()
         self.reader = hiredis.Reader()
         self.connection = Connection(process, partial(self._hear, self.life), self.rng)
@@ -66,7 +70,8 @@ class Client:
     def _speak(self, life: int) -> None:
         world, rng = self.world, self.rng
         if life == self.life and not world.is_over:
-            keys = rng.sample(world.keys, rng.randint(1, 3))
+            self._is_plain = world.plain_share > 0 and rng.random() < world.plain_share
+            keys = rng.sample(world.keys, rng.randint(1, 3) if not self._is_plain else 1)
             self.ask([["append", key, world.next_number()] if rng.random() < 0.6 else ["r", key, None] for key in keys])
 
     def ask(self, operations: list[Operation]) -> None:
@@ -78,7 +83,7 @@ class Client:
 
     def _requests(self, operations: list[Operation]) -> list[Words]:
         pairs = [(key.encode(), b"" if kind == "r" else b"%d" % value) for kind, key, value in operations]
-        if self.rng.random() < 0.4:
+        if self.rng.random() < 0.4 and not self._is_plain:
             named = [key for key, _ in pairs if self.rng.random() < 0.7]
             return [[b"EVAL", RUN_ALL, b"%d" % len(named), *named, *(word for pair in pairs for word in pair)]]
         commands = [[b"RPUSH", key, value] if value else [b"LRANGE", key, b"0", b"-1"] for key, value in pairs]
@@ -109,12 +114,16 @@ class Client:
 class World(foretold.World):
     """One run."""
 
+    plain_share = 0.0
+
     def __init__(self, seed: int, shards: int | None = None) -> None:
         super().__init__(seed, shards or 2 + seed % 3)
         self.keys = [f"list:{number}" for number in range(self.rng.choice((4, 8, 30)))]
         self.history = History()
         self.places: dict[int, int] = {}
         """By element, the length that RPUSH has answered."""
+        self.coordinators: set[Combining] = set()
+        """Of all lives of all nodes that had clients."""
         self._number = 0
 
     def next_number(self) -> int:
@@ -127,10 +136,9 @@ class World(foretold.World):
             super().run(milliseconds)
 
     def counts(self) -> Counter[str]:
-        """What the nodes did since their last start."""
+        """What the nodes did."""
         found: Counter[str] = Counter()
-        for process in self.processes.values():
-            combining = process.server.router.combining
+        for combining in self.coordinators:
             found["borrowed"] += combining.borrowing.borrowed
             found["joined"] += combining.bundles.committed_jobs - combining.bundles.committed
         return found
@@ -160,3 +168,21 @@ class World(foretold.World):
                 values = [space.databases[0].get(key.encode()) or () for space in process.node.spaces()]
                 stored = [int(element) for value in values for element in value]
                 assert stored == elements, f"node {process.id} has another {key}"
+
+
+class Throng(World):
+    """Many more clients, who mostly send single commands at the same moments. Their series fall into parts where the
+    transactions of the others are in the way."""
+
+    plain_share = 0.8
+
+    def __init__(self, seed: int, shards: int | None = None) -> None:
+        super().__init__(seed, shards)
+        self.keys = [f"list:{number}" for number in range(self.rng.choice((15, 60)))]
+        self.togetherness = 0.95
+
+    def run(self, milliseconds: int = 1500) -> None:
+        super().run(milliseconds)
+
+    def _make_clients(self) -> list[Any]:
+        return [Client(self, number) for number in range(60)]

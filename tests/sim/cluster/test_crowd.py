@@ -1,17 +1,19 @@
-"""Many clients on few keys of several shards, under faults; and that broken rules of bundles and of borrowing show."""
+"""Many clients on few keys of several shards, under faults; and that broken rules of what they share show."""
 
 from collections import Counter
 from typing import Any
 
 import pytest
 
+from makoredis.server.shards import served_series
 from makoredis.server.shards.borrowing import Borrowing
 from makoredis.server.shards.bundles import Bundles
 from makoredis.server.shards.scratch import Scratch
+from makoredis.server.shards.series_parts import Parts, parts_of
 from makoredis.txn.coordinator import Verdict
 from makoredis.txn.history import History
 from makoredis.txn.locks import LockTable
-from tests.sim.cluster.crowd import World
+from tests.sim.cluster.crowd import Throng, World
 
 SEEDS_MAX = 30
 
@@ -25,10 +27,27 @@ def test_histories_are_strictly_serializable() -> None:
     assert counts["borrowed"] > 100 and counts["joined"] > 100, "what this is about has taken place"
 
 
+def test_so_are_those_of_series_that_fall_into_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    found: Counter[str] = Counter()
+
+    def counted(*arguments: Any) -> Parts | None:
+        parts = parts_of(*arguments)
+        if parts is not None:
+            found["beside locks"] += bool(parts.locked and parts.free)
+            found["by shards"] += len(parts.free) > 1
+        return parts
+
+    monkeypatch.setattr(served_series, "parts_of", counted)
+    for seed in range(4):
+        Throng(seed).run()
+    assert min(found["beside locks"], found["by shards"]) > 10, "what this is about has taken place"
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1000, 1300))
 def test_much_more_of_it(seed: int) -> None:
     World(seed).run()
+    Throng(seed).run()
 
 
 def _nothing(*arguments: Any) -> None:
@@ -56,6 +75,13 @@ def _answer_at_once(bundles: Bundles, bundle: Any, results: Any, sound: Any = Bu
     return effects
 
 
+def _answer_part_at_once(answer: served_series.AnswerElsewhere, gate: Any) -> None:
+    if answer.answer.sessions or gate is None or gate.is_open:
+        answer.release()
+    else:
+        gate.waiters.append(answer)
+
+
 MUTATIONS = {
     "keep-borrowed-changes": (Scratch, "close", _nothing),
     "miss-changes": (History, "note", _nothing),
@@ -63,12 +89,17 @@ MUTATIONS = {
     "inherit-others-locks": (LockTable, "try_inherit", _inherit_all),
     "answer-bundle-early": (Bundles, "_combine", _answer_at_once),
 }
+OF_SERIES = {
+    "answer-part-early": (served_series.AnswerElsewhere, "wait_at", _answer_part_at_once),
+    "series-past-locks": (LockTable, "blocked_keys", lambda *arguments, is_exclusive: []),
+    "forget-void-part": (served_series.AnswerElsewhere, "turn_away", _nothing),
+}
 
 
-@pytest.mark.parametrize("name", MUTATIONS)
+@pytest.mark.parametrize("name", [*MUTATIONS, *OF_SERIES])
 def test_a_broken_rule_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(*MUTATIONS[name])
+    monkeypatch.setattr(*(MUTATIONS | OF_SERIES)[name])
     with pytest.raises(AssertionError) as found:
         for seed in range(SEEDS_MAX):
-            World(seed).run()
+            (Throng if name in OF_SERIES else World)(seed).run()
     print(f"{name}: {str(found.value)[:100]}")

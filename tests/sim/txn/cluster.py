@@ -18,7 +18,7 @@ from makoredis.cluster.quiescence import Quiescence
 from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.shard_checkpointer import ShardCheckpointer
 from makoredis.cluster.shard_loading import load_replica
-from makoredis.cluster.shards import ANY_ATTEMPT, Shards, Ticket
+from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
 from makoredis.cluster.slots import SlotMap
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.messages import decode_message, encode_message
@@ -314,13 +314,21 @@ class Process:
             if results or turned or voided or self._said_and_done() != state:
                 raise Violation(f"node {self.id}: the end of a turn is left out that is none")
         for result in results:
-            self.world.result(self, result)
+            for each in self._each_of(result) if isinstance(result, Logged) else [result]:
+                self.world.result(self, each)
         ask_again(voided)
         if self.snapshot.ts != before:
             self.world.check_snapshot(self, before)
         self.world.check_knowledge(self, self.shards.knowledge)
         for replica in self.shards.replicas.values():
             self.world.check_replica(self, replica)
+
+    def _each_of(self, found: Logged) -> list[Reply]:
+        answers = found.answers
+        return [
+            Reply(Ticket(self.id, answers.incarnation, session, sequence, ANY_ATTEMPT), reply, found.ts)
+            for session, sequence, reply in zip(answers.sessions, answers.sequences, answers.replies)
+        ]
 
     def _said_and_done(self) -> tuple[int, ...]:
         """What the end of a turn may change."""
