@@ -18,29 +18,24 @@ from tests.sim.cluster.crowd import Throng, World
 SEEDS_MAX = 30
 
 
-def test_histories_are_strictly_serializable() -> None:
+def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) -> None:
     counts: Counter[str] = Counter()
-    for seed in range(12):
-        world = World(seed)
-        world.run()
-        counts += world.counts()
-    assert counts["borrowed"] > 100 and counts["joined"] > 100, "what this is about has taken place"
-
-
-def test_so_are_those_of_series_that_fall_into_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    found: Counter[str] = Counter()
 
     def counted(*arguments: Any) -> Parts | None:
         parts = parts_of(*arguments)
         if parts is not None:
-            found["beside locks"] += bool(parts.locked and parts.free)
-            found["by shards"] += len(parts.free) > 1
+            counts["parts beside locks"] += bool(parts.locked and parts.free)
+            counts["parts by shards"] += len(parts.free) > 1
         return parts
 
     monkeypatch.setattr(served_series, "parts_of", counted)
-    for seed in range(4):
-        Throng(seed).run()
-    assert min(found["beside locks"], found["by shards"]) > 10, "what this is about has taken place"
+    for kind, seeds in ((World, 12), (Throng, 6)):
+        for seed in range(seeds):
+            world = kind(seed)
+            world.run()
+            counts += world.counts()
+    assert counts["borrowed"] > 100 and counts["joined"] > 100, "what this is about has taken place"
+    assert counts["parts beside locks"] > 10 and counts["parts by shards"] > 10
 
 
 @pytest.mark.long

@@ -328,8 +328,8 @@ def test_who_has_not_said_hello_cannot_fill_the_memory() -> None:
 
 def test_a_message_of_lists_within_lists_is_refused() -> None:
     fields = msgspec.msgpack.decode(HELLO)
-    nested = bytes((HELLO[0] + 1,)) + HELLO[1:] + b"\x91" * 10_000 + b"\x01"
-    assert len(fields) == HELLO[0] & 15 < 15
+    one_more = b"\xdc" + (len(fields) + 1).to_bytes(2)
+    nested = one_more + b"".join(map(msgspec.msgpack.encode, fields)) + b"\x91" * 10_000 + b"\x01"
     with called(encode_command([nested])) as (transport, said):
         assert transport.callers.by_fd == {}
         assert said == ["a peer is refused: it sends lists within lists without end"]
