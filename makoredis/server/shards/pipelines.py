@@ -122,7 +122,7 @@ class Pipelines:
         """Begins the requests from there on that can be run together. Returns how many; 0: nothing has happened.
 
         Args:
-            least: so many steps would be run together in any case; it has to be more.
+            least: so many steps would be run together in any case; it has to be more, or a transaction of the client's.
         """
         if session.id in self._alone:
             left = self._alone.pop(session.id) - 1

@@ -51,6 +51,8 @@ class Outcome:
 
 Finish = Callable[[Access, Outcome], bool]
 """Takes what a series has done. False: it is to be taken back."""
+_Kind = tuple[ShardId, bool, int, int]
+"""What the requests of a mixed series have in common: shard, whether they write, database and protocol."""
 
 
 class ShardSeries:
@@ -82,21 +84,23 @@ class ShardSeries:
     def _run_mixed(self, work: list[Work]) -> list[Work]:
         """Runs together what can be of different commands. Returns what is left."""
         left: list[Work] = []
-        found: dict[tuple[ShardId, bool, int, int], list[Work]] = {}
+        found: dict[_Kind, list[Work]] = {}
         for item in work:
-            session, requests = item
-            argv = requests[0]
-            route = self.route_in_mixed(argv) if len(requests) == 1 and may_join(session) else None
-            is_fit = route is not None and sum(map(len, argv)) <= MIXED_BYTES_MAX and not session.held
-            shard = self.direct.shard_of(route, argv) if route is not None and is_fit else 0
-            if route is not None and shard:
-                found.setdefault((ShardId(shard), route.is_write, session.database, session.protocol), []).append(item)
-            else:
-                left.append(item)
+            own = self._kind_of(*item)
+            (left if own is None else found.setdefault(own, [])).append(item)
         for kind, items in found.items():
             series = Series.of_mixed([item[0] for item in items], [item[1][0] for item in items])
             left += [items[place] for place in self._run_in(kind[0], self.mixable[series.requests[0][0]], series)]
         return left
+
+    def _kind_of(self, session: Session, requests: Sequence[list[bytes]]) -> _Kind | None:
+        """The mixed series that a session's request may be in; None: there is none."""
+        argv = requests[0]
+        route = self.route_in_mixed(argv) if len(requests) == 1 else None
+        if route is None or not may_join(session) or session.held or sum(map(len, argv)) > MIXED_BYTES_MAX:
+            return None
+        shard = self.direct.shard_of(route, argv)
+        return (ShardId(shard), route.is_write, session.database, session.protocol) if shard else None
 
     def route_in_mixed(self, argv: list[bytes]) -> Route | None:
         """That of a request, if it may be in a mixed series."""
