@@ -28,12 +28,12 @@ DEPTH = 100
 TAG = "{b}"
 """Of keys in the shard that the first node leads."""
 SCRIPT = "EVAL return(redis.call('INCR',KEYS[1])) 1 @"
-MULTI = "MULTI, INCR @, EXPIRE @ 1000, EXEC"
+MULTI = "MULTI; INCR @; EXPIRE @ 1000; EXEC"
 MIXED = "GET @ | GET @ | SET @ 1 EX 1000 | INCR @ | HSET h@ f 1 | HGETALL h@ | EXPIRE @ 1000 | ZADD z@ 1 m | EXISTS @"
-"""One of these is drawn. `@` stands for a key, `#` for another one; commas are between requests that go together."""
+"""One of these is drawn. `@` stands for a key, `#` for another one; `;` is between requests that go together."""
 COMMANDS = (
     *("SET @ 1", "GET @", "SET @ 1 EX 1000", "HGETALL h@", "ZINCRBY z@ 1 m", "MSET @ 1 # 1", "MGET @ #", MIXED, MULTI),
-    *(SCRIPT, f"WATCH @, {MULTI}", "RPUSH l@ 1, BLPOP l@ 0"),
+    *(SCRIPT, f"WATCH @; {MULTI}", "RPUSH l@ 1; BLPOP l@ 0"),
 )
 RANDOM = ("SET @ 1", "GET @", MIXED)
 PIPELINES = (MIXED, MULTI, f"{MIXED} | {SCRIPT} | MGET @ # | {MULTI}", "TS.ADD t@ * 1 ON_DUPLICATE LAST")
@@ -47,7 +47,7 @@ def measure(ports: list[int], load: str, clients: int, seconds: float, tag: str 
         requests: list[str] = []
         for _ in range(depth):
             one, other = (f"{tag}{rng.randrange(KEYS)}" for _ in range(2))
-            requests += rng.choice(choices).replace("@", one).replace("#", other).split(",")
+            requests += rng.choice(choices).replace("@", one).replace("#", other).split(";")
         return b"".join(encode_command(request.encode().split()) for request in requests), len(requests)
 
     running = Load(ports, clients, drawn(draw, KEYS // depth))
