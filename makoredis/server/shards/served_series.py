@@ -132,11 +132,18 @@ class ServedSeries:
             message, is_part = part_of(message, range(len(answers))), True
         joint = JointAnswers(message.incarnation, message.sessions, message.sequences, answers)
         gate = participant.in_place.run_first(names, joint, message.after_ts)
-        name = (message.incarnation, message.sessions[0], message.sequences[0])
-        whose = (message.sessions, message.sequences) if is_part else ([], [])
-        each = outcome.micros if message.mixed else []
-        took = (sum(outcome.micros), outcome.missed)
-        answer = SeriesSubmitted(*name, answers, participant.clock.last, *took, *whose, each)
+        answer = SeriesSubmitted(
+            message.incarnation,
+            message.sessions[0],
+            message.sequences[0],
+            answers,
+            participant.clock.last,
+            sum(outcome.micros),
+            outcome.missed,
+            message.sessions if is_part else [],
+            message.sequences if is_part else [],
+            outcome.micros if message.mixed else [],
+        )
         AnswerElsewhere(self.shards, sender, message, answer).wait_at(gate)
         return True
 
