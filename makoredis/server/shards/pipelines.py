@@ -57,12 +57,12 @@ class Together:
         self.steps = steps
         database, databases = session.database, router.server.config.databases
         self.names: list[Name] = []
-        self.commands: list[tuple[Route, list[bytes]]] = []
-        commands = self.commands
+        commands: list[tuple[Route, list[bytes]]] = []
         uncut: list[int] = []
         for step in steps:
             uncut += range(len(commands) + 1, len(commands) + len(step.commands))
             commands += step.commands
+        self.commands = commands
         for route, argv in commands:
             if router.takes(route):
                 self.names += names_of(route, argv, database, databases)
@@ -74,6 +74,9 @@ class Together:
     def finish(self, ran: Ran | None) -> None:
         """Answers those that were run."""
         assert ran is not None
+        if ran.messages and refusal_of_all(self._replies_to_writes(ran)):
+            self.router.pipelines.run_apart(self)  # nothing was written; a MULTI that is refused must not publish
+            return
         self.router.publish(self.session, ran)
         answers: list[bytes] = []
         end = 0
@@ -82,6 +85,9 @@ class Together:
             if start < len(ran.replies):
                 answers.append(self._answer(step, ran.replies[start:end], ran.micros[start:end]))
         self.router.pipelines.answer(self, answers)
+
+    def _replies_to_writes(self, ran: Ran) -> list[bytes]:
+        return [reply for (route, _), reply in zip(self.commands, ran.replies) if route.is_write]
 
     def _answer(self, step: Step, replies: list[bytes], micros: list[int]) -> bytes:
         assert len(replies) == len(step.commands), "nothing is cut within a step"

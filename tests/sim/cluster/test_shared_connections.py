@@ -78,6 +78,17 @@ def test_a_full_disk_refuses_what_writes_and_answers_the_rest(world: SpreadWorld
     assert said(world, *TRANSFER, "GET a", "SET a 6") == ["OK", "QUEUED", "QUEUED", "EXECABORT", "5", refused]
 
 
+@pytest.mark.parametrize("key", ["a", "c"], ids=["one shard", "several"])
+def test_a_transaction_that_is_refused_publishes_nothing(world: SpreadWorld, key: str) -> None:
+    listener = world.send(2, "SUBSCRIBE news")
+    world.node(3).node.full_disk.refusal = DISK_FULL_TEXT
+    world.run(50)
+    refused = ("MULTI", "INCR a", "PUBLISH news lost", "EXEC")
+    answers = said(world, *refused, "MULTI", f"GET {key}", "PUBLISH news kept", "EXEC", milliseconds=1000)
+    assert answers[3] == "EXECABORT" and answers[7] == [None, 1]
+    assert [message[2] for message in replies(listener)[1:]] == ["kept"]
+
+
 def test_when_shards_are_down_each_request_has_its_reply(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shards, "GIVE_UP_AFTER_US", 500_000)
     world = SpreadWorld()
