@@ -123,7 +123,7 @@ class Callers:
         """The latest format of data that each reads."""
         self.take_pieces: set[NodeId] = set()
         """Who is sent long messages in pieces."""
-        self.take_mixed: set[NodeId] = set()
+        self.take_batches: set[NodeId] = set()
         """Who is sent different commands as one series."""
         self.format = 1
         """In which the cluster writes."""
@@ -317,7 +317,7 @@ class Callers:
     def _welcome(self, node: NodeId, hello: Hello) -> None:
         self.addresses[node] = (hello.host, hello.peer_port)
         self.formats[node] = hello.format
-        for nodes, does in ((self.take_pieces, hello.takes_pieces), (self.take_mixed, hello.takes_mixed)):
+        for nodes, does in ((self.take_pieces, hello.takes_pieces), (self.take_batches, hello.takes_batches)):
             if does:
                 nodes.add(node)
             else:

@@ -10,7 +10,7 @@ from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.lanes import LONG_BEGINS
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
-from makoredis.txn.messages import Part, Watermark
+from makoredis.txn.messages import Part, WatchedKey, Watermark
 
 PROTOCOL_VERSION = 6
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
@@ -45,7 +45,9 @@ class Hello(Wire, tag=1):
     """Whether long messages may come in pieces (`lanes`), and scripts to the leader of their keys. An earlier version
     does not know either."""
     takes_mixed: bool = False
-    """Whether a `SubmitSeries` may be of different commands."""
+    """Whether a `SubmitSeries` may be of different commands, one plain one of each client."""
+    takes_batches: bool = False
+    """Whether it may be of any batches."""
 
 
 class Consensus(Wire, tag=2):
@@ -216,6 +218,17 @@ class TurnedAway(Wire, tag=25):
     attempt: int
 
 
+class Circumstances(Wire):
+    """What a leader has to know of their node to run the batches of a `SubmitSeries`."""
+
+    watches: dict[int, list[WatchedKey]]
+    """By session: what must not have been written for its first EXEC to take place."""
+    scripts: dict[bytes, bytes]
+    """Their texts, by what EVALSHA calls them."""
+    libraries: list[bytes] | None
+    """If functions are called, the SHA1 of each library, sorted: the leader has to have the same."""
+
+
 class SubmitSeries(Wire, tag=26):
     """Equal commands of several clients of another node; for one shard of several, with one key each. What a client has
     among them is a request by its own name, asked for the first time, and it has all answers before; all of them may
@@ -242,8 +255,9 @@ class SubmitSeries(Wire, tag=26):
     takes_parts: bool = False
     """Whether some of them may be answered together, and others not."""
     mixed: list[list[bytes]] = field(default_factory=list)
-    """If the commands are not equal: the only one of each session, all reads or all writes. Then there is no `name`,
-    and no `columns`. For nodes that say `Hello.takes_mixed`."""
+    """If the commands are not equal: a batch of each session (`makoredis.server.shards.batches`), one behind the
+    other. Then there is no `name`, and no `columns`. For nodes that say `Hello.takes_batches`."""
+    circumstances: Circumstances | None = None
 
 
 class SeriesSubmitted(Wire, tag=27):
@@ -266,6 +280,8 @@ class SeriesSubmitted(Wire, tag=27):
     """Whose requests they are, if they are a part; else empty."""
     mixed_micros: list[int] = field(default_factory=list)
     """How long each of different commands took."""
+    mixed_nulls: list[int] = field(default_factory=list)
+    """The places in that list of those whose reply is null."""
 
 
 class Followed(Wire, tag=40):

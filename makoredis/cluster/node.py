@@ -212,6 +212,7 @@ class Node:
             FORMAT_VERSION,
             takes_pieces=True,
             takes_mixed=True,
+            takes_batches=True,
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional

@@ -29,6 +29,8 @@ class SlotMap:
         self.table = self.first_table
         self._seen: dict[ShardId, SlotTable] = dict.fromkeys(self.shards, self.first_table)
         self._is_fresh = dict.fromkeys(self.shards, True)
+        self._agreed: dict[int, tuple[SlotTable, SlotTable | None, bool]] = {}
+        """By shard: the map's table and its own when they were compared last, and `is_right_about` then."""
 
     # -- learning
 
@@ -54,6 +56,15 @@ class SlotMap:
 
     def shard_of(self, key: bytes) -> ShardId:
         return ShardId(self.table.shard_of(key))
+
+    def is_right_about(self, shard: int, space: Keyspace) -> bool:
+        """Whether all keys that are sent to a shard belong to it, in this state of the shard."""
+        own = space.slot_table
+        known = self._agreed.get(shard)
+        if known is None or known[0] is not self.table or known[1] is not own:
+            is_right = own is None or all(own.owns(shard, first, last) for first, last, _ in self.table.runs_of(shard))
+            known = self._agreed[shard] = (self.table, own, is_right)
+        return known[2]
 
     def claims(self, shard: int, space: Keyspace, key: bytes) -> bool:
         """Whether a key belongs to a shard in this state of the shard."""

@@ -290,6 +290,12 @@ class Access:
             undo.apply(self.space)
         self.effects, self.undo, self.notices, self.messages = [], [], [], []
 
+    def rollback_to(self, effect_count: int, undo_count: int) -> None:
+        """Takes back what was done since there were so many of either. Nothing was to be told of it."""
+        while len(self.undo) > undo_count:
+            self.undo.pop().apply(self.space)
+        del self.effects[effect_count:]
+
     # -- for when the transaction is final
 
     def notify(self, event_class: int, event: bytes, key: bytes) -> None:

@@ -77,6 +77,17 @@ class SlotTable:
         slot = slot_of(key)
         return by_slot[slot] or self.at(slot << HASH_BITS | crc32(key))
 
+    def shard_of_all(self, keys: Sequence[bytes]) -> int:
+        """The shard of all these keys; 0 if they are in several, or there are none."""
+        shard, last = 0, b""
+        for key in keys:
+            if not shard:
+                shard = self.shard_of(key)
+            elif key != last and self.shard_of(key) != shard:
+                return 0
+            last = key
+        return shard
+
     def _slots(self) -> list[int]:
         """The shard of each slot, 0 where there are several."""
         by_slot: list[int] = []

@@ -55,7 +55,7 @@ class Series:
 
     @classmethod
     def of_items(cls, name: bytes, items: list[Work]) -> "Series":
-        """Of requests of one command."""
+        """Of requests of one command, or `MIXED` ones."""
         requests = list(chain.from_iterable([item[1] for item in items]))
         return cls.of_requests(name, [item[0] for item in items], [len(item[1]) for item in items], requests)
 
@@ -64,13 +64,13 @@ class Series:
         cls, name: bytes, sessions: list[Session], counts: list[int], requests: list[list[bytes]]
     ) -> "Series":
         """The same where they are already one behind the other."""
-        columns = list(zip(*requests))[1:] if len(set(map(len, requests))) == 1 else None
+        columns = list(zip(*requests))[1:] if name != MIXED and len(set(map(len, requests))) == 1 else None
         return cls(name, sessions, counts, columns, requests)
 
     @classmethod
-    def of_mixed(cls, sessions: list[Session], requests: list[list[bytes]]) -> "Series":
-        """Of different commands, one of each session, where there are several shards."""
-        return cls(MIXED, sessions, [1] * len(sessions), None, requests)
+    def of_mixed(cls, sessions: list[Session], counts: list[int], requests: list[list[bytes]]) -> "Series":
+        """Of different commands, where there are several shards."""
+        return cls(MIXED, sessions, counts, None, requests)
 
     @property
     def mixed(self) -> list[list[bytes]]:
@@ -79,8 +79,10 @@ class Series:
 
     def note_last_commands(self) -> None:
         """For CLIENT LIST."""
-        for session, words in zip(self.sessions, self.mixed or [[self.name]] * len(self.sessions)):
-            session.last_command = words
+        mixed, words, end = self.mixed, [self.name], 0
+        for session, count in zip(self.sessions, self.counts):
+            end += count
+            session.last_command = mixed[end - 1] if mixed else words
 
     @property
     def requests(self) -> list[list[bytes]]:

@@ -116,6 +116,9 @@ class Scripting(Surroundings):
             if elapsed > _LOAD_SECONDS_MAX:
                 raise RunEnded("ERR FUNCTION LOAD timeout")
             return
+        if self.bounds is not None and self.bounds.is_shared:
+            self.bounds.check_time(elapsed)
+            return
         earlier, self._lacking = self._lacking, self.run_of_now.lacking()
         if elapsed > _VOID_SECONDS_MAX and 0 < self._lacking == earlier:
             raise RunEnded("ERR the keys that it has touched come first")  # nobody gets to see this
@@ -166,7 +169,7 @@ class Scripting(Surroundings):
         session, acl = self.caller, self.server.acl
         if self.bounds is not None:
             self.bounds.check(row, argv)
-        if session is None:
+        if session is None or session is self.nobody:
             return None
         denied = acl.check(session, row, list(argv), "lua")
         if denied is not None:

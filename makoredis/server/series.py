@@ -87,11 +87,13 @@ class SeriesRunner:
 
     def run(self, work: Collection[Work]) -> Iterable[Work]:
         """Executes the series in `work`. Returns what is left to be run."""
-        node = self.server.node
-        if sum([len(requests) for _, requests in work]) < SERIES_MIN or not self.is_calm():
+        node, router = self.server.node, self.server.router
+        if sum([len(requests) for _, requests in work]) < SERIES_MIN:
+            return work if router is None else router.direct.mixed.run_few(work)
+        if not self.is_calm():
             return work
-        if self.server.router is not None:
-            return self.server.router.direct.series.run(work)
+        if router is not None:
+            return router.direct.series.run(work)
         is_led_elsewhere = node.is_replicated and not node.serves(self._are_about_data(work))
         if is_led_elsewhere and node.settings.redirects:
             return work

@@ -109,3 +109,7 @@ class InPlace:
             return None
         gates = list(dict.fromkeys(map(self.participant.gate_of_item, seen)))
         return JointGate(gates) if len(gates) > 1 else gates[0]
+
+    def ts_of(self, names: Sequence[Name]) -> int:
+        """The timestamp of that reply, for WATCH: whatever is written to them later, is later than this."""
+        return self.participant.ts_behind(self.participant.pending.seen_on(names))

@@ -469,10 +469,15 @@ class Participant:
             self.output.replies.append(Turned(submission.ticket))
 
     def _reply(self, submission: Submission, seen: list[PendingTransaction], results: bytes, round_: int = 0) -> None:
-        # Not the clock, which may be ahead of the log: a later leader's begins above what is in that, and no higher if
-        # clocks were set back. So what is written later is later than this, whoever leads.
-        ts = max(self.final_ts, self.replica.closed_ts, latest_ts(seen))
-        self.held.hold(Waiting(submission, seen, results, ts, round_), self.output.replies)
+        self.held.hold(Waiting(submission, seen, results, self.ts_behind(seen), round_), self.output.replies)
+
+    def ts_behind(self, seen: list[PendingTransaction]) -> int:
+        """The timestamp of a reply that leaves when these are final.
+
+        Not the clock, which may be ahead of the log: a later leader's begins above what is in that, and no higher if
+        clocks were set back. So what is written later is later than this, whoever leads.
+        """
+        return max(self.final_ts, self.replica.closed_ts, latest_ts(seen))
 
     def _release_replies(self) -> None:
         for one in self.held.release(self.output.replies):

@@ -23,6 +23,12 @@ if TYPE_CHECKING:
 NULLS = frozenset((b"$-1\r\n", b"*-1\r\n", b"_\r\n"))
 
 
+def series_answered(route: Route, count: int, micros: int, missed: int) -> None:
+    """So many equal commands are answered; for the last two see `series.Outcome`."""
+    route.ran(micros / 1e6, count)
+    route.missed += missed
+
+
 class Accounts:
     """The counters of one node, as far as requests over shards are concerned."""
 
@@ -49,16 +55,18 @@ class Accounts:
                 if seconds > self.server.slow_seconds:
                     self.server.note_slow(session, argv, each)
 
-    def series_answered(
-        self, route: Route, series: Series, answers: list[bytes], micros: list[int], missed: int
-    ) -> None:
-        """Requests are answered that were run together; for the last two see `series.Outcome`."""
-        if not series.mixed:
-            route.ran(micros[0] / 1e6, series.total)
-            route.missed += missed
-        routes = self.server.routes.direct
-        for session, argv, reply, each in zip(series.sessions, series.mixed, answers, micros):
-            self.answered(session, routes[argv[0]], argv, reply, each)
+    def mixed_answered(self, series: Series, micros: list[int], nulls: list[int]) -> None:
+        """A mixed series is answered; for the last two see `batches.Done`."""
+        assert self.server.router is not None
+        routes, dispatcher = self.server.router.direct.mixed.batches.routes, self.server.dispatcher
+        requests = series.requests
+        end = 0
+        for session, count in zip(series.sessions, series.counts):
+            for at in range(end, end + count):
+                dispatcher.count(session, routes[requests[at][0]], requests[at], micros[at] / 1e6)
+            end += count
+        for at in nulls:
+            routes[requests[at][0]].missed += 1
 
     @contextmanager
     def trying(self, commands: Sequence[Command], missing: "Missing") -> Iterator[None]:

@@ -22,7 +22,8 @@ from makoredis.server.equal_requests import Series, SeriesReplies, sessions_at
 from makoredis.server.request import ARGUMENTS_MANY, ForwardKind, Request
 from makoredis.server.routes import Route
 from makoredis.server.session import SEVERAL_SHARDS, Held, Session, Work
-from makoredis.server.shards.keys import Name, Reach
+from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach
+from makoredis.server.shards.mixed import MixedSeries
 from makoredis.server.shards.series import ShardSeries
 from makoredis.server.shards.served_series import AnswerElsewhere, ServedSeries
 from makoredis.txn.gate import Gate
@@ -39,8 +40,6 @@ BATCH_REPLY_BYTES_MAX = 64 * 1024
 """The log keeps the replies of a batch that changes something; beyond this the next request is in the next batch."""
 BATCH_BYTES_MAX = 256 * 1024
 """Of arguments, for another node."""
-_OTHER_DATABASES = frozenset(("MOVE", "COPY"))
-"""Name keys of databases that are not selected."""
 
 
 class Drain:
@@ -64,13 +63,14 @@ class Direct:
         self.routes: dict[bytes, Route] = {
             word: route
             for word, route in self.server.routes.direct.items()
-            if router.reaches[route.name] is Reach.NAMED and route.name not in _OTHER_DATABASES
+            if router.reaches[route.name] is Reach.NAMED and route.name not in OTHER_DATABASES
         }
         """Plain commands that touch the keys they name, and no others, by the spellings that clients use."""
         self._access: Access | None = None
         """Of the batch that is being run."""
         self.series = ShardSeries(self)
-        self.served = ServedSeries(self.series)
+        self.mixed = MixedSeries(self)
+        self.served = ServedSeries(self)
 
     def run(self, work: Iterable[Work]) -> None:
         """Executes requests, those of one session in order. What it raises concerns the dispatcher's `running`."""
@@ -133,8 +133,7 @@ class Direct:
         row = route.row
         if row.first_key and row.first_key == row.last_key:
             return slots.shard_of(argv[row.first_key])
-        shards = {slots.shard_of(key) for key in row.keys(argv)}
-        return shards.pop() if len(shards) == 1 else 0
+        return slots.table.shard_of_all(row.keys(argv))
 
     def _run_plain(
         self, session: Session, shard: ShardId, route: Route, requests: Sequence[list[bytes]], at: int
@@ -179,6 +178,21 @@ class Direct:
         return batch, shards
 
     # -- in place
+
+    def serving(self, shard: ShardId) -> Participant | None:
+        """See `Shards.serving`."""
+        if self.server.node.now() >= self.shards.tick_due:
+            self.server.node.account_time()
+        return self.shards.serving(shard)
+
+    def owns(self, participant: Participant, keys: Sequence[bytes]) -> bool:
+        """Whether a leader has keys that this node believes to be its."""
+        slots = self.router.slots
+        return slots.is_right_about(participant.shard, participant.space) or self.has_all(participant, keys)
+
+    def has_all(self, participant: Participant, keys: Sequence[bytes]) -> bool:
+        """The same for any keys."""
+        return (participant.space.slot_table or self.router.slots.table).shard_of_all(keys) == participant.shard
 
     def _run_batch(
         self, session: Session, participant: Participant, shard: int, requests: Sequence[list[bytes]], at: int

@@ -13,20 +13,19 @@ from itertools import accumulate, compress
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.record import wire_encode
-from makoredis.cluster.messages import SeriesSubmitted
+from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.messages import Circumstances, SeriesSubmitted
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
 from makoredis.server.equal_requests import MESSAGE_COMMANDS_MAX, Series, request_of
 from makoredis.server.request import INTERNAL_ERROR, NO_LEADER, ForwardKind
 from makoredis.server.routes import Route
-from makoredis.server.session import SEVERAL_SHARDS, Held, Session
-from makoredis.server.shards.accounts import NULLS
+from makoredis.server.session import SEVERAL_SHARDS, Held, Session, Work
+from makoredis.server.shards.accounts import NULLS, series_answered
 from makoredis.server.shards.operations import RunSeries, decode_ran
 from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import KeyLock, Part
 from makoredis.txn.output import Reply
-from makoredis.txn.requests import JointAnswers
 from resp.encode import encode
 from resp.replies import Error
 
@@ -76,16 +75,13 @@ def _answer(session: Session, data: bytes, ts: int) -> None:
 class JointRequest:
     """Requests for one shard, under way; `Session.joint` of each client while that is all it waits for."""
 
-    def __init__(
-        self, requests: "Requests", route: Route, series: Series, shard: int, asked: tuple[int, int], since: float
-    ) -> None:
+    def __init__(self, requests: "Requests", series: Series, shard: int, asked: tuple[int, int], since: float) -> None:
         """
         Args:
             asked: the leader and its term.
             since: monotonic seconds.
         """
         self.requests = requests
-        self.route = route
         self.series = series
         self.shard = shard
         self.asked = asked
@@ -119,7 +115,8 @@ class JointRequest:
         """Has a session wait by itself."""
         commands = self.leave(session)
         if session.closed_reason is None:
-            self.requests.server.routes.direct[commands[0][0]].calls += len(commands)
+            for argv in commands:
+                self.requests.server.routes.find(argv).calls += 1
             held = session.hold_place(Gate(0), request_of(session, session.sequence, commands, ForwardKind.SINGLE))
             outstanding = self.requests.await_batch(session, held, self.shard, self.since)
             outstanding.asked, outstanding.attempt = self.asked, 1
@@ -132,10 +129,19 @@ class JointRequest:
 
     def answer(self, message: SeriesSubmitted) -> None:
         """The leader has run them together, and all still wait here."""
-        micros = message.mixed_micros or [message.micros]
-        self.requests.accounts.series_answered(self.route, self.series, message.replies, micros, message.missed)
         for session, data in zip(self.series.sessions, message.replies):
             _answer(session, data, message.ts)
+        self.note_answered(self.series, message)
+
+    def note_answered(self, series: Series, message: SeriesSubmitted) -> None:
+        """Takes note of all of them, or of a part."""
+        server = self.requests.server
+        assert server.router is not None
+        if not series.mixed:
+            series_answered(server.routes.direct[series.name], series.total, message.micros, message.missed)
+            return
+        self.requests.accounts.mixed_answered(series, message.mixed_micros or [0] * series.total, message.mixed_nulls)
+        server.router.direct.mixed.note_all_watched(series, message.ts)
 
 
 class JointTransaction:
@@ -248,21 +254,23 @@ class JointRequests:
         self._commands_max = MESSAGE_COMMANDS_MAX
         """Of those that go together: fewer where transactions often want the same keys."""
 
-    def ask(self, route: Route, series: Series, shard: ShardId) -> bool:
+    def ask(self, series: Series, shard: ShardId, circumstances: Circumstances | None = None) -> bool:
         """Has a shard's leader run a series of sessions that wait for nothing. False: nothing has happened."""
         requests = self.requests
         shards, node = requests.shards, requests.server.node
         leader, term = shards.leaders.of(shard)
         if leader in (0, shards.node) or not node.is_connected(NodeId(leader)) or node.settings.redirects:
             return False
-        if series.mixed and (node.transport is None or leader not in node.transport.callers.take_mixed):
+        if series.mixed and (node.transport is None or leader not in node.transport.callers.take_batches):
             return False
         shards.replicas[shard].core.wake()  # the leader may be gone, and nobody have noticed
         for portion in series.portions():
-            joint = JointRequest(requests, route, portion, shard, (leader, term), node.now())
+            joint = JointRequest(requests, portion, shard, (leader, term), node.now())
             after_ts = _number(portion, joint, shard)
             self.under_way[joint.name()] = joint
             message = portion.message(shard, term, shards.incarnation, joint.sequences, after_ts)
+            if circumstances is not None:
+                message = changed(message, circumstances=circumstances)
             shards.send(NodeId(leader), message)
             requests.server.forwarding.forwarded_count += 1
         return True
@@ -361,45 +369,44 @@ class JointRequests:
         """A leader has run them together, or some of them."""
         if message.incarnation != self.requests.shards.incarnation:
             return  # an earlier process of this node has asked, whose clients had the same numbers
-        name, sessions, sequences = (message.session, message.sequence), message.sessions, message.sequences
-        if sessions:
+        name = (message.session, message.sequence)
+        if message.sessions:
             self.answered_apart(name)
-        else:
-            joint = self.under_way.pop(name, None)
-            if joint is None:
-                return
-            if joint.left is None:
-                joint.answer(message)
-                return
-            sessions, sequences = [session.id for session in joint.series.sessions], joint.sequences
-        answers = JointAnswers(message.incarnation, sessions, sequences, message.replies)
-        self._hand_out(answers, message.ts, 1, message.mixed_micros or [message.micros], message.missed)
+            self._hand_out(message, 1)
+            return
+        joint = self.under_way.pop(name, None)
+        if joint is not None and joint.left is None:
+            joint.answer(message)
+        elif joint is not None:
+            sessions = [session.id for session in joint.series.sessions]
+            self._hand_out(changed(message, sessions=sessions, sequences=joint.sequences), 1)
 
     def logged(self, found: Logged) -> None:
         """A log has their answers, before its leader knows that they are final."""
-        self._hand_out(found.answers, found.ts, ANY_ATTEMPT, [0] * len(found.answers.replies), 0)
+        answers = found.answers
+        first = (answers.incarnation, answers.sessions[0], answers.sequences[0])
+        message = SeriesSubmitted(*first, answers.replies, found.ts, 0, 0, answers.sessions, answers.sequences)
+        self._hand_out(message, ANY_ATTEMPT)
 
-    def _hand_out(self, answers: JointAnswers, ts: int, attempt: int, micros: list[int], missed: int) -> None:
-        """Answers requests that were run together, wherever each waits. For the last two see `series.Outcome`."""
+    def _hand_out(self, message: SeriesSubmitted, attempt: int) -> None:
+        """Answers the requests that it names, wherever each waits."""
         requests, by_id = self.requests, self.requests.server.by_id
-        route, count = None, 0
-        for place, (id, sequence, data) in enumerate(zip(answers.sessions, answers.sequences, answers.replies)):
+        joint: JointRequest | None = None
+        answered: list[Work] = []
+        for id, sequence, data in zip(message.sessions, message.sequences, message.replies):
             session = by_id.get(id)
-            joint = None if session is None or session.sequence != sequence else session.joint
-            if session is not None and isinstance(joint, JointRequest):
-                commands = joint.leave(session)
-                _answer(session, data, ts)
-                if joint.series.mixed:
-                    own = requests.server.routes.direct[commands[0][0]]
-                    requests.accounts.answered(session, own, commands[0], data, micros[place])
-                else:
-                    route, count = joint.route, count + len(commands)
+            own = None if session is None or session.sequence != sequence else session.joint
+            if session is not None and isinstance(own, JointRequest):
+                joint = own
+                answered.append((session, own.leave(session)))
+                _answer(session, data, message.ts)
             elif (id, sequence) in requests.waiting:
-                ticket = Ticket(requests.shards.node, answers.incarnation, id, sequence, attempt)
-                requests.answered(Reply(ticket, data, ts))
-        if route is not None:
-            route.ran(micros[0] / 1e6, count)
-            route.missed += missed
+                ticket = Ticket(requests.shards.node, message.incarnation, id, sequence, attempt)
+                requests.answered(Reply(ticket, data, message.ts))
+        if joint is not None:
+            if len(answered) < len(message.sessions):  # it is not known which are whose
+                message = changed(message, mixed_micros=[], mixed_nulls=[])
+            joint.note_answered(Series.of_items(joint.series.name, answered), message)
 
     def answered_apart(self, name: tuple[int, int]) -> None:
         """A leader has answered a request, and not all of its series. The first one's answer stands for that."""

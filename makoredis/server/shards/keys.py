@@ -1,6 +1,6 @@
 """What a request touches: which databases and keys, in which shards, and whether it says so before it runs."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from enum import Enum
 from itertools import pairwise
@@ -35,6 +35,8 @@ class Reach(Enum):
 _EVERYTHING = SELECTIONS | frozenset((
     *("DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "FLUSHALL", "FLUSHDB", "SWAPDB"), "FT.CURSOR", "FT.DROPINDEX", "FT.DROP"
 ))  # fmt: skip
+OTHER_DATABASES = frozenset(("MOVE", "COPY"))
+"""They name keys of databases that are not selected."""
 _NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN")) | SELECTIONS
 
 
@@ -56,7 +58,7 @@ def wants_names(route: Route) -> bool:
     return route.name in _NAMES_WANTED or route.name in QUESTIONS
 
 
-def names_of(route: Route, argv: list[bytes], database: int, databases: int) -> list[Name]:
+def names_of(route: Route, argv: Sequence[bytes], database: int, databases: int) -> list[Name]:
     """The keys that a request names, in all databases that it can mean them in.
 
     Args:
@@ -64,20 +66,18 @@ def names_of(route: Route, argv: list[bytes], database: int, databases: int) -> 
     """
     keys = route.row.keys(argv)
     names = [(database, key) for key in keys]
-    for word in _other_databases(route.name, argv):
+    for word in _other_databases(route.name, argv) if route.name in OTHER_DATABASES else ():
         with suppress(ClientError):
             number = database_number(word, databases)
             names += [(number, key) for key in keys if number != database]
     return names
 
 
-def _other_databases(name: str, argv: list[bytes]) -> list[bytes]:
+def _other_databases(name: str, argv: Sequence[bytes]) -> list[bytes]:
     """Where MOVE and COPY … DB go, as far as they say."""
     if name == "MOVE":
         return [argv[2]]
-    if name == "COPY":
-        return [after for word, after in pairwise(argv[3:]) if word.upper() == b"DB"]
-    return []
+    return [after for word, after in pairwise(argv[3:]) if word.upper() == b"DB"]
 
 
 def divide(slots: SlotMap, names: Iterable[Name]) -> dict[int, list[Name]]:

@@ -6,10 +6,11 @@ How it does that is in `makoredis.server.shards.performing`.
 from collections.abc import Callable
 from typing import Any
 
-from makoredis.base.record import Wire, field, wire_decoder
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.commands.time_series.selections import Found
 from makoredis.search.definition import Definition
 from makoredis.txn.history import Change
+from makoredis.txn.messages import Part
 
 Command = tuple[int, list[bytes]]
 """Database and words."""
@@ -197,6 +198,9 @@ class Surveyed(Wire):
 
 
 Operation = Run | Fetch | Look | Expire | Nothing | Survey | RunSeries | Ask
+
+WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
+"""Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""
 
 decode_operation: Callable[[bytes], Any] = wire_decoder(Operation)
 _decode_ran: Callable[[bytes], Ran] = wire_decoder(Ran)

@@ -20,6 +20,7 @@ from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stre
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.borrowing import difference
+from makoredis.server.shards.keys import Name, names_of
 from makoredis.server.shards.operations import (
     REFUSAL,
     Answered,
@@ -114,14 +115,21 @@ def _run_locked(server: "Server", access: Access, operation: Run) -> Ran:
 
 def _run_scripts(server: "Server", access: Access, operation: Run) -> Ran:
     """Runs commands among which are scripts, unless these use what is not to be had here."""
-    bounds = Bounds(server, access, operation.commands)
-    locked = next(iter(bounds.names))
-    if not bounds.participant.is_synchronous:  # else all that they use would have to be locked until it is durable
-        with bounds.kept():
+    assert server.node.shards is not None
+    participant, names = server.node.shards.leader_on(access.space), set[Name]()
+    for number, words in operation.commands:
+        names.update(names_of(server.routes.find(words), words, number, len(access.space.databases)))
+    locked = next(iter(names))
+    if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
+        bounds = Bounds(server, participant, access, names, is_shared=False)
+        bounds.begin(has_scripts=True)
+        try:
             seconds_max = pipelines.SECONDS_MAX if operation.may_cut else inf
             ran = run(server, access, operation, server.node.full_disk.refusal, seconds_max)
-        if not bounds.are_crossed:
-            access.unnamed = bounds.names
+        finally:
+            counts = bounds.end()
+        if counts:
+            access.unnamed = names
             return ran
     access.rollback()
     return Ran([], missing=[locked])

@@ -19,7 +19,7 @@ from makoredis.server.shards.accounts import Accounts
 from makoredis.server.shards.bundles import Bundle, Bundles
 from makoredis.server.shards.joint_requests import NO_ANSWER, JointRequest, JointRequests
 from makoredis.server.shards.keys import Name, locks_on
-from makoredis.server.shards.operations import Run, decode_ran
+from makoredis.server.shards.operations import WAS_IT_EXECUTED, Run, decode_ran
 from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.handover import decode_moved, is_moved
 from makoredis.txn.messages import Part
@@ -29,6 +29,7 @@ from resp.replies import Error
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
+    from makoredis.server.shards.direct import Direct
 
 REDIRECTIONS_MAX = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
@@ -125,7 +126,8 @@ class Requests:
         """Waits for the answer to such a request, without asking."""
         request = held.requests[0]
         assert request is not None
-        part = self.part_of(request, request.commands, session.seen_ts)
+        is_plain = all(argv[0] in self._direct().routes for argv in request.commands)
+        part = self.part_of(request, request.commands, session.seen_ts) if is_plain else WAS_IT_EXECUTED
         outstanding = Outstanding(session, request.sequence, since, held, shard=shard, part=part)
         outstanding.again = partial(self._begin_anew, session, held)
         self.waiting[session.id, request.sequence] = outstanding
@@ -174,6 +176,10 @@ class Requests:
         self.waiting[session.id, request.sequence] = outstanding
         ticket = self._ticket(outstanding)
         self.shards.coordinator.begin(ticket, parts, is_read_only=run.is_read_only, is_tentative=may_join)
+
+    def _direct(self) -> "Direct":
+        assert self.server.router is not None
+        return self.server.router.direct
 
     def _bundles(self) -> Bundles:
         assert self.server.router is not None
@@ -349,9 +355,7 @@ class Requests:
                 outstanding.on_answer(result.results, result.ts)
             else:
                 assert outstanding.held is not None
-                ran = decode_ran(result.results)
-                fill = self._fill_up_to if ran.is_cut else self.fill
-                fill(session, outstanding.held, ran.replies, ran.micros)
+                self._batch_answered(session, outstanding.held, result)
         elif result.verdict is Verdict.MOVED:
             self._send_on(outstanding, result.results.values())
         elif result.verdict is Verdict.UNKNOWN:
@@ -362,6 +366,20 @@ class Requests:
             self.note_ts(session, result.ts)
             assert outstanding.on_finished is not None
             outstanding.on_finished(result)
+
+    def _batch_answered(self, session: Session, held: Held, result: Reply) -> None:
+        request, mixed = held.requests[0], self._direct().mixed
+        assert request is not None and held.gate is not None
+        if not result.results:
+            for argv in request.commands:
+                self.server.routes.find(argv).calls -= 1
+            mixed.hand_back(session, request.commands)
+            held.gate.open()
+            return
+        mixed.note_watched(session, request.commands, result.ts)
+        ran = decode_ran(result.results)
+        fill = self._fill_up_to if ran.is_cut else self.fill
+        fill(session, held, ran.replies, ran.micros)
 
     def _not_done(self) -> Error:
         shards = self.shards
@@ -375,7 +393,9 @@ class Requests:
     def _fail(self, outstanding: Outstanding, error: Error) -> None:
         session, data = outstanding.session, encode(error, outstanding.session.protocol)
         if outstanding.held is not None:
-            self.fill(session, outstanding.held, [data])
+            request = outstanding.held.requests[0]
+            assert request is not None
+            self.fill(session, outstanding.held, self._direct().mixed.failed(request.commands, data))
         else:
             assert self.server.router is not None
             self.server.router.waiting.forget(session)  # if it was one that waits for keys

@@ -424,4 +424,5 @@ class Router:
     def session_closed(self, session: Session) -> None:
         self.waiting.forget(session)
         self.pipelines.session_closed(session)
+        self.direct.mixed.session_closed(session)
         self.requests.session_closed(session)

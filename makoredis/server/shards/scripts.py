@@ -7,80 +7,110 @@ them. As soon as it wants others, its run is void, and it runs on its client's n
 clients that are told of changes to what they have read.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import sha1
+from typing import TYPE_CHECKING, Final
 
+from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.base.record import changed
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
+from makoredis.server.routes import Route
 from makoredis.server.shards.keys import Name, Reach, names_of
 from makoredis.server.shards.operations import Command, Run
+from makoredis.txn.participant import Participant
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
     from makoredis.server.shards.job import Job
     from makoredis.server.shards.router import Router
 
-_TEXTS = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
-_WITHOUT_CALLER = frozenset(("ECHO", "PING", "SELECT", "TIME"))
+SHARED_SECONDS_MAX = 0.005
+"""So long a script may run in a transaction that other clients have a part in."""
+_TEXTS: Final = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+_WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
 """Commands that are not on keys, and do the same for everybody."""
 
 
 class Bounds:
-    """What scripts of one transaction may use."""
+    """What the commands of one transaction may use beside the keys that they name."""
 
-    def __init__(self, server: "Server", access: Access, commands: Iterable[Command]) -> None:
+    def __init__(
+        self, server: "Server", participant: Participant, access: Access, names: set[Name], *, is_shared: bool
+    ) -> None:
         """
         Args:
-            access: to the state of the shard.
-            commands: the transaction. What they name is locked.
+            access: to the state of that leader's shard.
+            names: the keys that nobody else has locked.
+            is_shared: whether it is one of several clients. Then a script must not publish, take long, or see what
+                depends on other shards: all would wait for it.
         """
         assert server.router is not None
         self.router = server.router
+        self.participant = participant
         self.access = access
-        self.participant = self.router.shards.leader_on(access.space)
-        self.names: set[Name] = set()
+        self.names = names
         """What was used, or may be."""
-        for number, words in commands:
-            self.names.update(names_of(server.routes.find(words), words, number, len(access.space.databases)))
-        self.are_crossed = False
-        self._owners = access.space.slot_table or self.router.slots.table
+        self.is_shared = is_shared
+        self._are_crossed = False
+        self._has_scripts = False
+        self._caller = server.dispatcher.session
+        self._libraries = access.space.libraries
 
-    @contextmanager
-    def kept(self) -> Iterator[None]:
-        """Scripts that run meanwhile keep to them. What they say is heard if they did."""
-        server = self.router.server
-        self.access.space.scripting = server.node.host.space.scripting
-        scripting, dispatcher, caller = server.scripting, server.dispatcher, server.dispatcher.session
-        scripting.bounds, dispatcher.session = self, scripting.nobody
-        scripting.hold()
-        try:
-            yield
-        finally:
-            scripting.let_go(is_void=self.are_crossed)
-            scripting.bounds, dispatcher.session = None, caller
+    def begin(self, *, has_scripts: bool) -> None:
+        """Commands are run that have to keep to them. `end` has to follow."""
+        self._are_crossed, self._has_scripts = False, has_scripts
+        self.access.unnamed = set()
+        if has_scripts:
+            server, space = self.router.server, self.access.space
+            space.scripting, space.libraries = server.scripting.engine, server.node.host.space.libraries
+            server.scripting.bounds, server.dispatcher.session = self, server.scripting.nobody
+            server.scripting.hold()
+
+    def end(self, *, is_void: bool = False) -> bool:
+        """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
+        unnamed, self.access.unnamed = self.access.unnamed, None
+        counts = not is_void and not self._are_crossed and (not unnamed or all(map(self._is_here, unnamed)))
+        if self._has_scripts:
+            server = self.router.server
+            server.scripting.let_go(is_void=not counts)
+            server.scripting.bounds, server.dispatcher.session = None, self._caller
+            self.access.space.libraries = self._libraries
+        return counts
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
-        route = self.router.server.routes.by_name[row.name]
         reach = self.router.reaches[row.name]
         if reach is Reach.NAMED:
-            databases = len(self.access.space.databases)
-            is_here = all(map(self._is_here, names_of(route, list(argv), self.access.number, databases)))
-        else:
-            is_here = reach is Reach.ELSEWHERE and (row.group == "pubsub" or row.name in _WITHOUT_CALLER)
-        if not is_here:
-            self.are_crossed = True
-            raise RunEnded("ERR it is run once more elsewhere")  # nobody gets to see this
+            route, access = self.router.server.routes.by_name[row.name], self.access
+            for name in names_of(route, argv, access.number, len(access.space.databases)):
+                if not self._is_here(name):
+                    self._cross()
+            return
+        may_publish = reach is Reach.ELSEWHERE and row.group == "pubsub" and not self.is_shared
+        if not may_publish and row.name not in _WITHOUT_CALLER:
+            self._cross()
+
+    def check_time(self, seconds: float) -> None:
+        """A script in a shared transaction has run so long. Raises: RunEnded."""
+        if seconds > SHARED_SECONDS_MAX:
+            self._cross()
+
+    def _cross(self) -> None:
+        self._are_crossed = True
+        raise RunEnded("ERR it is run once more elsewhere")  # nobody gets to see this
 
     def _is_here(self, name: Name) -> bool:
         if name in self.names:
             return True
-        is_ours = self._owners.shard_of(name[1]) == self.participant.shard
-        if not is_ours or not self.participant.in_place.is_free([name], is_exclusive=True):
+        participant, in_place = self.participant, self.participant.in_place
+        if not self.router.direct.has_all(participant, [name[1]]) or in_place.locked([name], is_exclusive=True):
+            return False
+        if self.is_shared and in_place.awaited_shards([name]):
             return False
         self.names.add(name)
         return True
@@ -101,15 +131,35 @@ def for_leader(router: "Router", job: "Job", shard: ShardId) -> Run | None:
         if route.runs_scripts:
             if route.name.startswith("FCALL"):
                 return None  # whoever leads by then may not have heard of a library yet
-            argv = _with_text(server, argv)
+            argv = with_text(argv, text_of(server, route, argv))
         elif route.row.group != "pubsub" and router.reaches[route.name] is not Reach.NAMED:
             return None
         commands.append((number, argv))
     return changed(job.run, commands=commands, has_scripts=True)
 
 
-def _with_text(server: "Server", argv: list[bytes]) -> list[bytes]:
-    """EVALSHA as EVAL: whoever leads need not know the script."""
-    name = _TEXTS.get(argv[0].upper())
-    script = None if name is None else server.scripting.engine.scripts.find(argv[1])
-    return argv if name is None or script is None else [name, script.body, *argv[2:]]
+def text_of(server: "Server", route: Route, argv: list[bytes]) -> bytes | None:
+    """A request goes to a leader, who need not know the scripts of this node. Returns the text of the one that it names
+    by its SHA1, if any. One that it brings is known here from now on, as if it had run here."""
+    scripts = server.scripting.engine.scripts
+    if route.name in ("EVAL", "EVAL_RO"):
+        with suppress(ClientError):  # whoever runs it says so
+            scripts.evaluated(argv[1])
+    script = scripts.find(argv[1]) if route.name in ("EVALSHA", "EVALSHA_RO") else None
+    return None if script is None else script.body
+
+
+def with_text(argv: list[bytes], text: bytes | None) -> list[bytes]:
+    """EVALSHA as EVAL, if its text is known."""
+    name = None if text is None else _TEXTS.get(argv[0].upper())
+    return argv if name is None or text is None else [name, text, *argv[2:]]
+
+
+def library_digests(server: "Server") -> list[bytes]:
+    """Equal on nodes that have the same libraries of functions."""
+    return sorted([_digest(source) for source in server.node.host.space.libraries.values()])
+
+
+@lru_cache(maxsize=256)
+def _digest(source: bytes) -> bytes:
+    return sha1(source, usedforsecurity=False).digest()

@@ -8,7 +8,6 @@
 from collections.abc import Sequence
 
 from makoredis.base.record import record
-from makoredis.server.routes import Route
 from makoredis.server.shards.keys import Name
 from makoredis.txn.participant import Participant
 from makoredis.txn.pending import NO_SHARDS
@@ -38,11 +37,11 @@ class Parts:
     """The others, by the shards that they will wait for; the fewest first, since later ones may see what these do."""
 
 
-def parts_of(participant: Participant, route: Route, keys: Keys) -> Parts | None:
+def parts_of(participant: Participant, keys: Keys, *, is_exclusive: bool) -> Parts | None:
     """How a series on these keys falls apart; None: nothing is in its way."""
     names, column = keys.names, keys.column
     in_place = participant.in_place
-    locked = {key for _, key in in_place.locked(names, is_exclusive=route.is_write)}
+    locked = {key for _, key in in_place.locked(names, is_exclusive=is_exclusive)}
     awaited = {key: shards for (_, key), shards in in_place.awaited_shards(names).items()}
     if not locked and not awaited:
         return None

@@ -1,11 +1,11 @@
 """Series that other nodes have sent to the leader of a shard (`joint_requests`): run as those of its own clients are.
 
-What cannot be run together is submitted request by request, as if each had come alone.
+What cannot be run together is submitted request by request, as if each had come alone; or declined, if it is not plain.
 """
 
 from collections.abc import Iterable
-from contextlib import suppress
 from functools import partial
+from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
@@ -15,15 +15,20 @@ from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
 from makoredis.server.equal_requests import part_of, requests_in
 from makoredis.server.routes import Route
+from makoredis.server.shards.batches import REPLY_BYTES_MAX, Batch, Done
 from makoredis.server.shards.keys import Name, locks_on
-from makoredis.server.shards.operations import Run
+from makoredis.server.shards.operations import WAS_IT_EXECUTED, Run
 from makoredis.server.shards.performing import CUT_BYTES
-from makoredis.server.shards.series import REPLY_BYTES_MAX, Outcome, ShardSeries
+from makoredis.server.shards.scripts import library_digests
+from makoredis.server.shards.series import Outcome, keys_of
 from makoredis.server.shards.series_parts import parts_of
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import Part
 from makoredis.txn.participant import Participant
 from makoredis.txn.requests import JointAnswers
+
+if TYPE_CHECKING:
+    from makoredis.server.shards.direct import Direct
 
 
 class AnswerElsewhere:
@@ -55,10 +60,10 @@ class AnswerElsewhere:
 class ServedSeries:
     """The leader's side."""
 
-    def __init__(self, series: ShardSeries) -> None:
-        self.series = series
-        self.server = series.server
-        self.shards = series.direct.shards
+    def __init__(self, direct: "Direct") -> None:
+        self.direct = direct
+        self.server = direct.server
+        self.shards = direct.shards
 
     def serve(self, sender: NodeId, message: SubmitSeries) -> None:
         """Runs a series for clients of another node: together what can be, and the other requests one by one."""
@@ -68,33 +73,33 @@ class ServedSeries:
 
     def _serve_together(self, sender: NodeId, message: SubmitSeries) -> list[SubmitSeries]:
         """Returns what is left."""
-        shard, route = ShardId(message.shard), self._route_of(message)
+        shard = ShardId(message.shard)
         replica = self.shards.replicas.get(shard)
-        participant = self.series.serving(shard) if replica is not None and replica.term == message.term else None
-        if participant is None or route is None or not self.server.series.is_calm():
+        participant = self.direct.serving(shard) if replica is not None and replica.term == message.term else None
+        if participant is None or not self.server.series.is_calm():
             return [message]
-        keys = self.series.keys_of(message, message.database)
-        is_new = participant.in_place.may_run_first(message.incarnation, message.sessions, message.sequences)
-        if not is_new or not self.series.owns(participant, keys.names):
+        if not participant.in_place.may_run_first(message.incarnation, message.sessions, message.sequences):
             return [message]
-        parts = parts_of(participant, route, keys)
+        return (self._serve_mixed if message.mixed else self._serve_equal)(sender, message, participant)
+
+    # -- equal commands
+
+    def _serve_equal(self, sender: NodeId, message: SubmitSeries, participant: Participant) -> list[SubmitSeries]:
+        """Returns what is left."""
+        route, keys = self.direct.series.routes.get(message.name), keys_of(message, message.database)
+        if route is None or not self.direct.has_all(participant, keys.column):
+            return [message]
+        parts = parts_of(participant, keys, is_exclusive=route.is_write)
         if parts is None:
-            return self._run(sender, message, route, participant, keys.names, is_part=False)
+            return [] if self._run(sender, message, route, participant, keys.names, is_part=False) else [message]
         if not message.takes_parts:
             return [message]
         left = [part_of(message, parts.locked)] if parts.locked else []
         for places in parts.free:
             part = part_of(message, places)
-            names = self.series.keys_of(part, part.database).names
-            left += self._run(sender, part, route, participant, names, is_part=True)
+            if not self._run(sender, part, route, participant, keys_of(part, part.database).names, is_part=True):
+                left.append(part)
         return left
-
-    def _route_of(self, message: SubmitSeries) -> Route | None:
-        """That of the first command, if this node runs all of them in a series: the other may be of a newer version."""
-        if not message.mixed:
-            return self.series.routes.get(message.name)
-        routes = [self.series.route_in_mixed(argv) for argv in message.mixed]
-        return None if None in routes else routes[0]
 
     def _run(
         self,
@@ -105,62 +110,103 @@ class ServedSeries:
         names: list[Name],
         *,
         is_part: bool,
-    ) -> list[SubmitSeries]:
-        """Returns what is left."""
-        finish = partial(self._finish, sender, message, route, participant, names, is_part)
-        count = self.series.execute(participant, route, names, message, message.protocol, None, finish)
-        return [part_of(message, range(count, len(message.sessions)))] if count < len(message.sessions) else []
+    ) -> bool:
+        """False: nothing has happened."""
 
-    def _finish(
+        def finish(access: Access, outcome: Outcome) -> bool:
+            size_max = REPLY_BYTES_MAX if access.effects else CUT_BYTES
+            if sum(map(len, outcome.answers)) > size_max or (access.effects and not route.is_write):
+                return False
+            self._answer(sender, message, participant, names, outcome, None, is_part=is_part)
+            return True
+
+        return self.direct.series.execute(participant, route, names, message, message.protocol, None, finish)
+
+    # -- batches
+
+    def _serve_mixed(self, sender: NodeId, message: SubmitSeries, participant: Participant) -> list[SubmitSeries]:
+        """Returns what is left."""
+        batches, known = self._batches_in(message), message.circumstances
+        if not batches or not self.direct.has_all(participant, [key for batch in batches for key in batch.keys]):
+            return [message]
+        if known is not None and known.libraries is not None and known.libraries != library_digests(self.server):
+            return [message]
+        texts, finish = {} if known is None else known.scripts, partial(self._finish, sender, message, participant)
+        runner = self.direct.mixed.batches
+        left = runner.run(participant, batches, message.database, message.protocol, None, texts, finish)
+        return [part_of(message, left)] if left else []
+
+    def _batches_in(self, message: SubmitSeries) -> list[Batch]:
+        """None at all if this node would not have made such a series: the other may be of another version."""
+        watches = {} if message.circumstances is None else message.circumstances.watches
+        batches: list[Batch] = []
+        for session, _, commands in requests_in(message):
+            batch = self.direct.mixed.batches.of(commands)
+            if batch is None or (batches and batch.is_write != batches[0].is_write):
+                return []
+            if session in watches:
+                batch.watch(watches[session])
+            batches.append(batch)
+        return batches
+
+    def _finish(self, sender: NodeId, message: SubmitSeries, participant: Participant, done: Done) -> None:
+        is_part = len(done.places) < len(message.sessions)
+        part = part_of(message, done.places) if is_part else message
+        outcome = Outcome(done.answers, sum(done.micros), len(done.nulls))
+        self._answer(sender, part, participant, done.names, outcome, done, is_part=is_part)
+
+    # -- either
+
+    def _answer(
         self,
         sender: NodeId,
         message: SubmitSeries,
-        route: Route,
         participant: Participant,
         names: list[Name],
-        is_part: bool,
-        access: Access,
         outcome: Outcome,
-    ) -> bool:
-        """Answers sessions of another node."""
-        answers, has_written = outcome.answers, bool(access.effects)
-        if sum(map(len, answers)) > (REPLY_BYTES_MAX if has_written else CUT_BYTES) or (
-            has_written and not route.is_write
-        ):
-            return False
-        if len(answers) < len(message.sessions):
-            message, is_part = part_of(message, range(len(answers))), True
-        joint = JointAnswers(message.incarnation, message.sessions, message.sequences, answers)
-        gate = participant.in_place.run_first(names, joint, message.after_ts)
+        mixed: Done | None,
+        *,
+        is_part: bool,
+    ) -> None:
+        """Makes a transaction of what was run for all sessions of a message, and answers them."""
+        in_place = participant.in_place
+        may_watch = mixed is not None and not in_place.access.effects
+        joint = JointAnswers(message.incarnation, message.sessions, message.sequences, outcome.answers)
+        gate = in_place.run_first(names, joint, message.after_ts)
         answer = SeriesSubmitted(
             message.incarnation,
             message.sessions[0],
             message.sequences[0],
-            answers,
-            participant.clock.last,
-            sum(outcome.micros),
+            outcome.answers,
+            in_place.ts_of(names) if may_watch else participant.clock.last,
+            outcome.micros,
             outcome.missed,
             message.sessions if is_part else [],
             message.sequences if is_part else [],
-            outcome.micros if message.mixed else [],
+            [] if mixed is None else mixed.micros,
+            [] if mixed is None else mixed.nulls,
         )
         AnswerElsewhere(self.shards, sender, message, answer).wait_at(gate)
-        return True
 
     def _apart(self, message: SubmitSeries) -> Iterable[Submit]:
-        """The requests in a series, as if each had been asked alone.
-
-        This node may not know the command, if the other one is of a newer version: `Router.run_part` says so.
-        """
+        """The requests in a series, as if each had been asked alone."""
         for session, sequence, commands in requests_in(message):
-            keys: list[bytes] = []
-            is_read_only = False
-            with suppress(ClientError):
-                row = self.server.routes.find_any_arity(commands[0]).row
-                keys, is_read_only = [key for argv in commands for key in row.keys(argv)], not row.is_write
-            words = [(message.database, argv) for argv in commands]
-            run = Run(message.protocol, words, is_read_only, may_cut=is_read_only)
-            locks = locks_on([(message.database, key) for key in keys], is_exclusive=not is_read_only)
-            part = Part(wire_encode(run), locks, after_ts=message.after_ts)
+            part = self._part_of(message, commands)
             yield Submit(message.shard, message.term, message.incarnation, session, sequence, part, 1)
 
+    def _part_of(self, message: SubmitSeries, commands: list[list[bytes]]) -> Part:
+        keys: list[bytes] = []
+        is_read_only = True
+        for argv in commands:
+            try:
+                row = self.server.routes.find_any_arity(argv).row
+            except ClientError:  # the other node may be of a newer version; `Router.run_part` says so
+                is_read_only = False
+                continue
+            if argv[0] not in self.direct.routes:
+                return WAS_IT_EXECUTED
+            keys += row.keys(argv)
+            is_read_only = is_read_only and not row.is_write
+        run = Run(message.protocol, [(message.database, argv) for argv in commands], is_read_only, may_cut=is_read_only)
+        locks = locks_on([(message.database, key) for key in keys], is_exclusive=not is_read_only)
+        return Part(wire_encode(run), locks, after_ts=message.after_ts)

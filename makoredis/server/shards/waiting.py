@@ -138,6 +138,12 @@ class Waiting:
             reply = b""
         self.router.requests.reply(waiter.session, reply)
 
+    def would_overtake(self, database: int, routes: list[Route], keys: list[bytes]) -> bool:
+        """Whether these commands, run together on these keys, might take what somebody has been waiting for."""
+        return any("blocking" in route.row.flags for route in routes) and any(
+            (database, key) in self._by_key for key in keys
+        )
+
     # -- waking
 
     def note(self, touched: Iterable[Name]) -> None:

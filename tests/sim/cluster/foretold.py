@@ -67,6 +67,8 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.shards.router._NAMES_PER_TURN": (1, 5),
     "server.shards.scratch.WEIGHT_MIN": (0, 2),
     "server.shards.series.UNMIXED_MIN": (3,),
+    "server.shards.batches.REPLY_BYTES_MAX": (10, 100),
+    "server.shards.mixed.ALONE_SECONDS": (0.01,),
     "server.shards.series.REPLY_BYTES_MAX": (10, 100),
     "server.shards.served_series.REPLY_BYTES_MAX": (10, 100),
     "txn.handover.SCAN_KEYS": (1, 3),

@@ -132,7 +132,7 @@ class SimulatedTransport:
         self.held_at = self.held_last_at = 0.0
         self._lanes: dict[tuple[NodeId, Hashable], int] = {}
         """When the last message of each arrives."""
-        self.callers = SimpleNamespace(came_since=0.0, take_pieces=frozenset(peers), take_mixed=set(peers))
+        self.callers = SimpleNamespace(came_since=0.0, take_pieces=frozenset(peers), take_batches=set(peers))
         """`came_since`: when the process had its last turn, and read everything."""
         self._arrival: dict[NodeId, int] = dict.fromkeys(peers, 0)
 

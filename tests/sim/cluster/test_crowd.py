@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.shards import served_series
+from makoredis.server.shards import batches, served_series
 from makoredis.server.shards.borrowing import Borrowing
 from makoredis.server.shards.bundles import Bundles
 from makoredis.server.shards.scratch import Scratch
@@ -21,14 +21,15 @@ SEEDS_MAX = 30
 def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) -> None:
     counts: Counter[str] = Counter()
 
-    def counted(*arguments: Any) -> Parts | None:
-        parts = parts_of(*arguments)
+    def counted(*arguments: Any, is_exclusive: bool) -> Parts | None:
+        parts = parts_of(*arguments, is_exclusive=is_exclusive)
         if parts is not None:
             counts["parts beside locks"] += bool(parts.locked and parts.free)
             counts["parts by shards"] += len(parts.free) > 1
         return parts
 
     monkeypatch.setattr(served_series, "parts_of", counted)
+    monkeypatch.setattr(batches, "parts_of", counted)
     for kind, seeds in ((World, 12), (Throng, 6)):
         for seed in range(seeds):
             world = kind(seed)

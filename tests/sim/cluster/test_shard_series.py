@@ -122,7 +122,7 @@ def test_equal_writes_with_options_are_one_transaction(world: SpreadWorld, node:
 
 
 def test_an_older_leader_is_sent_different_commands_one_by_one(world: SpreadWorld) -> None:
-    world.node(1).transport.callers.take_mixed.clear()
+    world.node(1).transport.callers.take_batches.clear()
     before = world.participant(3).pending.executed
     clients = [world.send(1, request) for request in MIXED]
     world.run(50)

@@ -108,7 +108,7 @@ def test_a_command_that_older_leaders_do_not_know(name: bytes, arguments: list[b
             server.routes.direct.pop(name)
             server.router.direct.routes.pop(name)
             server.router.direct.series.routes.pop(name, None)
-            server.router.direct.series.mixable.pop(name)
+            server.router.direct.mixed.batches.routes.pop(name)
     clients = [Client(process) for _ in range(3)]
     for key, client in zip((b"a", b"b", b"c"), clients):
         client.say([name, key, *arguments])
