@@ -40,7 +40,7 @@ HOT = {
     "forwarding proxies scripting latencies oversize",
     "makoredis/server/shards": "direct series series_parts served_series router requests scratch parts waiting "
     "accounts keys performing joint_requests job combining borrowing bundles exec pipelines scripts snapshot_reads "
-    "batches mixed",
+    "batches mixed reads",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"

@@ -52,6 +52,14 @@ class InPlace:
         locks = self.participant.locks
         return locks.blocked_keys(names, is_exclusive=is_exclusive) if locks else []
 
+    def is_settled(self, database: int, keys: list[bytes]) -> bool:
+        """Whether these keys may be read now, and all that shows on them is final."""
+        participant = self.participant
+        if not participant.locks and not participant.pending:
+            return True
+        names = [(database, key) for key in keys]
+        return not self.locked(names, is_exclusive=False) and not participant.pending.seen_on(names)
+
     def commit(
         self, names: Sequence[Name], request: RequestRecord | None = None, others: JointAnswers | None = None
     ) -> Gate:

@@ -24,6 +24,7 @@ from makoredis.server.routes import Route
 from makoredis.server.session import SEVERAL_SHARDS, Held, Session, Work
 from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach
 from makoredis.server.shards.mixed import MixedSeries
+from makoredis.server.shards.reads import Reads
 from makoredis.server.shards.series import ShardSeries
 from makoredis.server.shards.served_series import AnswerElsewhere, ServedSeries
 from makoredis.txn.gate import Gate
@@ -69,6 +70,7 @@ class Direct:
         self._access: Access | None = None
         """Of the batch that is being run."""
         self.series = ShardSeries(self)
+        self.reads = Reads(self)
         self.mixed = MixedSeries(self)
         self.served = ServedSeries(self)
 

@@ -70,7 +70,7 @@ class ShardSeries:
                 others += items
             else:
                 left += [items[place] for place in self.run_series(self.routes[name], Series.of_items(name, items))]
-        return left + self.direct.mixed.run(others)
+        return left + self.direct.mixed.run(self.direct.reads.run(others))
 
     def run_series(self, route: Route, series: Series) -> Collection[int]:
         """Runs what can be of equal commands, shard by shard. Returns whose are left: places in `series.sessions`."""
