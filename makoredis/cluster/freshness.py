@@ -32,8 +32,6 @@ class Freshness:
         self._recency = Recency()
         self._followed_at = 0.0
         """When idle shards were last asked to follow."""
-        self._hurried_at = 0.0
-        """When that was last because somebody may wait for what is not shown yet."""
 
     def at(self) -> float:
         """The snapshot has everything that was final then."""
@@ -43,10 +41,7 @@ class Freshness:
         """One heartbeat has passed."""
         shards = self.shards
         snapshot, knowledge, earliest = shards.snapshot, shards.knowledge, now - FOLLOW_SECONDS
-        if snapshot.notes_keys and self._hurried_at <= earliest and snapshot.waiting_count() > 0:
-            self._hurried_at = now
-            self._have_followed(now)
-        elif self._followed_at <= earliest and self._is_watched(now):
+        if self._followed_at <= earliest and self._is_watched(now):
             self._have_followed(now)
         self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
 

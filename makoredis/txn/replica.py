@@ -82,6 +82,8 @@ class Replica:
         for transaction in entry.transactions:
             self.undecided.append(LoggedTransaction(index, transaction))
             self.clock_ts = max(self.clock_ts, transaction.ts)
+            if self.notes_keys:
+                self.note_touched(transaction)
         self.note_entry(index, entry.closed_ts, entry.facts, knowledge)
         for sessions in entry.closed_ranges:
             self.requests.close_range(*sessions)
@@ -150,8 +152,6 @@ class Replica:
             self.requests.record(transaction.request)
         if transaction.others is not None:
             self.requests.record_all(transaction.others)
-        if self.notes_keys:
-            self.note_touched(transaction)
 
     def forget_committed(self, ts: int) -> None:
         """Nobody asks any more about what is much older than `ts`."""
@@ -164,7 +164,7 @@ class Replica:
             self.committed_floor = max(self.committed_floor, committed.pop(id))
 
     def note_touched(self, transaction: TransactionRecord) -> None:
-        """A transaction has become visible here, or final."""
+        """A transaction is chosen, or final with the leader. The snapshot may show it much later."""
         for effect in transaction.effects:
             if effect.key is None:
                 if type(effect) is ExchangeDatabases:
@@ -190,7 +190,7 @@ class Replica:
         self.touched = []
 
     def take_touched(self) -> list[tuple[int, bytes]]:
-        """Databases and keys of what has become visible, or final with the leader, since the last call; perhaps
+        """Databases and keys of what has been chosen, or final with the leader, since the last call; perhaps
         `EVERYTHING_TOUCHED`."""
         touched = self.touched
         if touched:

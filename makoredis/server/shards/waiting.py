@@ -1,8 +1,8 @@
 """Blocking commands (BLPOP and its kin) where there are several shards.
 
 A request that has to wait is tried, as a transaction like any other, and tried again whenever one of its keys has
-changed. That shows on every node, because each one follows all shards. Requests of one node are served in the order in
-which they began to wait; between nodes there is no order.
+changed. Every node hears of that when the entry is chosen, because each one follows all shards. Requests of one node
+are served in the order in which they began to wait; between nodes there is no order.
 """
 
 from collections.abc import Iterable
