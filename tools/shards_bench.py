@@ -28,12 +28,13 @@ DEPTH = 100
 TAG = "{b}"
 """Of keys in the shard that the first node leads."""
 SCRIPT = "EVAL return(redis.call('INCR',KEYS[1])) 1 @"
+LIBRARY = "#!lua name=bench\nredis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)"
 MULTI = "MULTI; INCR @; EXPIRE @ 1000; EXEC"
 MIXED = "GET @ | GET @ | SET @ 1 EX 1000 | INCR @ | HSET h@ f 1 | HGETALL h@ | EXPIRE @ 1000 | ZADD z@ 1 m | EXISTS @"
 """One of these is drawn. `@` stands for a key, `#` for another one; `;` is between requests that go together."""
 COMMANDS = (
     *("SET @ 1", "GET @", "SET @ 1 EX 1000", "HGETALL h@", "ZINCRBY z@ 1 m", "MSET @ 1 # 1", "MGET @ #", MIXED, MULTI),
-    *(SCRIPT, f"WATCH @; {MULTI}", "RPUSH l@ 1; BLPOP l@ 0"),
+    *("DEL @", SCRIPT, "FCALL count 1 @", f"WATCH @; GET @ | {MULTI}", "RPUSH l@ 1; BLPOP l@ 0"),
 )
 RANDOM = ("SET @ 1", "GET @", MIXED)
 PIPELINES = (MIXED, MULTI, f"{MIXED} | {SCRIPT} | MGET @ # | {MULTI}", "TS.ADD t@ * 1 ON_DUPLICATE LAST")
@@ -114,6 +115,8 @@ def main() -> int:
         three = start(stack, folder, "speculative", Case())
         one = stack.enter_context(Cluster(folder / "one", **three.settings | {"shards": 1}).start())
         leader = one.leader()
+        for node in (leader, three.nodes[0]):
+            node.client().function_load(LIBRARY)
         ports = [node.port for node in (leader, *one.followers(leader))]
         print_tables(ports, [node.port for node in three.nodes], options)
     return 0

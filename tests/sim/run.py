@@ -1,8 +1,8 @@
 """`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N]`: many runs.
 
 Runs both worlds of transactions over several shards (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those
-whose every reply is `foretold`, and those whose clients all want the same keys, with several shards (`crowd`, `throng`)
-and with one (`chaos`, here `replicas`). Says how to repeat what fails.
+whose every reply is `foretold`, and those whose clients all want the same keys, with several shards (`crowd`, `throng`,
+`tagged`) and with one (`chaos`, here `replicas`). Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
 
@@ -14,7 +14,7 @@ from collections.abc import Callable
 from tests.sim.cluster import chaos, crowd, foretold
 from tests.sim.txn.run import Simulation
 
-SERVERS = {"foretold": foretold.World, "crowd": crowd.World, "throng": crowd.Throng}
+SERVERS = {"foretold": foretold.World, "crowd": crowd.World, "throng": crowd.Throng, "tagged": crowd.Tagged}
 KINDS = ("model", "cluster", *SERVERS, "replicas")
 
 

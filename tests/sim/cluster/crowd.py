@@ -71,15 +71,18 @@ class Client:
         world, rng = self.world, self.rng
         if life == self.life and not world.is_over:
             self._is_plain = world.plain_share > 0 and rng.random() < world.plain_share
-            keys = rng.sample(world.keys, rng.randint(1, 3) if not self._is_plain else 1)
+            keys = rng.sample(world.keys_for(rng), rng.randint(1, 3) if not self._is_plain else 1)
             self.ask([["append", key, world.next_number()] if rng.random() < 0.6 else ["r", key, None] for key in keys])
 
     def ask(self, operations: list[Operation]) -> None:
-        assert self.connection is not None
         self.event = self.world.history.invoke(self.life, operations, self.world.clock.now)
-        self.requests = self._requests(operations)
+        self._send(self._requests(operations))
+
+    def _send(self, requests: list[Words]) -> None:
+        assert self.connection is not None
+        self.requests = requests
         self.replies: list[Any] = []
-        self.connection.send(self.requests)
+        self.connection.send(requests)
 
     def _requests(self, operations: list[Operation]) -> list[Words]:
         pairs = [(key.encode(), b"" if kind == "r" else b"%d" % value) for kind, key, value in operations]
@@ -92,15 +95,20 @@ class Client:
     def _hear(self, life: int, data: bytes) -> None:
         if life != self.life or not data:
             return
-        event, world = self.event, self.world
-        assert event is not None, f"{data!r} came for nothing"
+        assert self.event is not None, f"{data!r} came for nothing"
         self.reader.feed(data)
         while (reply := self.reader.gets()) is not False:
             assert not isinstance(reply, hiredis.ReplyError), f"{reply} for {self.requests}"
             self.replies.append(reply)
-        if len(self.replies) < len(self.requests):
-            return
-        answers = self.replies[-1] if self.requests[-1][0] in (b"EVAL", b"EXEC") else self.replies
+        if len(self.replies) >= len(self.requests):
+            self._answered()
+
+    def _answered(self) -> None:
+        self._complete(self.replies[-1] if self.requests[-1][0] in (b"EVAL", b"EXEC") else self.replies)
+
+    def _complete(self, answers: list[Any]) -> None:
+        event, world = self.event, self.world
+        assert event is not None
         for operation, answer in zip(event.operations, answers, strict=True):
             if operation[0] == "r":
                 operation[2] = list(map(int, answer))
@@ -109,6 +117,32 @@ class Client:
         event.completed_us, self.event = world.clock.now, None
         world.answered += 1
         self._think()
+
+
+class Optimist(Client):
+    """Reads what it watches, and then appends in a MULTI; from the start again if that is refused."""
+
+    def _requests(self, operations: list[Operation]) -> list[Words]:
+        operations.sort(key=lambda operation: operation[0] != "r")
+        watched = [key.encode() for kind, key, _ in operations if kind == "r"]
+        self._found: list[Any] = []
+        if len(watched) in (0, len(operations)):
+            return super()._requests(operations)
+        return [[b"WATCH", *watched], *([b"LRANGE", key, b"0", b"-1"] for key in watched)]
+
+    def _answered(self) -> None:
+        assert self.event is not None
+        operations = self.event.operations
+        if self.requests[0][0] == b"WATCH":
+            self._found = self.replies[1:]
+            appends = [[b"RPUSH", key.encode(), b"%d" % value] for _, key, value in operations[len(self._found) :]]
+            self._send([[b"MULTI"], *appends, [b"EXEC"]])
+        elif not self._found:
+            super()._answered()
+        elif self.replies[-1] is None:
+            self._send(self._requests(operations))
+        else:
+            self._complete(self._found + self.replies[-1])
 
 
 class World(foretold.World):
@@ -125,6 +159,10 @@ class World(foretold.World):
         self.coordinators: set[Combining] = set()
         """Of all lives of all nodes that had clients."""
         self._number = 0
+
+    def keys_for(self, rng: Random) -> list[str]:
+        """Those among which a transaction picks its own."""
+        return self.keys
 
     def next_number(self) -> int:
         self._number += 1
@@ -186,3 +224,20 @@ class Throng(World):
 
     def _make_clients(self) -> list[Any]:
         return [Client(self, number) for number in range(60)]
+
+
+class Tagged(Throng):
+    """Most transactions keep to the keys of one tag, so that MULTI, scripts and WATCH are in mixed series."""
+
+    plain_share = 0.1
+
+    def __init__(self, seed: int, shards: int | None = None) -> None:
+        super().__init__(seed, shards)
+        self.groups = [[f"list:{{{tag}}}{number}" for number in range(len(self.keys) // 3)] for tag in "abc"]
+        self.keys = [key for group in self.groups for key in group]
+
+    def keys_for(self, rng: Random) -> list[str]:
+        return self.keys if rng.random() < 0.1 else rng.choice(self.groups)
+
+    def _make_clients(self) -> list[Any]:
+        return [(Optimist if number % 2 else Client)(self, number) for number in range(40)]

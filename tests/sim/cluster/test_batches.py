@@ -1,0 +1,174 @@
+"""MULTI, scripts, WATCH and commands that may wait, of many clients, are one transaction of their shard; and who cannot
+be served so is not served twice, nor otherwise."""
+
+from hashlib import sha1
+from typing import Any
+
+import pytest
+
+from makoredis.server.shards import scripts
+from makoredis.txn.messages import KeyLock
+from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, is_nothing_kept, last_replies
+
+COUNT = "return redis.call('INCR', KEYS[1])"
+COUNT_BOTH = "redis.call('INCR', KEYS[1]) return redis.call('INCR', ARGV[1])"
+"""The second key is not named."""
+LIBRARY = "#!lua name=counting\nredis.register_function('add', function(k) return redis.call('INCRBY', k[1], %d) end)"
+
+
+@pytest.fixture
+def world() -> SpreadWorld:
+    return SpreadWorld()
+
+
+def executed(world: SpreadWorld) -> int:
+    return world.participant(3).pending.executed
+
+
+def say(client: Any, *requests: str) -> None:
+    client.say(*[request.encode().split() for request in requests])
+
+
+@HERE_AND_ELSEWHERE
+def test_whatever_is_for_one_shard_is_one_transaction(world: SpreadWorld, node: int) -> None:
+    sha = world.ask(node, ["SCRIPT", "LOAD", COUNT])
+    world.ask(node, ["FUNCTION", "LOAD", LIBRARY % 5])
+    world.run(500)
+    before = executed(world)
+    clients = [
+        world.send(node, "MULTI", "INCR {a}0", "LPOP {a}0", "GET {a}none", "BLPOP {a}none 0", "EXEC"),
+        world.send(node, ["EVAL", COUNT_BOTH, "1", "{a}1", "{a}1"]),
+        world.send(node, f"EVALSHA {sha} 1 {{a}}4", "FCALL add 1 {a}4"),
+        world.send(node, "RPUSH {a}2 x", "BLPOP {a}2 0"),
+        world.send(node, "SET {a}5 7", "RENAME {a}5 {a}3", "GET {a}3"),
+    ]
+    world.run(50)
+    first, *others = map(replies, clients)
+    assert first[:5] == ["OK", *["QUEUED"] * 4] and first[5][0] == 1 and first[5][2:] == [None, None]
+    assert str(first[5][1]).startswith("WRONGTYPE")
+    assert others == [[2], [1, 6], [1, ["{a}2", "x"]], ["OK", "OK", "7"]]
+    assert executed(world) - before == 1 and is_nothing_kept(world, node)
+    stats = world.ask(node, "INFO commandstats")
+    assert all(f"cmdstat_{name}:calls=1," in stats for name in ("multi", "exec", "eval", "evalsha", "fcall", "rename"))
+    assert "keyspace_misses:1\r" in world.ask(node, "INFO stats")
+
+
+@HERE_AND_ELSEWHERE
+@pytest.mark.parametrize("other", ["c", "{a}locked"])
+def test_a_script_that_wants_more_goes_alone(world: SpreadWorld, node: int, other: str) -> None:
+    leader = world.participant(3)
+    assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}locked", True)])
+    clients = [world.send(node, ["EVAL", COUNT_BOTH, "1", "a", key]) for key in ("{a}0", other, "{a}1")]
+    world.run(50)
+    assert last_replies(clients) == [1, 1 if other == "c" else None, 1]
+    leader.unlock("somebody")
+    world.run(200)
+    assert last_replies(clients) == [1, 1, 1] and world.ask(node, "GET a") == "3"
+    assert "cmdstat_eval:calls=3," in world.ask(node, "INFO commandstats")
+
+
+@HERE_AND_ELSEWHERE
+def test_a_script_that_takes_long_goes_alone(world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scripts, "SHARED_SECONDS_MAX", 0.0)
+    long = "local n = redis.call('INCR', KEYS[1]) pcall(function() for i = 1, 1e6 do end end) return n"
+    before = executed(world)
+    clients = [world.send(node, ["EVAL", script, "1", "a"]) for script in (COUNT, long, COUNT)]
+    world.run(200)
+    assert last_replies(clients) == [1, 3, 2] and executed(world) - before == 2
+
+
+@HERE_AND_ELSEWHERE
+def test_what_a_script_publishes_is_heard_once(world: SpreadWorld, node: int) -> None:
+    listener = world.send(2, "SUBSCRIBE news")
+    world.run(200)
+    client = world.send(node, ["EVAL", "redis.call('PUBLISH', 'news', redis.call('INCR', KEYS[1]))", "1", "a"])
+    world.run(500)
+    assert replies(client) == [None] and replies(listener)[1:] == [["message", "news", "1"]]
+
+
+@HERE_AND_ELSEWHERE
+def test_who_has_to_wait_is_woken_by_the_log(world: SpreadWorld, node: int) -> None:
+    """Not by the node's snapshot, which waits for idle shards."""
+    client = world.send(node, "INCR {a}0", "BLPOP a 0")
+    world.run(100)
+    world.ask(2, "RPUSH a x")
+    world.run(30)
+    assert replies(client) == [1, ["a", "x"]]
+
+
+def test_who_waits_is_not_overtaken(world: SpreadWorld) -> None:
+    first = world.send(3, "BLPOP a 0")
+    world.run(100)
+    second = world.send(3, "RPUSH a x", "BLPOP a 0")
+    world.run(100)
+    assert (replies(first), replies(second)) == ([["a", "x"]], [1])
+
+
+@HERE_AND_ELSEWHERE
+def test_of_those_who_watch_a_key_the_first_wins(world: SpreadWorld, node: int) -> None:
+    clients = [world.send(node, f"WATCH {key}", f"GET {key}") for key in ("a", "a", "{a}0")]
+    world.run(50)
+    before = executed(world)
+    for client, key in zip(clients, ("a", "a", "{a}0")):
+        say(client, "MULTI", f"INCR {key}", "EXEC")
+    world.run(50)
+    assert last_replies(clients) == [[1], None, [1]] and executed(world) - before == 1
+    for client in clients:
+        say(client, "MULTI", "INCR a", "EXEC")
+    world.run(50)
+    assert last_replies(clients) == [[2], [3], [4]], "nothing is watched any more"
+
+
+@HERE_AND_ELSEWHERE
+def test_keys_are_still_watched_when_a_transaction_has_to_go_alone(world: SpreadWorld, node: int) -> None:
+    client, leader = world.send(node, "WATCH a"), world.participant(3)
+    world.run(50)
+    world.ask(2, "SET a 1")
+    assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
+    say(client, "MULTI", "INCR {a}0", "EXEC")
+    world.run(50)
+    leader.unlock("somebody")
+    world.run(50)
+    assert replies(client) == ["OK", "OK", "QUEUED", None]
+
+
+@HERE_AND_ELSEWHERE
+@pytest.mark.parametrize("is_in_the_log", [False, True])
+def test_when_the_leader_is_lost_each_is_executed_once(world: SpreadWorld, node: int, is_in_the_log: bool) -> None:
+    leader = world.node(3)
+    if is_in_the_log:
+        world.participant(3).chosen = lambda index: None  # type: ignore[method-assign]
+    else:
+        leader.node.shards.replicas[3].propose = lambda: False
+    clients = [world.send(node, "MULTI", "INCR a", "EXEC"), world.send(node, ["EVAL", COUNT, "1", "{a}0"])]
+    world.run(20)
+    assert last_replies(clients) == [None, None]
+    vars(leader.node.shards.replicas[3]).pop("propose", None)
+    world.isolate(leader)
+    world.run(3000)
+    world.isolated = None
+    world.run(5000)
+    assert [replies(client) for client in clients] == [["OK", "QUEUED", [1]], [1]]
+    assert world.ask(2, "MGET a {a}0") == ["1", "1"] and is_nothing_kept(world, node)
+
+
+def test_without_a_leader_exec_says_so(world: SpreadWorld) -> None:
+    client = world.send(1, "MULTI", "INCR a", "EXEC", "INCR a")
+    world.isolate(world.node(1))
+    world.run(70_000)
+    assert [str(reply)[:11] for reply in replies(client)] == ["OK", "QUEUED", "CLUSTERDOWN", "CLUSTERDOWN"]
+
+
+def test_a_leader_with_other_libraries_calls_no_function(world: SpreadWorld) -> None:
+    world.ask(1, ["FUNCTION", "LOAD", LIBRARY % 5])
+    world.run(500)
+    world.node(3).node.host.space.libraries[b"counting"] = (LIBRARY % 1).encode()
+    assert world.ask(1, "FCALL add 1 a") == 5
+
+
+def test_a_script_is_known_where_its_client_is(world: SpreadWorld) -> None:
+    """Though a leader has run it."""
+    sha = sha1(COUNT.encode()).hexdigest()
+    assert world.ask(1, ["EVAL", COUNT, "1", "a"]) == 1
+    assert world.ask(1, f"SCRIPT EXISTS {sha}") == [1] and world.ask(1, f"EVALSHA {sha} 1 c") == 1
