@@ -18,7 +18,7 @@ from zlib import crc32
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import wire_encode
 from makoredis.data.slot_goals import Goal, StoredTable, decode_table
-from makoredis.data.slots import slot_of
+from makoredis.data.slots import slot_of, tag_start
 
 HASH_BITS = 32
 HASH_MAX = (1 << HASH_BITS) - 1
@@ -79,14 +79,19 @@ class SlotTable:
 
     def shard_of_all(self, keys: Sequence[bytes]) -> int:
         """The shard of all these keys; 0 if they are in several, or there are none."""
-        shard, last = 0, b""
+        if not keys:
+            return 0
+        first = keys[0]
+        shard = self.shard_of(first)
+        start = tag_start(first) if len(keys) > 2 and self._is_whole(slot_of(first)) else b""
         for key in keys:
-            if not shard:
-                shard = self.shard_of(key)
-            elif key != last and self.shard_of(key) != shard:
+            if key != first and not (start and key.startswith(start)) and self.shard_of(key) != shard:
                 return 0
-            last = key
         return shard
+
+    def _is_whole(self, slot: int) -> bool:
+        """Whether it is known to be of one shard."""
+        return self._by_slot is not None and self._by_slot[slot] != 0
 
     def _slots(self) -> list[int]:
         """The shard of each slot, 0 where there are several."""

@@ -18,3 +18,10 @@ def slot_of(key: bytes) -> int:
         if end > start:
             return crc_hqx(key[start:end], 0) & _MASK
     return crc_hqx(key, 0) & _MASK
+
+
+def tag_start(key: bytes) -> bytes:
+    """A key up to the end of its tag: all keys that begin so are in its slot. Empty if it has none."""
+    start = key.find(b"{") + 1
+    end = key.find(b"}", start)
+    return key[: end + 1] if 0 < start < end else b""

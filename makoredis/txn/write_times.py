@@ -12,7 +12,8 @@ What a checkpoint has to write is what was changed: written, or taken back. If t
 whole shard was changed, it is everything.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sized
+from typing import Final
 
 from makoredis.data.effects import AssignSlots, Effect
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
@@ -25,31 +26,41 @@ RUNS_KEEP_US = 10_000_000
 """For how long they are known; then all that is as old counts as written then."""
 CHANGED_MAX = 500_000
 """Keys that are remembered as changed. Beyond it all count as changed."""
+_NONE: Final[dict[bytes, int]] = {}
+
+
+def _count(by_database: Mapping[int, Sized]) -> int:
+    count = 0
+    for keys in by_database.values():
+        count += len(keys)
+    return count
 
 
 class WriteTimes:
     """Timestamps of last writes by database and key."""
 
-    __slots__ = ("_changed", "_old", "_runs", "_young", "floor")
+    __slots__ = ("_changed", "_latest", "_old", "_runs", "_young", "floor")
 
     def __init__(self, floor: int = 0) -> None:
         self.floor = floor
-        self._young: dict[tuple[int, bytes], int] = {}
-        self._old: dict[tuple[int, bytes], int] = {}
+        self._young: dict[int, dict[bytes, int]] = {}
+        """By database and key. Pairs of both would take twice the time, on every replica for every write."""
+        self._old: dict[int, dict[bytes, int]] = {}
+        self._latest = 0
+        """Of all that were noted."""
         self._runs: list[tuple[int, int, int]] = []
         """First and last position, and when all between them changed hands last."""
-        self._changed: dict[tuple[int, bytes], None] | None = None
+        self._changed: dict[int, dict[bytes, None]] | None = None
         """Since `take_changed`, in order, so that simulated runs repeat; None: any key may have."""
 
     def __len__(self) -> int:
-        return len(self._young) + len(self._old)
+        return _count(self._young) + _count(self._old)
 
     def of(self, db: int, key: bytes) -> int:
         """When a key was last written, or later."""
-        name = (db, key)
-        ts = self._young.get(name)
+        ts = self._young.get(db, _NONE).get(key)
         if ts is None:
-            ts = self._old.get(name)
+            ts = self._old.get(db, _NONE).get(key)
         if self._runs:
             ts = max(ts or 0, self._handed_over(position_of(key)))
         return self.floor if ts is None or ts < self.floor else ts
@@ -59,24 +70,32 @@ class WriteTimes:
 
     def note(self, effects: Iterable[Effect], ts: int) -> None:
         """A transaction with these effects happened, or was taken back, at `ts`."""
-        young, changed = self._young, self._changed
+        is_latest = ts >= self._latest
+        if is_latest:
+            self._latest = ts
+        db, times = -1, _NONE
+        changed: dict[bytes, None] | None = None
         for effect in effects:
-            if effect.key is None:
+            key = effect.key
+            if key is None:
                 self.forget(ts)
-                young, changed = self._young, None
+                db = -1
                 continue
-            name = (effect.db, effect.key)
+            if effect.db != db:
+                db = effect.db
+                times = self._young.setdefault(db, {})
+                changed = None if self._changed is None else self._changed.setdefault(db, {})
             if changed is not None:
-                changed[name] = None
-            if ts > young.get(name, 0):
-                young[name] = ts
-                if effect.db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
-                    self._runs.append((effect.first, effect.last, ts))
+                changed[key] = None
+            if is_latest or ts > times.get(key, 0):
+                times[key] = ts
+            if db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
+                self._runs.append((effect.first, effect.last, ts))
         if self._runs:
             self._forget_runs(ts)
-        if len(young) > WRITES_MAX:
+        if _count(self._young) > WRITES_MAX:
             self._age()
-            if changed is not None and len(changed) > CHANGED_MAX:
+            if self.changed_count() > CHANGED_MAX:
                 self._changed = None
 
     def _forget_runs(self, ts: int) -> None:
@@ -86,7 +105,7 @@ class WriteTimes:
 
     def _age(self) -> None:
         if self._old:
-            self.floor = max(self.floor, max(self._old.values()))
+            self.floor = max(self.floor, *[max(times.values()) for times in self._old.values()])
         self._old, self._young = self._young, {}
 
     def forget(self, ts: int) -> None:
@@ -98,12 +117,12 @@ class WriteTimes:
 
     def changed_count(self) -> int:
         """Keys that are remembered as changed."""
-        return 0 if self._changed is None else len(self._changed)
+        return 0 if self._changed is None else _count(self._changed)
 
     def take_changed(self) -> Iterable[tuple[int, bytes]] | None:
         """The keys that were changed since the last call; None if it may be any. What follows is for the next call."""
         changed, self._changed = self._changed, {}
-        return changed
+        return None if changed is None else ((db, key) for db, keys in changed.items() for key in keys)
 
     def lose_changed(self) -> None:
         """What was taken last could not be made use of: the next call says that any key may have changed."""

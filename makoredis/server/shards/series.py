@@ -20,7 +20,6 @@ from makoredis.server.routes import Route
 from makoredis.server.session import SEVERAL_SHARDS, Session, Work
 from makoredis.server.shards.accounts import series_answered
 from makoredis.server.shards.batches import REPLY_BYTES_MAX
-from makoredis.server.shards.keys import Name
 from makoredis.server.shards.series_parts import Keys, parts_of
 from makoredis.txn.participant import Participant
 from resp.encode import encode_runs
@@ -106,25 +105,25 @@ class ShardSeries:
             return everyone
         parts = parts_of(participant, keys, is_exclusive=route.is_write)
         if parts is None:
-            return () if self._run(route, shard, participant, series, keys.names) else everyone
+            return () if self._run(route, shard, participant, series, keys) else everyone
         left = parts.locked
         for places in parts.free:
             part = series.of_sessions(places)
-            if not self._run(route, shard, participant, part, keys_of(part, database).names):
+            if not self._run(route, shard, participant, part, keys_of(part, database)):
                 left += places
         return left
 
-    def _run(self, route: Route, shard: ShardId, participant: Participant, series: Series, names: list[Name]) -> bool:
+    def _run(self, route: Route, shard: ShardId, participant: Participant, series: Series, keys: Keys) -> bool:
         """Runs a series here. Returns what `execute` does."""
         session = series.sessions[0]
-        finish = partial(self._finish, route, shard, participant, series, names)
-        return self.execute(participant, route, names, series, session.protocol, session, finish)
+        finish = partial(self._finish, route, shard, participant, series, keys)
+        return self.execute(participant, route, keys, series, session.protocol, session, finish)
 
     def execute(
         self,
         participant: Participant,
         route: Route,
-        names: list[Name],
+        keys: Keys,
         series: Series | SubmitSeries,
         protocol: int,
         session: Session | None,
@@ -136,9 +135,9 @@ class ShardSeries:
             session: see `Direct.begin`.
         Returns: False if nothing has happened.
         """
-        if participant.is_synchronous and participant.in_place.locked(names, is_exclusive=route.is_write):
+        if participant.is_synchronous and participant.in_place.locked(keys.names, is_exclusive=route.is_write):
             return False
-        access = self.direct.begin(participant, names[0][0], protocol, session)
+        access = self.direct.begin(participant, keys.database, protocol, session)
         access.is_replica = bool(participant.locks) and not route.is_write
         is_done = False
         try:
@@ -176,7 +175,7 @@ class ShardSeries:
         shard: ShardId,
         participant: Participant,
         series: Series,
-        names: list[Name],
+        keys: Keys,
         access: Access,
         outcome: Outcome,
     ) -> bool:
@@ -189,12 +188,11 @@ class ShardSeries:
         if is_together and not route.is_write:
             return False  # a read that deletes what has expired is somebody's transaction
         if is_together:
-            self.direct.finish_together(participant, names, series, answers, shard)
+            self.direct.finish_together(participant, keys.names, series, answers, shard)
         elif access.effects or len(participant.pending):
             for (session, own), data in zip(series.by_session(), answers):
-                keys = {key for argv in own for key in self.direct.routes[argv[0]].row.keys(argv)}
-                own_names = [(session.database, key) for key in keys]
-                self.direct.finish(session, participant, own_names, data, shard, own)
+                names = [(keys.database, argv[1]) for argv in own]
+                self.direct.finish(session, participant, names, data, shard, own)
         else:
             self.direct.answer(participant, series.sessions, answers)
         series.note_last_commands()

@@ -22,9 +22,17 @@ class Keys:
             column: those of the first session, of the second, …
             counts: how many that are of each.
         """
+        self.database = database
         self.column = column
         self.counts = counts
-        self.names: list[Name] = [(database, key) for key in dict.fromkeys(column)]
+        self._names: list[Name] | None = None
+
+    @property
+    def names(self) -> list[Name]:
+        """Each once. Reads mostly get by without."""
+        if self._names is None:
+            self._names = [(self.database, key) for key in dict.fromkeys(self.column)]
+        return self._names
 
 
 @record
@@ -39,6 +47,8 @@ class Parts:
 
 def parts_of(participant: Participant, keys: Keys, *, is_exclusive: bool) -> Parts | None:
     """How a series on these keys falls apart; None: nothing is in its way."""
+    if not participant.locks and not participant.pending.has_bound:
+        return None
     names, column = keys.names, keys.column
     in_place = participant.in_place
     locked = {key for _, key in in_place.locked(names, is_exclusive=is_exclusive)}

@@ -21,7 +21,7 @@ from makoredis.server.shards.operations import WAS_IT_EXECUTED, Run
 from makoredis.server.shards.performing import CUT_BYTES
 from makoredis.server.shards.scripts import library_digests
 from makoredis.server.shards.series import Outcome, keys_of
-from makoredis.server.shards.series_parts import parts_of
+from makoredis.server.shards.series_parts import Keys, parts_of
 from makoredis.txn.gate import Gate
 from makoredis.txn.messages import Part
 from makoredis.txn.participant import Participant
@@ -91,13 +91,13 @@ class ServedSeries:
             return [message]
         parts = parts_of(participant, keys, is_exclusive=route.is_write)
         if parts is None:
-            return [] if self._run(sender, message, route, participant, keys.names, is_part=False) else [message]
+            return [] if self._run(sender, message, route, participant, keys, is_part=False) else [message]
         if not message.takes_parts:
             return [message]
         left = [part_of(message, parts.locked)] if parts.locked else []
         for places in parts.free:
             part = part_of(message, places)
-            if not self._run(sender, part, route, participant, keys_of(part, part.database).names, is_part=True):
+            if not self._run(sender, part, route, participant, keys_of(part, part.database), is_part=True):
                 left.append(part)
         return left
 
@@ -107,7 +107,7 @@ class ServedSeries:
         message: SubmitSeries,
         route: Route,
         participant: Participant,
-        names: list[Name],
+        keys: Keys,
         *,
         is_part: bool,
     ) -> bool:
@@ -117,10 +117,10 @@ class ServedSeries:
             size_max = REPLY_BYTES_MAX if access.effects else CUT_BYTES
             if sum(map(len, outcome.answers)) > size_max or (access.effects and not route.is_write):
                 return False
-            self._answer(sender, message, participant, names, outcome, None, is_part=is_part)
+            self._answer(sender, message, participant, keys.names, outcome, None, is_part=is_part)
             return True
 
-        return self.direct.series.execute(participant, route, names, message, message.protocol, None, finish)
+        return self.direct.series.execute(participant, route, keys, message, message.protocol, None, finish)
 
     # -- batches
 

@@ -67,3 +67,15 @@ def test_changes_of_the_table_are_effects() -> None:
     assert list(space.slot_table.runs()) == list(first.runs())
     undo[0].apply(space)
     assert space.slot_table is None
+
+
+def test_the_shard_of_several_keys_is_that_of_each() -> None:
+    """Also where the slot of a tag is divided, and where braces make no tag."""
+    rng, whole = Random(1), SlotTable.divided(3)
+    position = position_of(b"{tag}7")
+    for table in (whole, whole.assign(position, POSITION_MAX, 1).assign(0, position - 1, 2)):
+        for start in (b"{tag}", b"x{tag}", b"{}", b"{}{tag}", b"}{", b""):
+            for _ in range(200):
+                keys = [start + b"%d" % rng.randrange(20) for _ in range(rng.randint(0, 4))]
+                shards = {table.shard_of(key) for key in keys}
+                assert table.shard_of_all(keys) == (shards.pop() if len(shards) == 1 else 0)

@@ -172,11 +172,12 @@ def test_databases_that_exchange_their_content() -> None:
     replica, knowledge = follower(EntryPayload(1, 60, [pushed(50, b"a")]))
     replica.note_keys(True)
     replica.take(2, EntryPayload(1, 90, [TransactionRecord(70, [ExchangeDatabases(0, 3)])]), knowledge)
+    assert replica.take_touched() == [EVERYTHING_TOUCHED], "who waits for keys need not wait until it is shown"
     replica.advance_to(60, knowledge)
-    assert replica.take_touched() == [(0, b"k")] and replica.written.of(3, b"k") < 70
+    assert replica.written.of(3, b"k") < 70
     replica.advance_to(90, knowledge)
     assert elements(replica.space) == [] and replica.space.by_id[3].get(b"k") is not None
-    assert replica.take_touched() == [EVERYTHING_TOUCHED] and replica.space.exchanged_count == 1
+    assert replica.take_touched() == [] and replica.space.exchanged_count == 1
     assert replica.written.of(3, b"k") == replica.written.of(0, b"other") == 70, "whoever watches any key is told"
     assert [database.id for database in replica.space.databases] == list(range(16))
     undo = ExchangeDatabases(0, 3).apply(replica.space)
