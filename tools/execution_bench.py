@@ -12,7 +12,9 @@ holds up everything that goes from node to node.
 
 Clients that wait for their answers get no more done than there are round trips, so it takes thousands to find out what
 a cluster can do at 50 ms, and few to see its latency. With several numbers behind `--clients` each is measured, and the
-best of one `execution` is compared with the best of the other, as papers compare peak throughput.
+best of one `execution` is compared with the best of the other, as papers compare peak throughput. Where few
+transactions want a hot key it takes hundreds of round trips until the queue for it no longer grows, and until then the
+rate is higher than can be kept up: `--settle`.
 
 Prints a line of JSON per comparison. `conflicts` is the share of two-phase commits that were aborted for a lock and
 tried again, `bundled` how many transactions of clients the others had on average.
@@ -207,15 +209,15 @@ def counters(cluster: Cluster) -> dict[str, float]:
     return found
 
 
-def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: Names) -> dict[str, Any]:
+def measure(cluster: Cluster, case: Case, clients: int, options: argparse.Namespace, names: Names) -> dict[str, Any]:
     """Transactions per second and their latency under one load."""
     nodes = cluster.nodes[:1] if case.are_leaders_near else cluster.nodes
     load = Load([node.port for node in nodes], clients, drawn(Draw(case, names).next))
     try:
-        load.run(1 + 0.02 * case.delay_ms)
+        load.run(1 + options.settle * 2 * case.delay_ms / 1000)
         load.forget()
         before, started = counters(cluster), time.monotonic()
-        load.run(seconds + 0.05 * case.delay_ms)
+        load.run(options.seconds + 0.05 * case.delay_ms)
         taken = time.monotonic() - started
         after = counters(cluster)
         load.finish()
@@ -238,13 +240,13 @@ def measure(cluster: Cluster, case: Case, clients: int, seconds: float, names: N
 
 
 def peaks(
-    clusters: dict[str, Cluster], case: Case, counts: list[int], seconds: float, names: Names
+    clusters: dict[str, Cluster], case: Case, options: argparse.Namespace, names: Names
 ) -> dict[str, dict[str, Any]]:
-    """By execution, the best of its measurements with these numbers of clients, and the rates of all."""
+    """By execution, the best of its measurements with all numbers of clients, and the rates of all."""
     rows: dict[str, list[dict[str, Any]]] = {execution: [] for execution in clusters}
-    for clients in counts:
+    for clients in options.clients:
         for execution, cluster in clusters.items():
-            rows[execution].append(measure(cluster, case, clients, seconds, names))
+            rows[execution].append(measure(cluster, case, clients, options, names))
     return {
         execution: {**max(each, key=lambda row: row["per_second"]), "rates": [row["per_second"] for row in each]}
         for execution, each in rows.items()
@@ -282,6 +284,7 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=3000, help="in all shards together")
     parser.add_argument("--skews", type=float, nargs="+", default=[0.0, 0.99], help="for the sweep of delays")
     parser.add_argument("--seconds", type=float, default=4)
+    parser.add_argument("--settle", type=int, default=10, help="round trips before anything is counted")
     parser.add_argument("--delays", type=int, nargs="*", default=[0, 5, 20, 50])
     options = parser.parse_args()
     names = keys_by_shard(options.keys // SHARDS)
@@ -296,7 +299,7 @@ def main() -> int:
                 stack.close()
                 folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
                 clusters = {execution: start(stack, folder, execution, case) for execution in EXECUTIONS}
-            rows = peaks(clusters, case, options.clients, options.seconds, names)
+            rows = peaks(clusters, case, options, names)
             ratio = rows["speculative"]["per_second"] / max(1, rows["synchronous"]["per_second"])
             print(json.dumps({**case.__dict__, "ratio": round(ratio, 2), **rows}), flush=True)
     return 0
