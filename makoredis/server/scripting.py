@@ -117,8 +117,8 @@ class Scripting(Surroundings):
                 raise RunEnded("ERR FUNCTION LOAD timeout")
             return
         if self.bounds is not None and self.bounds.is_shared:
-            self.bounds.check_time(elapsed)
-            return
+            self.bounds.check_time()
+            return  # nobody is served in the middle of a series
         earlier, self._lacking = self._lacking, self.run_of_now.lacking()
         if elapsed > _VOID_SECONDS_MAX and 0 < self._lacking == earlier:
             raise RunEnded("ERR the keys that it has touched come first")  # nobody gets to see this

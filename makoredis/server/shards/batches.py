@@ -16,7 +16,6 @@ from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.server.routes import Route
 from makoredis.server.session import Session
-from makoredis.server.shards import pipelines
 from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach
 from makoredis.server.shards.performing import CUT_BYTES
 from makoredis.server.shards.scripts import Bounds, with_text
@@ -31,7 +30,7 @@ if TYPE_CHECKING:
 
 REPLY_BYTES_MAX = 64 * 1024
 """As long as the replies may be that the log keeps of one transaction."""
-SECONDS_MAX: Final = 0.05
+SECONDS_MAX = 0.05
 """After this no further batch is run in the same transaction."""
 _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
@@ -81,6 +80,7 @@ class Done:
         self.nulls: list[int] = []
         """The places in that list of those whose reply is null."""
         self.room = reply_bytes_max
+        """For more answers, in bytes; negative: some were too long, and the next ones are not tried."""
         self._written: set[tuple[int, bytes | None]] = set()
         self._effect_count = 0
 
@@ -190,10 +190,11 @@ class Batches:
         """Returns those that are declined."""
         bounds: Bounds | None = None
         declined: list[int] = []
-        latest = perf_counter() + SECONDS_MAX
+        now = self.server.node.now
+        latest = now() + SECONDS_MAX
         for count, place in enumerate(places):
             batch = batches[place]
-            if count and perf_counter() > latest:
+            if count and (done.room < 0 or now() > latest):
                 declined += places[count:]
                 break
             if bounds is None and not batch.is_plain:
@@ -233,7 +234,7 @@ class Batches:
             self.server.log_failed_together(batch.routes[0].name)
         access.may_block = False
         # A read that deletes what has expired is somebody's transaction.
-        is_done = answer is not None and len(answer) <= done.room and (batch.is_write or not access.effects)
+        is_done = answer is not None and (batch.is_write or not access.effects)
         if bounds is not None:
             is_done = bounds.end(is_void=not is_done)
         if answer is not None and is_done:
@@ -248,7 +249,7 @@ class Batches:
     def _answer(
         self, access: Access, batch: Batch, is_stale: bool, texts: dict[bytes, bytes], done: Done
     ) -> bytes | None:
-        """Runs the requests. None: one of them would have to wait, or others had better be served in between.
+        """Runs the requests. None: one of them would have to wait, or there is no room for the answers.
 
         Args:
             is_stale: whether a watched key was written.
@@ -256,10 +257,8 @@ class Batches:
         dispatcher, encoders = self.server.dispatcher, encoder_table(access.protocol)
         answer, queued = b"", b""
         count = -1  # of the commands since MULTI
-        began = started = perf_counter()
+        started = perf_counter()
         for route, argv in zip(batch.routes, batch.requests):
-            if answer and count < 0 and started - began > pipelines.SECONDS_MAX:
-                return None
             if not route.is_data:
                 if route is self._exec:
                     answer += encode(NULL_ARRAY, access.protocol) if is_stale else b"*%d\r\n%b" % (count, queued)
@@ -285,6 +284,9 @@ class Batches:
                 answer += data
             else:
                 answer, queued, count = answer + _QUEUED, queued + data, count + 1
+            if len(answer) + len(queued) > done.room:
+                done.room = -1
+                return None
             ended = perf_counter()
             done.micros.append(int((ended - started) * 1e6))
             started = ended

@@ -5,6 +5,8 @@ value has to travel. The script may use more keys than it names, as long as they
 them. As soon as it wants others, its run is void, and it runs on its client's node with the values of all keys
 (`scratch`). That is also where it runs from the start if its caller matters: for users who may not do everything, and
 clients that are told of changes to what they have read.
+
+It is first tried in one transaction with what other clients have sent (`batches`), within narrower bounds.
 """
 
 from collections.abc import Sequence
@@ -20,6 +22,7 @@ from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.server.routes import Route
+from makoredis.server.shards import pipelines
 from makoredis.server.shards.keys import Name, Reach, names_of
 from makoredis.server.shards.operations import Command, Run
 from makoredis.txn.participant import Participant
@@ -29,8 +32,6 @@ if TYPE_CHECKING:
     from makoredis.server.shards.job import Job
     from makoredis.server.shards.router import Router
 
-SHARED_SECONDS_MAX = 0.005
-"""So long a script may run in a transaction that other clients have a part in."""
 _TEXTS: Final = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
 _WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
 """Commands that are not on keys, and do the same for everybody."""
@@ -58,6 +59,8 @@ class Bounds:
         self.is_shared = is_shared
         self._are_crossed = False
         self._has_scripts = False
+        self._latest = 0.0
+        """Where it is shared, until when the present scripts may run; monotonic seconds."""
         self._caller = server.dispatcher.session
         self._libraries = access.space.libraries
 
@@ -70,6 +73,7 @@ class Bounds:
             space.scripting, space.libraries = server.scripting.engine, server.node.host.space.libraries
             server.scripting.bounds, server.dispatcher.session = self, server.scripting.nobody
             server.scripting.hold()
+            self._latest = server.node.now() + pipelines.SECONDS_MAX
 
     def end(self, *, is_void: bool = False) -> bool:
         """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
@@ -84,6 +88,7 @@ class Bounds:
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
+        self.check_time()
         reach = self.router.reaches[row.name]
         if reach is Reach.NAMED:
             route, access = self.router.server.routes.by_name[row.name], self.access
@@ -95,9 +100,9 @@ class Bounds:
         if not may_publish and row.name not in _WITHOUT_CALLER:
             self._cross()
 
-    def check_time(self, seconds: float) -> None:
-        """A script in a shared transaction has run so long. Raises: RunEnded."""
-        if seconds > SHARED_SECONDS_MAX:
+    def check_time(self) -> None:
+        """Raises: RunEnded if others have waited long enough."""
+        if self.is_shared and self.router.server.node.now() > self._latest:
             self._cross()
 
     def _cross(self) -> None:

@@ -37,7 +37,7 @@ READ, WRITE = 1, 4
 """What an epoll says."""
 NILS = (b"*-1\r\n", b"_\r\n")
 PUSH_ONCE = b"if redis.call('SETNX', KEYS[2], 1) == 1 then redis.call(unpack(ARGV)) end return 1"
-LIMITS: dict[str, tuple[int, ...]] = {
+LIMITS: dict[str, tuple[float, ...]] = {
     "cluster.distance.FAR_SECONDS": (0,),
     "cluster.distance.SAMPLES": (1,),
     "cluster.moving.BATCH_KEYS": (1, 3),
@@ -46,6 +46,8 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.reactor.READ_BYTES": (20, 200),
     "server.reactor.REMOTE_BYTES_MAX": (100, 3000),
     "server.reactor.REQUESTS_PER_LOOK": (1, 3),
+    "server.shards.batches.REPLY_BYTES_MAX": (10, 100),
+    "server.shards.batches.SECONDS_MAX": (-1,),
     "server.shards.borrowing.ELEMENTS_PER_CHANGE": (0,),
     "server.shards.borrowing.WEIGHT_MIN": (0, 2),
     "server.shards.bundles.GROWTHS_MAX": (0, 1),
@@ -59,6 +61,7 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.shards.joint_requests.MESSAGE_COMMANDS_MAX": (2, 5),
     "server.shards.joint_requests.FEWEST_COMMANDS": (1, 2),
     "server.shards.joint_requests.QUEUED_BYTES_MAX": (100, 1000),
+    "server.shards.mixed.ALONE_SECONDS": (0.01,),
     "server.shards.pipelines.BYTES_MAX": (40, 300),
     "server.shards.pipelines.SECONDS_MAX": (-1,),
     "server.shards.pipelines.STEPS_FIRST": (2, 4),
@@ -67,8 +70,6 @@ LIMITS: dict[str, tuple[int, ...]] = {
     "server.shards.router._NAMES_PER_TURN": (1, 5),
     "server.shards.scratch.WEIGHT_MIN": (0, 2),
     "server.shards.series.UNMIXED_MIN": (3,),
-    "server.shards.batches.REPLY_BYTES_MAX": (10, 100),
-    "server.shards.mixed.ALONE_SECONDS": (0.01,),
     "server.shards.series.REPLY_BYTES_MAX": (10, 100),
     "server.shards.served_series.REPLY_BYTES_MAX": (10, 100),
     "txn.handover.SCAN_KEYS": (1, 3),

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.shards import scripts
+from makoredis.server.shards.batches import REPLY_BYTES_MAX
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, is_nothing_kept, last_replies
@@ -70,8 +70,11 @@ def test_a_script_that_wants_more_goes_alone(world: SpreadWorld, node: int, othe
 
 @HERE_AND_ELSEWHERE
 def test_a_script_that_takes_long_goes_alone(world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scripts, "SHARED_SECONDS_MAX", 0.0)
-    long = "local n = redis.call('INCR', KEYS[1]) pcall(function() for i = 1, 1e6 do end end) return n"
+    """Simulated time stands still while it runs. Here a millisecond passes with each 100,000 instructions."""
+    leader, looks = world.node(3).node, []
+    monkeypatch.setattr(leader.outbox, "say_alive", lambda: looks.append(0.001))
+    monkeypatch.setattr(leader, "now", lambda now=leader.now: now() + sum(looks))
+    long = "local n = redis.call('INCR', KEYS[1]) pcall(function() for i = 1, 3e6 do end end) return n"
     before = executed(world)
     clients = [world.send(node, ["EVAL", script, "1", "a"]) for script in (COUNT, long, COUNT)]
     world.run(200)
@@ -172,3 +175,15 @@ def test_a_script_is_known_where_its_client_is(world: SpreadWorld) -> None:
     sha = sha1(COUNT.encode()).hexdigest()
     assert world.ask(1, ["EVAL", COUNT, "1", "a"]) == 1
     assert world.ask(1, f"SCRIPT EXISTS {sha}") == [1] and world.ask(1, f"EVALSHA {sha} 1 c") == 1
+
+
+@HERE_AND_ELSEWHERE
+def test_behind_answers_that_are_too_long_nothing_is_run_in_vain(
+    world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world.ask(1, f"SET a {'x' * (REPLY_BYTES_MAX // 2)}")
+    route, runs = world.node(3).server.routes.by_name["GET"], []
+    monkeypatch.setattr(route, "handler", lambda *words, get=route.handler: runs.append(1) or get(*words))
+    clients = [world.send(node, "MULTI", "GET a", "INCR {a}0", "EXEC") for _ in range(6)]
+    world.run(200)
+    assert sorted(count for _, count in last_replies(clients)) == [1, 2, 3, 4, 5, 6] and len(runs) <= 8

@@ -13,8 +13,10 @@ from tests.unit.server.test_shard_time_series import Client
 APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 
 
-@pytest.fixture
-def client(server_with_shards: Server) -> Client:
+@pytest.fixture(params=["in a series", "alone"])
+def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
+    if request.param == "alone":
+        monkeypatch.setattr(server_with_shards.router.direct.mixed, "run", list)  # type: ignore[union-attr]
     return Client(server_with_shards)
 
 
@@ -35,6 +37,7 @@ def test_a_script_runs_where_its_keys_are(server_with_shards: Server, client: Cl
     assert coordinated(server_with_shards) == 0
 
 
+@pytest.mark.parametrize("client", ["alone"], indirect=True)
 def test_who_leads_next_need_not_know_the_script(
     server_with_shards: Server, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
