@@ -374,6 +374,7 @@ class Requests:
             for argv in request.commands:
                 self.server.routes.find(argv).calls -= 1
             mixed.hand_back(session, request.commands)
+            del held.chunks[0], held.requests[0]  # nothing is sent in its place
             held.gate.open()
             return
         mixed.note_watched(session, request.commands, result.ts)

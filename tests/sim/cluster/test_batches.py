@@ -187,3 +187,11 @@ def test_behind_answers_that_are_too_long_nothing_is_run_in_vain(
     clients = [world.send(node, "MULTI", "GET a", "INCR {a}0", "EXEC") for _ in range(6)]
     world.run(200)
     assert sorted(count for _, count in last_replies(clients)) == [1, 2, 3, 4, 5, 6] and len(runs) <= 8
+
+
+def test_nothing_is_sent_for_a_batch_that_is_declined(world: SpreadWorld) -> None:
+    """Not even no bytes."""
+    client, sent = world.send(1, "BLPOP a 0"), []
+    client.socket.on_data = sent.append
+    world.run(100)
+    assert sent == []
