@@ -249,6 +249,8 @@ class Client:
         while self.data:
             if not self.foretold:
                 assert self.unanswered, f"client {self.requests.name!r} got {self.data[:200]!r} for nothing"
+                if self.unanswered[0] == [b"EXEC"] and any(nil[:-1].startswith(self.data) for nil in NILS):
+                    return  # whether it has failed is not known yet
                 self.foretold = self._foretell(self.unanswered[0])
             size = min(len(self.data), len(self.foretold))
             if self.data[:size] != self.foretold[:size]:
