@@ -187,7 +187,7 @@ class Client:
         keys, space = self.requests.keys, self.world.oracle.space
         states = [state_of(space, keys)]
         may_fail = False
-        for request in self.unanswered:
+        for request in self.unanswered[1 if self.foretold else 0 :]:  # a part of the first one's reply may have come
             may_fail |= request == [b"EXEC"] and bool(self.asked.session.watched)
             self.asked.ask(request)
             states.append(state_of(space, keys))
