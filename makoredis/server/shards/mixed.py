@@ -27,6 +27,8 @@ REQUESTS_MAX: Final = 16
 """Of a batch."""
 BYTES_MAX: Final = 4096
 """Of its arguments: others are not to wait for a long one."""
+WATCHED_MAX: Final = 64
+"""Keys that its session watches: they are copied for each batch."""
 ALONE_SECONDS = 1.0
 """So long a session whose batch was declined has none but plain ones: its next ones are likely to be declined, too."""
 
@@ -44,7 +46,7 @@ class Members:
     def series(self, places: Sequence[int]) -> Series:
         """Some of them as one."""
         each = [self.batches[place].requests for place in places]
-        requests = [argv for requests in each for argv in requests]
+        requests = [argv for one in each for argv in one]
         return Series.of_mixed([self.sessions[place] for place in places], [len(one) for one in each], requests)
 
 
@@ -101,7 +103,8 @@ class MixedSeries:
         batch = self.batches.of(requests) if size <= BYTES_MAX else None
         if batch is None or batch.is_plain:
             return batch
-        if self._alone_until and self._alone_until.get(session.id, 0.0) > self.server.node.now():
+        is_alone = bool(self._alone_until) and self._alone_until.get(session.id, 0.0) > self.server.node.now()
+        if is_alone or len(session.watch_marks) > WATCHED_MAX:
             return None
         waiting = self.direct.router.waiting
         if waiting.waiters and waiting.would_overtake(session.database, batch.routes, batch.keys):

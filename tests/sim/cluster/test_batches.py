@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from makoredis.server.shards.batches import REPLY_BYTES_MAX
+from makoredis.server.shards.mixed import WATCHED_MAX
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, is_nothing_kept, last_replies
@@ -195,3 +196,16 @@ def test_nothing_is_sent_for_a_batch_that_is_declined(world: SpreadWorld) -> Non
     client.socket.on_data = sent.append
     world.run(100)
     assert sent == []
+
+
+def test_who_watches_many_keys_goes_alone(world: SpreadWorld) -> None:
+    """To add one after the other would take ever longer."""
+    client = world.send(3, ["WATCH", *(f"{{a}}{number}" for number in range(WATCHED_MAX + 1))])
+    world.run(50)
+    say(client, "WATCH a")
+    world.run(50)
+    assert not world.node(3).server.router.direct.mixed._watched_before
+    world.ask(1, "SET a 1")
+    say(client, "MULTI", "INCR {a}0", "EXEC")
+    world.run(50)
+    assert replies(client) == ["OK", "OK", "OK", "QUEUED", None]
