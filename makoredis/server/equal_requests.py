@@ -67,11 +67,6 @@ class Series:
         columns = list(zip(*requests))[1:] if name != MIXED and len(set(map(len, requests))) == 1 else None
         return cls(name, sessions, counts, columns, requests)
 
-    @classmethod
-    def of_mixed(cls, sessions: list[Session], counts: list[int], requests: list[list[bytes]]) -> "Series":
-        """Of different commands, where there are several shards."""
-        return cls(MIXED, sessions, counts, None, requests)
-
     @property
     def mixed(self) -> list[list[bytes]]:
         """The requests if they are different commands; else none."""

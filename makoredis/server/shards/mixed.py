@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from makoredis.base.ids import ShardId
 from makoredis.cluster.messages import Circumstances
-from makoredis.server.equal_requests import SERIES_MIN, Series, may_join
+from makoredis.server.equal_requests import MIXED, SERIES_MIN, Series, may_join
 from makoredis.server.session import Session, Work
 from makoredis.server.shards.batches import Batch, Batches, Done
 from makoredis.server.shards.keys import Name
@@ -45,9 +45,11 @@ class Members:
 
     def series(self, places: Sequence[int]) -> Series:
         """Some of them as one."""
-        each = [self.batches[place].requests for place in places]
-        requests = [argv for one in each for argv in one]
-        return Series.of_mixed([self.sessions[place] for place in places], [len(one) for one in each], requests)
+        return Series.of_items(MIXED, self.work(places))
+
+    def work(self, places: Sequence[int]) -> list[Work]:
+        """The same, each by itself."""
+        return [(self.sessions[place], self.batches[place].requests) for place in places]
 
 
 class MixedSeries:
@@ -80,8 +82,7 @@ class MixedSeries:
             members.sessions.append(session)
             members.batches.append(batch)
         for kind, members in found.items():
-            places = self._run_in(ShardId(kind[0]), members)
-            left += [(members.sessions[place], members.batches[place].requests) for place in places]
+            left += members.work(self._run_in(ShardId(kind[0]), members))
         return left
 
     def run_few(self, work: Iterable[Work]) -> Iterable[Work]:
@@ -129,9 +130,9 @@ class MixedSeries:
             for session, batch in zip(members.sessions, batches):
                 self._begun(session, batch)
             return ()
-        if not self.direct.owns(participant, [key for batch in batches for key in batch.keys]):
-            return everyone
         if len(batches) < SERIES_MIN and all(batch.is_plain for batch in batches):
+            return everyone
+        if not self.direct.owns(participant, [key for batch in batches for key in batch.keys]):
             return everyone
         finish = partial(self._finish, participant, members)
         left = self.batches.run(participant, batches, first.database, first.protocol, first, {}, finish)
