@@ -11,7 +11,7 @@ import redis
 
 from tests.certificates import Authority
 from tests.conftest import ServerFactory
-from tests.network.test_limits import is_closed
+from tests.network.test_limits import is_closed, wait_for
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
@@ -67,7 +67,8 @@ def test_who_shows_no_certificate_is_not_let_in(new_server: ServerFactory, autho
     server, port = tls_server(new_server, authority)
     with pytest.raises(redis.ConnectionError):
         client_at(port, authority.client_options(None)).ping()
-    assert "no TLS with client 127.0.0.1:" in server.read_output()
+    # The alert leaves within the handshake, before the server can say anything.
+    wait_for(lambda: "no TLS with client 127.0.0.1:" in server.read_output(), "nothing is said")
     server.client().config_set("tls-auth-clients", "optional")
     assert client_at(port, authority.client_options(None)).ping()
 
