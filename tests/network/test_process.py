@@ -69,7 +69,7 @@ def test_files_for_others_that_cannot_be_written(
 def test_a_pid_file(new_server: ServerFactory, tmp_path: Path) -> None:
     path = tmp_path / "makoredis.pid"
     server = new_server(parameters={"pidfile": path}).start()
-    wait_for(path.exists, "it is written")
+    wait_for(lambda: path.exists() and path.read_text("ascii").endswith("\n"), "it is written")
     assert int(path.read_text("ascii")) == server.pid
     assert server.stop() == 0
     assert not path.exists()
