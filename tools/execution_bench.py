@@ -165,12 +165,15 @@ class Load:
         self.by_fd = {client.socket.fileno(): client for client in self.clients}
         for client in self.clients:
             self.epoll.register(client.socket, select.EPOLLIN)
-            client.send()
         self.single: list[float] = []
         self.across: list[float] = []
         self.failed = 0
 
     def run(self, seconds: float) -> None:
+        """Has all clients that wait for nothing begin, and go on for so long."""
+        for client in self.clients:
+            if not client.missing:
+                client.send()
         ends_at = time.monotonic() + seconds
         while time.monotonic() < ends_at:
             for fd, _ in self.epoll.poll(0.1):

@@ -1,7 +1,8 @@
 """What shards cost those who need only one at a time: `python -m tools.shards_bench [TABLE …]`.
 
 Two clusters of three nodes, with one shard and with three, take turns under the same loads. Each figure is the median
-of the rounds' ratios, three shards to one; the rates are those with one shard.
+of the rounds' ratios, three shards to one, with half the width of its 95 % interval; the rates are those with one shard.
+Rounds are many and short: what a machine can do changes from one second to the next.
 
 * `commands`: many clients, keys of one shard; at its leader, and through another node.
 * `random`: many clients at all nodes, keys of all shards.
@@ -13,14 +14,14 @@ import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from math import sqrt
 from pathlib import Path
 from random import Random
 
 from resp.encode import encode_command
 from tests.cluster.processes import Cluster
-from tools.execution_bench import Case, Load, drawn, start
+from tools.execution_bench import Case, Load, Next, drawn, start
 
 KEYS = 10_000
 DEPTH = 100
@@ -40,8 +41,8 @@ RANDOM = ("SET @ 1", "GET @", MIXED)
 PIPELINES = (MIXED, MULTI, f"{MIXED} | {SCRIPT} | MGET @ # | {MULTI}", "TS.ADD t@ * 1 ON_DUPLICATE LAST")
 
 
-def measure(ports: list[int], load: str, clients: int, seconds: float, tag: str = "", depth: int = 1) -> float:
-    """How many of what is drawn from `load` are answered in a second."""
+def draws_of(load: str, tag: str = "", depth: int = 1) -> Next:
+    """What clients send: `depth` at a time of what is drawn from `load`."""
     rng, choices = Random(7), load.split("|")
 
     def draw() -> tuple[bytes, int]:
@@ -51,38 +52,41 @@ def measure(ports: list[int], load: str, clients: int, seconds: float, tag: str 
             requests += rng.choice(choices).replace("@", one).replace("#", other).split(";")
         return b"".join(encode_command(request.encode().split()) for request in requests), len(requests)
 
-    running = Load(ports, clients, drawn(draw, KEYS // depth))
-    try:
-        running.run(seconds / 3)
-        running.forget()
-        started = time.monotonic()
-        running.run(seconds)
-        rate = depth * len(running.single + running.across) / (time.monotonic() - started)
-        running.finish()
-    finally:
-        running.close()
-    assert not running.failed, f"{load} was answered with errors"
+    return drawn(draw, KEYS // depth)
+
+
+def rate_of(running: Load, seconds: float) -> float:
+    """Answers per second."""
+    running.run(seconds / 3)
+    running.forget()
+    started = time.monotonic()
+    running.run(seconds)
+    rate = len(running.single + running.across) / (time.monotonic() - started)
+    running.finish()
+    assert not running.failed, "requests were answered with errors"
     return rate
 
 
-def compare(one: list[int], three: list[int], rounds: int, rate_at: Callable[[list[int]], float]) -> str:
-    """Two cells of a table, for these ports of either cluster. Who goes first changes with each round."""
+def compare(one: Load, three: Load, rounds: int, seconds: float, depth: int = 1) -> str:
+    """Two cells of a table. Who goes first changes with each round."""
     pairs = []
-    for number in range(rounds):
-        step = 1 if number % 2 else -1
-        pairs.append([rate_at(ports) for ports in (one, three)[::step]][::step])
-    ratio = statistics.median(sharded / plain for plain, sharded in pairs)
-    return f"{statistics.median(plain for plain, _ in pairs):,.0f} | {ratio:.2f}"
+    with closing(one), closing(three):
+        for number in range(rounds):
+            step = 1 if number % 2 else -1
+            pairs.append([rate_of(running, seconds) for running in (one, three)[::step]][::step])
+    ratios = sorted(sharded / plain for plain, sharded in pairs)
+    beyond = min(round(sqrt(rounds)), (rounds - 1) // 2)  # ranks: two standard deviations of the median's
+    margin = (ratios[rounds // 2 + beyond] - ratios[rounds // 2 - beyond]) / 2
+    rate = depth * statistics.median(plain for plain, _ in pairs)
+    return f"{rate:,.0f} | {statistics.median(ratios):.2f} ± {margin:.2f}"
 
 
 def print_tables(one: list[int], three: list[int], options: argparse.Namespace) -> None:
     """The first of either cluster's ports is that of the leader of `TAG`."""
 
     def cells(nodes: slice, load: str, clients: int, tag: str = "", depth: int = 1) -> str:
-        def rate_at(ports: list[int]) -> float:
-            return measure(ports, load, clients, options.seconds, tag, depth)
-
-        return compare(one[nodes], three[nodes], options.rounds, rate_at)
+        plain, sharded = (Load(ports[nodes], clients, draws_of(load, tag, depth)) for ports in (one, three))
+        return compare(plain, sharded, options.rounds, options.seconds, depth)
 
     def row(load: str, *found: str) -> None:
         print("|", " | ".join([load.replace(MIXED, "mixed").replace("|", "or"), *found]), "|", flush=True)
@@ -107,8 +111,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Three shards beside one, for commands that need one of them")
     parser.add_argument("tables", nargs="*", default=["commands", "random", "pipelines"])
     parser.add_argument("--clients", type=int, default=50)
-    parser.add_argument("--seconds", type=float, default=0.3, help="of each measurement")
-    parser.add_argument("--rounds", type=int, default=6)
+    parser.add_argument("--seconds", type=float, default=0.06, help="of each measurement")
+    parser.add_argument("--rounds", type=int, default=60)
     options = parser.parse_args()
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
