@@ -74,7 +74,7 @@ class Route(Counters):
             and row.group not in ("scripting", "pubsub")
         )
         """Whether several requests that are there at once may be run as one transaction (`makoredis.server.series`)."""
-        is_quick = self.series is not None or "fast" in row.flags
+        is_quick = self.series is not None or "fast" in row.flags or row.name == "DEL"  # it does what UNLINK does
         self.is_in_series = self.may_be_in_series and is_quick and not self.whole_keyspace
         """The same where each transaction is kept with its answers, for other nodes."""
         self.is_repeatable = row.name not in _WITH_CHANCE

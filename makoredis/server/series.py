@@ -264,7 +264,7 @@ class SeriesRunner:
             except ClientError:
                 replies = None
         if replies is None:
-            replies = self._each(access, route, series)
+            replies = self.each(access, route, series)
         if access.effects and not route.is_write and server.node.is_replicated:
             access.rollback()  # deletions of what has expired: the log would keep what all were answered
         answers = encode_runs(replies, series.counts, access.protocol)
@@ -300,7 +300,7 @@ class SeriesRunner:
             sequences.append(sequence)
         return JointAnswers(node.incarnation, [session.id for session in sessions], sequences, answers)
 
-    def _each(self, access: Access, route: Route, series: Series) -> list[Any]:
+    def each(self, access: Access, route: Route, series: Series) -> list[Any]:
         """The replies of requests that are run one after the other.
 
         One that changes nothing would do so again: those equal to it need not run, unless there is chance in it.

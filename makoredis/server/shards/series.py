@@ -1,4 +1,4 @@
-"""The fastest path where there are several shards: equal commands with one key, run together by its shard's leader.
+"""The fastest path where there are several shards: equal commands, run together by their shard's leader.
 
 As `makoredis.server.series`, with the same limits. What another node leads goes there together, too (`joint_requests`).
 What several sessions write is one transaction, unless transactions over several shards are in the way (`series_parts`).
@@ -8,6 +8,7 @@ What else a turn has read may be in `mixed` series.
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import chain
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
@@ -26,6 +27,10 @@ from resp.encode import encode_runs
 
 if TYPE_CHECKING:
     from makoredis.server.shards.direct import Direct
+
+COLUMNS_MAX = 32
+"""Arguments of a command in a series, unless it has one key and a handler for series. One with more may take long, and
+what is around it matters little."""
 
 
 class Outcome:
@@ -64,43 +69,44 @@ class ShardSeries:
         is_one_kind = len(by_name) == 1 and not others
         left: list[Work] = []
         for name, items in by_name.items():
-            are_few = len(items) < UNMIXED_MIN and all(len(requests) == 1 for _, requests in items)
-            if are_few and _is_quick(self.routes[name]) and not is_one_kind:
+            route = self.routes[name]
+            is_mixed = not is_one_kind and len(items) < UNMIXED_MIN and _may_be_mixed(route, items)
+            series = None if is_mixed else Series.of_items(name, items)
+            if series is None or not _is_even(route, series):
                 others += items
             else:
-                left += [items[place] for place in self.run_series(self.routes[name], Series.of_items(name, items))]
+                left += [items[place] for place in self.run_series(route, series)]
         return left + self.direct.mixed.run(self.direct.reads.run(others))
 
     def run_series(self, route: Route, series: Series) -> Collection[int]:
         """Runs what can be of equal commands, shard by shard. Returns whose are left: places in `series.sessions`."""
         self.shard = ShardId(0)
         everyone = range(len(series.sessions))
-        if series.total < SERIES_MIN or not series.columns or not route.row.accepts(len(series.columns) + 1):
+        if not _is_even(route, series):
             return everyone
-        column = series.columns[0]
+        keys = keys_of(route, series, series.sessions[0].database)
         table = self.direct.router.slots.table
-        only = table.shard_of_all(column)
+        only = table.shard_of_all(keys.column)
         if only:
-            return self._run_in(ShardId(only), route, series)
-        owners: dict[bytes, int] = {key: table.shard_of(key) for key in column}
+            return self._run_in(ShardId(only), route, series, keys)
+        owners: dict[bytes, int] = {key: table.shard_of(key) for key in keys.column}
         left: list[int] = []
-        for shard, places in _by_shard(column, series.counts, owners).items():
+        for shard, places in _by_shard(keys.column, keys.counts, owners).items():
             part = series.of_sessions(places)
             if shard != SEVERAL_SHARDS:
-                left += [places[at] for at in self._run_in(ShardId(shard), route, part)]
-            elif not self.direct.router.requests.joint.coordinate(route, part, owners):
+                found = self._run_in(ShardId(shard), route, part, keys_of(route, part, keys.database))
+                left += [places[at] for at in found]
+            elif not (_is_simple(route) and self.direct.router.requests.joint.coordinate(route, part, owners)):
                 left += places
         self.shard = ShardId(0)
         return left
 
-    def _run_in(self, shard: ShardId, route: Route, series: Series) -> Collection[int]:
+    def _run_in(self, shard: ShardId, route: Route, series: Series, keys: Keys) -> Collection[int]:
         """Has a shard run a series. Returns whose requests are left, each to be run by itself."""
         everyone = range(len(series.sessions))
         participant = self.direct.serving(shard)
         if participant is None:
             return () if self.direct.router.requests.joint.ask(series, shard) else everyone
-        database = series.sessions[0].database
-        keys = keys_of(series, database)
         if not self.direct.owns(participant, keys.column):
             return everyone
         parts = parts_of(participant, keys, is_exclusive=route.is_write)
@@ -109,7 +115,7 @@ class ShardSeries:
         left = parts.locked
         for places in parts.free:
             part = series.of_sessions(places)
-            if not self._run(route, shard, participant, part, keys_of(part, database)):
+            if not self._run(route, shard, participant, part, keys_of(route, part, keys.database)):
                 left += places
         return left
 
@@ -124,7 +130,7 @@ class ShardSeries:
         participant: Participant,
         route: Route,
         keys: Keys,
-        series: Series | SubmitSeries,
+        series: Series,
         protocol: int,
         session: Session | None,
         finish: Finish,
@@ -141,8 +147,7 @@ class ShardSeries:
         access.is_replica = bool(participant.locks) and not route.is_write
         is_done = False
         try:
-            outcome = self._run_equal(access, route, series)
-            is_done = outcome is not None and finish(access, outcome)
+            is_done = finish(access, self._run_equal(access, route, series))
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - what goes wrong ends its session alone
@@ -153,19 +158,16 @@ class ShardSeries:
             access.rollback()
         return is_done
 
-    def _run_equal(self, access: Access, route: Route, series: Series | SubmitSeries) -> Outcome | None:
-        """Runs equal commands. None: it has to be done request by request."""
-        assert route.series is not None and series.columns is not None
+    def _run_equal(self, access: Access, route: Route, series: Series) -> Outcome:
+        assert series.columns is not None
         started = perf_counter()
         replies: Sequence[Any] | None = None
-        with suppress(ClientError):  # one request's
-            replies = route.series(access, *series.columns)
-        if replies is None:
-            if not route.is_write:
-                return None
-            access.rollback()  # they have options, for example, that the handler for many does not know
-            dispatcher = self.server.dispatcher
-            replies = [dispatcher.invoke(access, route, [series.name, *words]) for words in zip(*series.columns)]
+        if route.series is not None:
+            with suppress(ClientError):  # one request's
+                replies = route.series(access, *series.columns)
+        if replies is None:  # or they have options, for example, that the handler for many does not know
+            access.rollback()
+            replies = self.server.series.each(access, route, series)
         answers = encode_runs(replies, series.counts, access.protocol)
         return Outcome(answers, int((perf_counter() - started) * 1e6), replies.count(None))
 
@@ -191,7 +193,7 @@ class ShardSeries:
             self.direct.finish_together(participant, keys.names, series, answers, shard)
         elif access.effects or len(participant.pending):
             for (session, own), data in zip(series.by_session(), answers):
-                names = [(keys.database, argv[1]) for argv in own]
+                names = [(keys.database, key) for argv in own for key in route.row.keys(argv)]
                 self.direct.finish(session, participant, names, data, shard, own)
         else:
             self.direct.answer(participant, series.sessions, answers)
@@ -200,10 +202,15 @@ class ShardSeries:
         return True
 
 
-def keys_of(series: Series | SubmitSeries, database: int) -> Keys:
+def keys_of(route: Route, series: Series | SubmitSeries, database: int) -> Keys:
     """What a series touches."""
-    assert series.columns is not None
-    return Keys(database, series.columns[0], series.counts)
+    columns, row = series.columns, route.row
+    assert columns is not None
+    last = row.last_key if row.last_key > 0 else len(columns) + 1 + row.last_key
+    named = columns[row.first_key - 1 : last : row.key_step]
+    if len(named) == 1:
+        return Keys(database, named[0], series.counts)
+    return Keys(database, list(chain.from_iterable(zip(*named))), [count * len(named) for count in series.counts])
 
 
 def _by_shard(column: Sequence[bytes], counts: list[int], owners: Mapping[bytes, int]) -> dict[int, list[int]]:
@@ -219,12 +226,26 @@ def _by_shard(column: Sequence[bytes], counts: list[int], owners: Mapping[bytes,
     return found
 
 
-def _is_quick(route: Route) -> bool:
-    """Whether a few of them may as well be among other commands. For slow reads the handler for series shares work."""
-    return route.is_write or "fast" in route.row.flags
+def _may_be_mixed(route: Route, items: list[Work]) -> bool:
+    """Whether a few of them may as well be among other commands. A handler for series shares work among slow reads, and
+    within a pipeline."""
+    is_quick = route.is_write or "fast" in route.row.flags
+    return route.series is None or (is_quick and all(len(requests) == 1 for _, requests in items))
 
 
 def _is_fit(route: Route) -> bool:
+    """Whether a command may be in a series, and how many arguments it has tells which of them are keys."""
+    return route.is_in_series and route.row.first_key > 0
+
+
+def _is_simple(route: Route) -> bool:
     """Whether a command has a handler for series and one key, its first argument."""
     row = route.row
     return route.series is not None and row.first_key == row.last_key == 1
+
+
+def _is_even(route: Route, series: Series) -> bool:
+    """Whether there are enough requests, all with the same number of arguments, and that is right."""
+    count = len(series.columns or ())
+    is_right = count > 0 and route.row.accepts(count + 1) and (count <= COLUMNS_MAX or _is_simple(route))
+    return is_right and series.total >= SERIES_MIN

@@ -13,7 +13,7 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.messages import SeriesSubmitted, Submit, SubmitSeries
 from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
-from makoredis.server.equal_requests import part_of, requests_in
+from makoredis.server.equal_requests import Series, part_of, requests_in
 from makoredis.server.routes import Route
 from makoredis.server.shards.batches import REPLY_BYTES_MAX, Batch, Done
 from makoredis.server.shards.keys import Name, locks_on
@@ -86,8 +86,11 @@ class ServedSeries:
 
     def _serve_equal(self, sender: NodeId, message: SubmitSeries, participant: Participant) -> list[SubmitSeries]:
         """Returns what is left."""
-        route, keys = self.direct.series.routes.get(message.name), keys_of(message, message.database)
-        if route is None or not self.direct.has_all(participant, keys.column):
+        route = self.direct.series.routes.get(message.name)
+        if route is None:
+            return [message]
+        keys = keys_of(route, message, message.database)
+        if not self.direct.has_all(participant, keys.column):
             return [message]
         parts = parts_of(participant, keys, is_exclusive=route.is_write)
         if parts is None:
@@ -97,7 +100,7 @@ class ServedSeries:
         left = [part_of(message, parts.locked)] if parts.locked else []
         for places in parts.free:
             part = part_of(message, places)
-            if not self._run(sender, part, route, participant, keys_of(part, part.database), is_part=True):
+            if not self._run(sender, part, route, participant, keys_of(route, part, part.database), is_part=True):
                 left.append(part)
         return left
 
@@ -120,7 +123,8 @@ class ServedSeries:
             self._answer(sender, message, participant, keys.names, outcome, None, is_part=is_part)
             return True
 
-        return self.direct.series.execute(participant, route, keys, message, message.protocol, None, finish)
+        series = Series(message.name, [], message.counts, message.columns)
+        return self.direct.series.execute(participant, route, keys, series, message.protocol, None, finish)
 
     # -- batches
 
