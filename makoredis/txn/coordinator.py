@@ -2,8 +2,9 @@
 
 Prepare at all participants at once, nobody waiting; on a conflict release everything and go in shard order, waiting:
 there is then no cycle of waiters, and whoever is first in the queues gets through. All prepared: the timestamp is the
-largest proposal, the vector joins what the participants saw and, unless it only reads, every participant's epoch at
-that timestamp. Nothing has been replicated up to here. The answer waits until
+largest proposal, or what was promised while it waited (`_postpone`); the vector joins what the participants saw and,
+unless it only reads, every participant's epoch at that timestamp. Nothing has been replicated up to here. The answer
+waits until
 
 * writing: one participant has committed, and the vector is satisfied. Satisfied means that every participant's
   `closed_ts` has passed the timestamp, so each has decided, and they decide alike;
@@ -126,6 +127,7 @@ class _Transaction:
     votes: dict[int, Prepared] = field(default_factory=dict)
     committed: set[int] = field(default_factory=set)
     ts: int = 0
+    """While it is preparing, the lowest that it will be: participants may have been told so."""
     vector: Vector = field(default_factory=dict)
     effects: list[tuple[int, list[Effect]]] = field(default_factory=list)
     sending_us: int = 0
@@ -168,6 +170,8 @@ class Coordinator:
         """By shard, when it has answered last."""
         self._vote_us: dict[int, int] = {}
         """By shard, about the longest that its last votes took, of those that waited for no lock."""
+        self._proposed_ts = 0
+        """The highest proposal in any vote."""
         self._settled = -1
         """The version of what was known when `settle` was called last."""
         self._messages: list[tuple[int, Prepare | Commit | Abort]] = []
@@ -305,7 +309,7 @@ class Coordinator:
             transaction.asked_first = frozenset(self._late.intersection(transaction.parts))
         patience = ORDERED_PATIENCE if self._waits_in_queues(transaction) else 1
         transaction.phase_ends_us = self.now_us + self.prepare_timeout_us * patience + transaction.patience_us
-        transaction.votes, transaction.committed = {}, set()
+        transaction.votes, transaction.committed, transaction.ts = {}, set(), 0
         transaction.epochs = {
             shard: max(self.knowledge.epoch_of(shard), self._epochs.get(shard, 0)) for shard in transaction.parts
         }
@@ -342,13 +346,23 @@ class Coordinator:
             self._waits_in_queues(transaction),
             transaction.patience_us,
             transaction.replaces,
+            transaction.ts if shard in transaction.votes else 0,
         )
         self._messages.append((shard, prepare))
+
+    def _postpone(self, transaction: _Transaction, shards: Iterable[int]) -> None:
+        """Tells some that have voted that it will be no earlier than anything proposed so far, and that this node is
+        alive. So their watermarks do not stand still for as long as it waits for others."""
+        transaction.ts = self._proposed_ts
+        for shard in shards:
+            self._send_prepare(transaction, shard)
 
     def _on_prepared(self, transaction: _Transaction, vote: Prepared) -> None:
         if transaction.phase is not _Phase.PREPARING or vote.shard in transaction.votes:
             return
+        earlier = list(transaction.votes)
         transaction.votes[vote.shard] = vote
+        self._proposed_ts = max(self._proposed_ts, vote.proposal_ts)
         if not transaction.is_ordered:
             before_us = self._vote_us.get(vote.shard, 0)
             self._vote_us[vote.shard] = max(self.now_us - transaction.started_ts, before_us * 7 // 8)
@@ -356,6 +370,7 @@ class Coordinator:
             self._commit(transaction)
         elif self._waits_in_queues(transaction) or vote.shard in transaction.asked_first:
             self._send_prepares(transaction)
+            self._postpone(transaction, earlier)
 
     def _on_refused(self, transaction: _Transaction, refusal: Refused) -> None:
         if transaction.phase is not _Phase.PREPARING:
@@ -410,7 +425,7 @@ class Coordinator:
             # It has no effect; that no participant can say any more whether its locks were good, is no reason to wait.
             phase_ends_us = self.now_us + self.prepare_timeout_us + transaction.patience_us
             transaction.phase_ends_us = min(transaction.give_up_us, phase_ends_us)
-        transaction.ts = max(vote.proposal_ts for vote in votes.values())
+        transaction.ts = max(transaction.ts, *[vote.proposal_ts for vote in votes.values()])
         transaction.vector = join(from_wire(vote.vector) for vote in votes.values())
         if not transaction.is_read_only:
             self._note_author(transaction)
@@ -485,8 +500,7 @@ class Coordinator:
         elif now_us >= transaction.resend_us:
             if transaction.phase is _Phase.PREPARING:
                 self._send_prepares(transaction)
-                for shard in transaction.votes:  # says that this coordinator is alive
-                    self._send_prepare(transaction, shard)
+                self._postpone(transaction, transaction.votes)
             elif transaction.phase is _Phase.COMMITTING:
                 self._send_commits(transaction)
 

@@ -88,6 +88,8 @@ class Prepare(Wire, tag=1):
     """So much later than it does else a participant gives up a coordinator that it hears no more."""
     replaces: TransactionId | None = None
     """An attempt that its coordinator gives up for this one, which gets its locks ahead of those who wait for them."""
+    earliest_ts: int = 0
+    """In a copy for who has voted: the timestamp will be no lower, so the shard's watermark may go on up to it."""
 
 
 class Prepared(Wire, tag=2):

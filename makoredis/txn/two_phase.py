@@ -192,7 +192,9 @@ class TwoPhaseCommit:
             known.prepare = message  # it may say that more patience is needed now
             if known.inquiry is None:
                 known.deadline_us = participant.now_us + participant.resolve_after_us + message.patience_us
-            if participant.now_us >= known.repeat_us:
+            if message.earliest_ts:  # the vote has arrived
+                known.proposal_ts = max(known.proposal_ts, message.earliest_ts)
+            elif participant.now_us >= known.repeat_us:
                 self._vote(known)
         elif dict(message.epochs)[self.shard] != self.epoch:
             self.refuse(message, Refusal.EPOCH)

@@ -67,6 +67,14 @@ class PassesUndecided(Participant):
         return max(self.closed_ts, self.clock.last)
 
 
+class BreaksPromise(Coordinator):
+    """Commits at the largest proposal, though it has promised a later timestamp."""
+
+    def _commit(self, transaction: Any) -> None:
+        transaction.ts = 0
+        super()._commit(transaction)
+
+
 class MaximumForMinimum(Knowledge):
     """W is the largest watermark."""
 
@@ -365,6 +373,7 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "answer-before-watermark": lambda: Machines(coordinator=CoordinatorAnswersAtOnce),
     "release-pending-read": lambda: holding(ReleasesPendingReads),
     "pass-undecided": lambda: Machines(participant=PassesUndecided),
+    "break-promise": lambda: Machines(coordinator=BreaksPromise),
     "max-for-min": lambda: Machines(knowledge=MaximumForMinimum),
     "regress-watermark": lambda: Machines(knowledge=RegressingWatermark),
     "relabel-watermark": lambda: Machines(knowledge=RelabelledWatermark),

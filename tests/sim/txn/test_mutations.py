@@ -7,6 +7,7 @@ from tests.sim.txn.mutations import MUTATIONS, is_noticed
 AT_ONCE = [
     "abort-alone",
     "answer-before-watermark",
+    "break-promise",
     "final-too-high",
     "in-place-late-copies",
     "in-place-past-locks",

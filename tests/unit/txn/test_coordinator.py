@@ -312,3 +312,16 @@ def test_participants_wait_for_long_effects_of_short_votes() -> None:
     prepared(coordinator, 2)
     messages, _ = coordinator.take_output()
     assert [each.patience_us for _, each in messages if isinstance(each, Prepare)] == [sending_us(3 << 20)] * 2
+
+
+def test_who_waits_promises_a_later_timestamp_and_keeps_its_word() -> None:
+    coordinator = begun(is_read_only=False)
+    prepared(coordinator, 1)
+    coordinator.begin("other", {1: PARTS[1]}, is_read_only=False)
+    coordinator.step(Prepared((7, 2), 1, 1, 500, [], b""))
+    coordinator.take_output()
+    coordinator.tick(1_000_000 + coordinator.resend_after_us)
+    again = {shard: each.earliest_ts for shard, each in coordinator.take_output()[0] if isinstance(each, Prepare)}
+    assert again == {1: 500, 2: 0}, "who has not been heard has to vote"
+    prepared(coordinator, 2)
+    assert [each.ts for _, each in coordinator.take_output()[0] if isinstance(each, Commit)] == [500, 500]

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from makoredis.base.record import changed
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.messages import (
     Abort,
@@ -55,6 +56,17 @@ def test_an_undecided_transaction_holds_the_closed_timestamp_back() -> None:
     participant.want(proposal_ts + 100)
     participant.take_entry()
     assert participant.closed_ts < proposal_ts
+
+
+def test_the_closed_timestamp_goes_on_up_to_what_the_coordinator_promises() -> None:
+    participant = fresh()
+    proposal_ts = vote(participant).proposal_ts
+    participant.want(proposal_ts + 100)
+    for later in (50, 20):
+        participant.step(changed(prepare(), earliest_ts=proposal_ts + later))
+    participant.take_entry()
+    assert participant.closed_ts == proposal_ts + 49
+    assert not participant.take_output().to_nodes, "the coordinator has the vote"
 
 
 def test_a_frozen_vote_takes_no_commit_from_the_coordinator() -> None:
