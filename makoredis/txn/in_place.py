@@ -37,7 +37,7 @@ class InPlace:
         """Of the next entry's transactions that depend on their place in the log alone: they are final together."""
 
     def is_free(self, names: Sequence[Name], *, is_exclusive: bool) -> bool:
-        """Whether a transaction that touches these may run now: they are here, and nobody holds or waits for them."""
+        """Whether a transaction that touches these may run now: they are here, and not `locked`."""
         participant = self.participant
         table = participant.space.slot_table
         if table is not None:
@@ -48,9 +48,9 @@ class InPlace:
         return not self.locked(names, is_exclusive=is_exclusive)
 
     def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
-        """Those of them that somebody holds or waits for."""
-        locks = self.participant.locks
-        return locks.blocked_keys(names, is_exclusive=is_exclusive) if locks else []
+        """Those of them that somebody holds; with synchronous execution also those that somebody waits for."""
+        locks, is_brief = self.participant.locks, not self.participant.is_synchronous
+        return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
 
     def is_settled(self, database: int, keys: list[bytes]) -> bool:
         """Whether these keys may be read now, and all that shows on them is final."""

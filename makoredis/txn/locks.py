@@ -3,6 +3,9 @@
 A request gets all its locks at once or none, so nobody holds some and waits for others on the same shard. Who may wait
 queues in order of arrival, and is passed by nobody that wants what it wants; over several shards only those wait that
 go in shard order, so there is no cycle of waiters.
+
+The exception is what is *brief*: a transaction of this shard alone, which is over before anything else happens. It takes
+no locks, so it costs those in the queues nothing, and waits for holders only.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -17,7 +20,7 @@ Name = tuple[int, bytes]
 class _Claim:
     """Who wants what, numbered in order of arrival."""
 
-    __slots__ = ("keys", "number", "owner", "wanted")
+    __slots__ = ("is_brief", "keys", "number", "owner", "wanted")
 
     def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock], keys: "list[_Key]") -> None:
         self.number = number
@@ -25,6 +28,7 @@ class _Claim:
         self.wanted = wanted
         self.keys = keys
         """One for each of `wanted`."""
+        self.is_brief = False
 
 
 class _Key:
@@ -47,9 +51,9 @@ class _Key:
         """Whether somebody who waits would be passed."""
         return bool(self.waiters) if is_exclusive else self.exclusive_waiters > 0
 
-    def is_blocked(self, is_exclusive: bool) -> bool:
-        """Whether either is so."""
-        return self.is_taken(is_exclusive) or self.has_queue(is_exclusive)
+    def is_blocked(self, is_exclusive: bool, is_brief: bool) -> bool:
+        """Whether a newcomer has to wait."""
+        return self.is_taken(is_exclusive) or (not is_brief and self.has_queue(is_exclusive))
 
     def is_first(self, claim: _Claim, is_exclusive: bool) -> bool:
         """Whether nobody is in the way of this one in the queue."""
@@ -75,8 +79,8 @@ class _Key:
 class LockTable:
     """Who holds what, and who waits.
 
-    Invariant: two held claims never conflict, and no waiting claim could be granted (`release` returns those that
-    have become grantable, and they hold their locks then).
+    Invariant: two held claims never conflict, no waiting claim could be granted (`release` returns those that
+    have become grantable, and they hold their locks then), and a holder is in the way of each brief one that waits.
     """
 
     def __init__(self) -> None:
@@ -109,24 +113,25 @@ class LockTable:
         self._grant(self._claim(owner, wanted))
         return True
 
-    def is_blocked(self, wanted: Sequence[KeyLock]) -> bool:
-        """Whether `try_lock` would fail."""
-        return len(self) > 0 and any(self._is_blocked(lock) for lock in wanted)
+    def is_blocked(self, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> bool:
+        """Whether a newcomer would have to wait."""
+        return len(self) > 0 and any(self._is_blocked(lock, is_brief) for lock in wanted)
 
     def blocked(self, wanted: Iterable[KeyLock]) -> list[KeyLock]:
-        """Those for which it would."""
-        return [lock for lock in wanted if self._is_blocked(lock)]
+        """Those for which `try_lock` would fail."""
+        return [lock for lock in wanted if self._is_blocked(lock, False)]
 
-    def blocked_keys(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
-        """The same for single keys, without a lock's being made for each."""
+    def blocked_keys(self, names: Sequence[Name], *, is_exclusive: bool, is_brief: bool) -> list[Name]:
+        """The keys that a newcomer would have to wait for, without a lock's being made for each."""
         if self._areas:
-            return [name for name in names if self._is_blocked(KeyLock(*name, is_exclusive))]
+            return [name for name in names if self._is_blocked(KeyLock(*name, is_exclusive), is_brief)]
         keys = self._keys
-        return [name for name in names if name in keys and keys[name].is_blocked(is_exclusive)]
+        return [name for name in names if name in keys and keys[name].is_blocked(is_exclusive, is_brief)]
 
-    def wait(self, owner: Hashable, wanted: Sequence[KeyLock]) -> None:
-        """Queues; a later `release` returns the owner when it has its locks."""
+    def wait(self, owner: Hashable, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> None:
+        """Queues; a later `release` returns the owner."""
         claim = self._waiting[owner] = self._claim(owner, wanted)
+        claim.is_brief = is_brief
         for lock, key in zip(wanted, claim.keys):
             was_exclusive = key.waiters.get(claim, False)
             key.waiters[claim] = was_exclusive or lock.is_exclusive
@@ -137,7 +142,8 @@ class LockTable:
         return list(self._waiting)
 
     def release(self, owner: Hashable) -> list[Hashable]:
-        """Gives up locks, or the place in the queue. Returns who has got its locks by that, in order."""
+        """Gives up locks, or the place in the queue. Returns who is to go on, in this order: brief ones, which get no
+        locks and have to be run at once; then those that have got theirs."""
         claim = self._held.pop(owner, None)
         if claim is not None:
             for key in claim.keys:
@@ -147,9 +153,16 @@ class LockTable:
             if claim is None:
                 return []
             self._leave_queues(claim)
-        granted = self._grant_waiting(claim) if self._waiting else []
-        self._drop(claim)
-        return granted
+        if not self._waiting:
+            self._drop(claim)
+            return []
+        brief = [other for other in self._brief_behind(claim) if self._is_free(other)]
+        for other in brief:
+            self._leave_queues(other)
+        granted = self._grant_waiting([claim, *brief])
+        for other in (claim, *brief):
+            self._drop(other)
+        return [other.owner for other in brief] + granted
 
     def _claim(self, owner: Hashable, wanted: Sequence[KeyLock]) -> _Claim:
         assert owner not in self._held and owner not in self._waiting, "all locks are taken at once"
@@ -182,22 +195,34 @@ class LockTable:
                 else:
                     self._keys.pop((lock.db, word), None)
 
-    def _grant_waiting(self, released: _Claim) -> list[Hashable]:
+    def _brief_behind(self, released: _Claim) -> list[_Claim]:
+        """The brief ones that it may have been in the way of, in order of arrival."""
+        if self._concerns_all([released]):
+            return [claim for claim in self._waiting.values() if claim.is_brief]
+        return sorted({claim for key in released.keys for claim in key.waiters if claim.is_brief}, key=_number)
+
+    def _grant_waiting(self, gone: list[_Claim]) -> list[Hashable]:
         granted: list[Hashable] = []
-        for claim in self._candidates(released):
+        for claim in self._candidates(gone):
             if self._is_free(claim) and self._is_next(claim):
                 self._leave_queues(claim)
                 self._grant(claim)
                 granted.append(claim.owner)
         return granted
 
-    def _candidates(self, released: _Claim) -> list[_Claim]:
-        """Who may have something from a release, in order of arrival."""
-        if self._areas and (
-            any(lock.key is None for lock in released.wanted) or any(area.waiters for area in self._areas.values())
-        ):
+    def _candidates(self, gone: list[_Claim]) -> list[_Claim]:
+        """Who may have something from it that these are gone, in order of arrival."""
+        if self._concerns_all(gone):
             return list(self._waiting.values())
-        return sorted({claim for key in released.keys if key.waiters for claim in key.next_ones()}, key=_number)
+        keys = {key for claim in gone for key in claim.keys if key.waiters}
+        return sorted({claim for key in keys for claim in key.next_ones()}, key=_number)
+
+    def _concerns_all(self, gone: list[_Claim]) -> bool:
+        """Whether who has waited for these need not be in the queues of their keys."""
+        return bool(self._areas) and (
+            any(lock.key is None for claim in gone for lock in claim.wanted)
+            or any(area.waiters for area in self._areas.values())
+        )
 
     def _is_free(self, claim: _Claim) -> bool:
         """Whether no holder is in its way."""
@@ -231,16 +256,16 @@ class LockTable:
                     return True
         return False
 
-    def _is_blocked(self, lock: KeyLock) -> bool:
-        """Whether a newcomer with this lock would meet a holder, or pass somebody who waits."""
+    def _is_blocked(self, lock: KeyLock, is_brief: bool) -> bool:
+        """Whether a newcomer with this lock would have to wait."""
         word = lock.key
         if word is not None:
             key = self._keys.get((lock.db, word))
-            if key is not None and key.is_blocked(lock.is_exclusive):
+            if key is not None and key.is_blocked(lock.is_exclusive, is_brief):
                 return True
             if not self._areas:
                 return False
-        return any(other.is_blocked(lock.is_exclusive) for other in self._overlapping(lock))
+        return any(other.is_blocked(lock.is_exclusive, is_brief) for other in self._overlapping(lock))
 
     def _overlapping(self, lock: KeyLock) -> list[_Key]:
         """The runs of positions that share keys with a lock; and, if that is of such a run, the keys in it."""

@@ -393,8 +393,9 @@ class Participant:
     # -- one shard
 
     def _start(self, submission: Submission) -> None:
-        if self.locks.is_blocked(submission.part.locks):
-            self.locks.wait(submission, submission.part.locks)
+        is_brief = not self.is_synchronous
+        if self.locks.is_blocked(submission.part.locks, is_brief=is_brief):
+            self.locks.wait(submission, submission.part.locks, is_brief=is_brief)
         else:
             self._run_single(submission)
             if self.is_synchronous and not self._keeps_locks(submission):
@@ -563,9 +564,9 @@ class Participant:
                 self.two_phase.granted(owner)
 
     def _start_locked(self, submission: Submission, granted: deque[Hashable]) -> None:
-        """A transaction of this shard alone has got the locks that it waited for."""
+        """A transaction of this shard alone has waited, and may run."""
         self._run_single(submission)
-        if not self._keeps_locks(submission):
+        if self.is_synchronous and not self._keeps_locks(submission):
             granted.extend(self.locks.release(submission))
 
     def _keeps_locks(self, submission: Submission) -> bool:

@@ -55,6 +55,19 @@ def test_nobody_waits_for_a_key_that_another_wants(world: SpreadWorld) -> None:
     assert [replies(client) for client in clients] == [[], ["OK"], ["OK"], ["OK"]]
 
 
+@pytest.mark.parametrize("node", [1, 3])
+def test_commands_of_one_shard_do_not_queue_behind_who_waits_for_other_keys(world: SpreadWorld, node: int) -> None:
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"a", True)])
+    waiting = world.send(2, "MULTI", "INCR a", "INCR {a}0", "INCR c", "EXEC")
+    world.run(50)
+    free, locked = world.send(node, "INCR {a}0"), world.send(node, "INCR a")
+    world.run(50)
+    assert (replies(free), replies(locked)) == ([1], [])
+    world.participant(3).unlock("somebody")
+    world.run(200)
+    assert (replies(locked), replies(waiting)[-1]) == ([1], [2, 2, 1])
+
+
 def test_nobody_waits_for_a_node_that_another_needs(world: SpreadWorld) -> None:
     """Not even before anybody knows that it is gone."""
     world.node(3).pause()

@@ -110,7 +110,7 @@ MUTATIONS = {
 }
 OF_SERIES = {
     "answer-part-early": (served_series.AnswerElsewhere, "wait_at", _answer_part_at_once),
-    "series-past-locks": (LockTable, "blocked_keys", lambda *arguments, is_exclusive: []),
+    "series-past-locks": (LockTable, "blocked_keys", lambda *arguments, **kinds: []),
     "forget-void-part": (served_series.AnswerElsewhere, "turn_away", _nothing),
 }
 OF_BATCHES = {

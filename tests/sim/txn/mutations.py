@@ -203,7 +203,7 @@ class AbortsAlone(TwoPhaseCommit):
 class NoLocks(LockTable):
     """Locks nothing."""
 
-    def is_blocked(self, wanted: Any) -> bool:
+    def is_blocked(self, wanted: Any, *, is_brief: bool = False) -> bool:
         return False
 
 

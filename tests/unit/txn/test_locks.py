@@ -69,26 +69,46 @@ def test_leaving_the_queue_lets_the_next_through() -> None:
     assert table.release(2) == [3]
 
 
+def test_what_is_brief_waits_for_holders_only() -> None:
+    table = LockTable()
+    table.try_lock(1, exclusive(b"a"))
+    table.wait(2, [*exclusive(b"a"), *exclusive(b"b")])
+    assert not table.is_blocked(exclusive(b"b"), is_brief=True)
+    table.wait(3, [*exclusive(b"a"), *exclusive(b"c")], is_brief=True)
+    table.wait(4, exclusive(b"a"), is_brief=True)
+    table.wait(5, exclusive(b"c"))
+    assert table.release(1) == [3, 4, 2, 5]
+    assert 3 not in table and 4 not in table and 2 in table
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_random_claims_never_conflict_and_nobody_waits_for_nothing(seed: int) -> None:
-    """Against the plain rule: a claim waits as long as one that is held, or came before and waits, conflicts."""
+    """Against the plain rule: a claim waits as long as one that is held, or came before and waits, conflicts. A
+    brief one waits for those that are held."""
     rng = Random(seed)
     table = LockTable()
     held: dict[int, list[KeyLock]] = {}
     waiting: dict[int, list[KeyLock]] = {}
+    brief = {owner for owner in range(400) if seed % 2 and rng.random() < 0.4}
     for owner in range(400):
         if (held or waiting) and rng.random() < 0.55:
             gone = rng.choice([*held, *waiting])
             held.pop(gone, None)
             waiting.pop(gone, None)
             granted = table.release(gone)
-            expected = [one for one in list(waiting) if _is_grantable(one, held, waiting)]
-            assert granted == expected
+            passing = [one for one in waiting if one in brief and not _is_held(waiting[one], held)]
+            waiting = {one: wanted for one, wanted in waiting.items() if one not in passing}
+            assert granted == passing + [one for one in list(waiting) if _is_grantable(one, held, waiting)]
             continue
         wanted = [_draw(rng) for _ in range(2)]
         blocked = any(_conflict(wanted, other) for other in [*held.values(), *waiting.values()])
         assert table.is_blocked(wanted) is blocked
-        if table.try_lock(owner, wanted):
+        assert table.is_blocked(wanted, is_brief=True) is _is_held(wanted, held)
+        if owner in brief:
+            if _is_held(wanted, held):
+                table.wait(owner, wanted, is_brief=True)
+                waiting[owner] = wanted
+        elif table.try_lock(owner, wanted):
             assert not blocked
             held[owner] = wanted
         else:
@@ -96,6 +116,10 @@ def test_random_claims_never_conflict_and_nobody_waits_for_nothing(seed: int) ->
             table.wait(owner, wanted)
             waiting[owner] = wanted
     assert len(table) == len(held) + len(waiting) and table.waiting() == list(waiting)
+
+
+def _is_held(wanted: list[KeyLock], held: dict[int, list[KeyLock]]) -> bool:
+    return any(_conflict(wanted, claim) for claim in held.values())
 
 
 def _is_grantable(owner: int, held: dict[int, list[KeyLock]], waiting: dict[int, list[KeyLock]]) -> bool:
