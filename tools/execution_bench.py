@@ -16,8 +16,8 @@ best of one `execution` is compared with the best of the other, as papers compar
 transactions want a hot key it takes hundreds of round trips until the queue for it no longer grows, and until then the
 rate is higher than can be kept up: `--settle`.
 
-Prints a line of JSON per comparison. `conflicts` is the share of two-phase commits that were aborted for a lock and
-tried again, `bundled` how many transactions of clients the others had on average.
+Prints a line of JSON per comparison. `conflicts` is the share of two-phase commits that met a lock, so that some
+of their clients' transactions were tried again; `bundled` is how many of these one had on average when it committed.
 """
 
 import argparse

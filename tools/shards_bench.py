@@ -1,8 +1,8 @@
 """What shards cost those who need only one at a time: `python -m tools.shards_bench [TABLE …]`.
 
 Two clusters of three nodes, with one shard and with three, take turns under the same loads. Each figure is the median
-of the rounds' ratios, three shards to one, with half the width of its 95 % interval; the rates are those with one shard.
-Rounds are many and short: what a machine can do changes from one second to the next.
+of the rounds' ratios, three shards to one, with half the width of its 95 % interval; the rates are those with one
+shard. Rounds are many and short: what a machine can do changes from one second to the next.
 
 * `commands`: many clients, keys of one shard; at its leader, and through another node.
 * `random`: many clients at all nodes, keys of all shards.

@@ -118,6 +118,7 @@ class _Transaction:
     started_ts: int = 0
     is_ordered: bool = False
     replaces: TransactionId | None = None
+    may_lack: bool = False
     asked_first: frozenset[int] = frozenset()
     """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
     phase: _Phase = _Phase.PAUSING
@@ -190,6 +191,7 @@ class Coordinator:
         is_tentative: bool = False,
         is_ordered: bool = False,
         replaces: TransactionId | None = None,
+        may_lack: bool = False,
         result_bytes: int = 0,
         combine_us: int = 0,
     ) -> None:
@@ -202,6 +204,7 @@ class Coordinator:
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             is_ordered: whether the first attempt waits for locks already, because a conflict is likely.
             replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
+            may_lack: whether `combine` does without the keys that others have locked (`lacking`).
         """
         key_count = sum(len(part.locks) for part in parts.values())
         size = sum(len(part.operation) for part in parts.values()) + result_bytes
@@ -210,9 +213,13 @@ class Coordinator:
         give_up_us = self.now_us + self.give_up_after_us + patience_us
         transaction = _Transaction(ticket, parts, is_read_only, combine, give_up_us, patience_us, is_tentative)
         assert replaces is None or not is_ordered, "who keeps locks must not wait for more"
-        transaction.is_ordered, transaction.replaces = is_ordered, replaces
+        transaction.is_ordered, transaction.replaces, transaction.may_lack = is_ordered, replaces, may_lack
         self.begun += 1
         self._attempt(transaction)
+
+    def lacking(self, id: TransactionId) -> list[KeyLock]:
+        """The locks that an attempt was prepared without, which has all its votes."""
+        return [lock for vote in self._by_id[id].votes.values() for lock in vote.lacking]
 
     def suspect(self, silent: frozenset[int]) -> None:
         """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
@@ -347,6 +354,7 @@ class Coordinator:
             transaction.patience_us,
             transaction.replaces,
             transaction.ts if shard in transaction.votes else 0,
+            transaction.may_lack,
         )
         self._messages.append((shard, prepare))
 
@@ -403,6 +411,7 @@ class Coordinator:
 
     def _commit(self, transaction: _Transaction) -> None:
         votes = transaction.votes
+        self.conflicts += any(vote.lacking for vote in votes.values())
         if transaction.is_tentative and not all(self.hears([row[0] for row in vote.vector]) for vote in votes.values()):
             self._abort(transaction)
             self._finish(transaction, Verdict.DECLINED)

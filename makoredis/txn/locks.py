@@ -4,8 +4,8 @@ A request gets all its locks at once or none, so nobody holds some and waits for
 queues in order of arrival, and is passed by nobody that wants what it wants; over several shards only those wait that
 go in shard order, so there is no cycle of waiters.
 
-The exception is what is *brief*: a transaction of this shard alone, which is over before anything else happens. It takes
-no locks, so it costs those in the queues nothing, and waits for holders only.
+The exception is what is *brief*: a transaction of this shard alone, which is over before anything else happens. It
+takes no locks, so it costs those in the queues nothing, and waits for holders only.
 """
 
 from collections.abc import Hashable, Iterable, Sequence

@@ -90,6 +90,8 @@ class Prepare(Wire, tag=1):
     """An attempt that its coordinator gives up for this one, which gets its locks ahead of those who wait for them."""
     earliest_ts: int = 0
     """In a copy for who has voted: the timestamp will be no lower, so the shard's watermark may go on up to it."""
+    may_lack: bool = False
+    """Whether it does without those of its locks that are not to be had. Only for an operation that changes nothing."""
 
 
 class Prepared(Wire, tag=2):
@@ -101,6 +103,8 @@ class Prepared(Wire, tag=2):
     proposal_ts: int
     vector: WireVector
     results: bytes
+    lacking: list[KeyLock] = field(default_factory=list)
+    """But for these (`Prepare.may_lack`). What the results say of their keys is of no use."""
 
 
 class Refused(Wire, tag=3):

@@ -49,7 +49,12 @@ class PreparedTransaction:
     """One that holds its locks here, and is undecided."""
 
     prepare: Prepare
+    locks: list[KeyLock]
+    """Those that it holds."""
+    lacking: list[KeyLock]
+    """The others of its part."""
     proposal_ts: int
+    """Its timestamp will be no lower."""
     vector: Vector
     results: bytes
     effects: list[Effect]
@@ -66,7 +71,7 @@ class PreparedTransaction:
     def vote(self, shard: int, epoch: int) -> Prepared:
         """What to answer: yes."""
         vector = to_wire(self.vector)
-        return Prepared(self.prepare.id, shard, epoch, self.proposal_ts, vector, self.results)
+        return Prepared(self.prepare.id, shard, epoch, self.proposal_ts, vector, self.results, self.lacking)
 
 
 @record
@@ -131,7 +136,8 @@ class TwoPhaseCommit:
     def granted(self, owner: Hashable) -> None:
         """Somebody has got the locks that it waited for."""
         if owner in self._queued:
-            self._prepare(self._queued.pop(owner))
+            message = self._queued.pop(owner)
+            self._prepare(message, message.part.locks, [])
 
     def closable_ts(self, last_ts: int) -> int:
         """Up to where nothing is undecided, of what has a timestamp up to `last_ts`."""
@@ -143,7 +149,7 @@ class TwoPhaseCommit:
         """Up to which timestamp a key's row goes, last written at `written_ts`: what is undecided is not in it."""
         for transaction in self.prepared.values():
             if transaction.proposal_ts <= written_ts and any(
-                lock.is_exclusive and lock.covers(db, key) for lock in transaction.prepare.part.locks
+                lock.is_exclusive and lock.covers(db, key) for lock in transaction.locks
             ):
                 written_ts = transaction.proposal_ts - 1
         return written_ts
@@ -203,10 +209,12 @@ class TwoPhaseCommit:
         elif id in self.outcomes or id in participant.replica.committed or id in self._queued:
             return  # a late copy: what is committed must not be prepared, and committed, once more
         elif self._try_lock(message):
-            self._prepare(message)
+            self._prepare(message, message.part.locks, [])
         elif message.may_wait:
             self._queued[id] = message
             participant.locks.wait(id, message.part.locks)
+        elif message.may_lack:
+            self._prepare_without(message, participant.locks.blocked(message.part.locks))
         else:
             self.refuse(message, Refusal.CONFLICT, blocked=participant.locks.blocked(message.part.locks))
 
@@ -220,7 +228,14 @@ class TwoPhaseCommit:
             self._abort(replaced.prepare.id, replaced.prepare.started_ts)
         return has_locks
 
-    def _prepare(self, message: Prepare) -> None:
+    def _prepare_without(self, message: Prepare, lacking: list[KeyLock]) -> None:
+        blocked = set(lacking)
+        locks = [lock for lock in message.part.locks if lock not in blocked]
+        is_locked = self.participant.locks.try_lock(message.id, locks)
+        assert is_locked, "they were free"
+        self._prepare(message, locks, lacking)
+
+    def _prepare(self, message: Prepare, locks: list[KeyLock], lacking: list[KeyLock]) -> None:
         """The locks are held: runs it, takes it back, votes."""
         participant = self.participant
         part = message.part
@@ -233,19 +248,21 @@ class TwoPhaseCommit:
             self.refuse(message, Refusal.WATCH)
             participant.unlock(message.id)
             return
-        seen = participant.pending.seen_by(part.locks)
+        seen = participant.pending.seen_by(locks)
         access = participant.new_access()
         results = participant.program(access, part.operation)
         effects, notices = list(access.effects), access.notices
         access.rollback()
-        if not any(lock.is_exclusive for lock in part.locks):
+        if not any(lock.is_exclusive for lock in locks):
             effects, notices = [], []  # deletions of what has expired: for whoever holds the key exclusively
         vector = vector_of(seen, participant.knowledge)
         depend_on(vector, self.shard, self.epoch, latest_ts(seen))
         deadline_us = participant.now_us + participant.resolve_after_us + message.patience_us
         participant.clock.observe(part.after_ts)
         proposal_ts = participant.clock.tick(participant.wall_us)
-        transaction = PreparedTransaction(message, proposal_ts, vector, results, effects, notices, deadline_us)
+        transaction = PreparedTransaction(
+            message, locks, lacking, proposal_ts, vector, results, effects, notices, deadline_us
+        )
         self.prepared[message.id] = transaction
         if participant.is_synchronous and not message.is_read_only:
             transaction.may_vote = False

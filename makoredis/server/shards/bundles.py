@@ -3,21 +3,21 @@
 A *bundle* locks the keys of all its jobs, runs them one after the other, and commits their effects as one transaction.
 So they share messages and records, and a hot key changes hands once for all of them instead of once for each.
 
-* Jobs go together if they need the same other nodes, or write the same keys: they fail together in any case. Where
-  leaders are far away, the first is done only as far as jobs seldom meet locks: one that does costs all a round trip.
+* Jobs go together if they need the same other nodes, or write the same keys: they fail together in any case.
+* A bundle takes the locks that are free. Jobs that want others leave it, and cost those that stay nothing.
 * Jobs that have to wait for locks go in *waves*: they stay here until the last wave has run. So the leaders' queues are
   short however many clients there are.
 * If jobs touch keys that they have not named, the run counts for nothing and the bundle *grows*: one with these keys,
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
-* A bundle has a single attempt. If locks were in the way, its jobs go again, and those that want these wait for them.
-  If anything else was, nothing has happened, and each goes on by itself (`combining`), where failures are dealt with.
+* A bundle has a single attempt. If it is refused for locks, as one that has a single job or grows may be, its jobs go
+  again, and those that want these wait for them. If for anything else, nothing has happened, and each goes on by itself
+  (`combining`), where failures are dealt with.
 """
 
 from collections.abc import Mapping
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from math import inf
 from typing import TYPE_CHECKING
 
 from makoredis.base.record import wire_encode
@@ -44,13 +44,8 @@ SECONDS_MAX = 0.02
 HOT_JOBS = 2
 """Where leaders are far away, a wave takes several round trips: a job waits for the next one only if so many others of
 this node are in its way. At 50 ms and without hot keys, waves for all had twice the 99th percentile."""
-FAR_CONFLICTS_MAX = 0.1
-"""There a bundle has only so many jobs that about this share of bundles meets a lock. At 50 ms, with 3,000 clients on
-3,000 keys, bundles of all that came together had half the rate."""
-CONFLICT_MEMORY_JOBS = 100
-"""The share of jobs that meet locks is that of about so many, the last ones."""
-WAVE_SECONDS_MAX = 1.0
-"""The next wave waits no longer for the last one."""
+WAVE_PATIENCE = 4
+"""The next wave waits for the last one so many times as long as a coordinator does for votes: a second by default."""
 CONFLICTS_MAX = 2
 """So often a job's bundle is refused for others' keys; then it waits with them."""
 SETBACKS_MAX = 4
@@ -85,8 +80,6 @@ class Bundle:
         self.size = 0
         self.growths = 0
         """How many have passed their locks on to this one."""
-        self.is_ordered = False
-        """Whether it waits for its locks, rather than try them."""
         self.is_locking = True
         """Until it runs, or is refused."""
 
@@ -127,8 +120,6 @@ class Bundles:
         self._wave: set[Bundle] = set()
         """The bundles of the last one that are locking."""
         self._wave_began = 0.0
-        self._conflict_share = 0.0
-        """Of the jobs that have lately tried their locks."""
 
     def add(self, member: Member) -> None:
         """Has a job begin at the end of the turn."""
@@ -140,7 +131,8 @@ class Bundles:
 
     def tick(self) -> None:
         """A heartbeat has passed."""
-        if self.server.node.now() - self._wave_began > WAVE_SECONDS_MAX:
+        waited_us = 1e6 * (self.server.node.now() - self._wave_began)
+        if waited_us > WAVE_PATIENCE * self.shards.coordinator.prepare_timeout_us:
             self._wave.clear()
 
     # -- who goes with whom
@@ -162,9 +154,8 @@ class Bundles:
                 contended.append(member)
             else:
                 self._next_wave.append(member)
-        jobs_max = FAR_CONFLICTS_MAX / self._conflict_share if is_far and self._conflict_share else inf
-        self._begin(free, is_ordered=False, jobs_max=jobs_max)
-        self._begin(contended, is_ordered=True, jobs_max=1)
+        self._begin(free, is_ordered=False)
+        self._begin(contended, is_ordered=True, are_apart=True)
 
     def rivals(self, names: list[Name], *, is_read_only: bool) -> int:
         """How many jobs of this node are in the way at the most wanted of these keys."""
@@ -182,8 +173,8 @@ class Bundles:
                     if count:
                         counts[name] = count
 
-    def _begin(self, members: list[Member], *, is_ordered: bool, jobs_max: float = inf) -> list[Bundle]:
-        """Begins jobs. For `is_ordered` see `Coordinator.begin`, for `jobs_max` `_pack`."""
+    def _begin(self, members: list[Member], *, is_ordered: bool, are_apart: bool = False) -> list[Bundle]:
+        """Begins jobs. For `is_ordered` see `Coordinator.begin`, for `are_apart` `_pack`."""
         readers: list[list[Member]] = []
         writers: list[Member] = []
         for member in members:
@@ -197,22 +188,23 @@ class Bundles:
             else:
                 writers.append(member)
         kinds = (readers, _conflicting(writers))
-        bundles = [bundle for sets in kinds if sets for bundle in self._pack(sets, jobs_max)]
+        bundles = [bundle for sets in kinds if sets for bundle in self._pack(sets, are_apart=are_apart)]
         for bundle in bundles:
             self._prepare(bundle, is_ordered=is_ordered)
         return bundles
 
-    def _pack(self, sets: list[list[Member]], jobs_max: float) -> list[Bundle]:
-        """Bundles in which these sets of jobs stay together, as far as there is room. A set joins others only as long
-        as that makes no more than `jobs_max`."""
+    def _pack(self, sets: list[list[Member]], *, are_apart: bool) -> list[Bundle]:
+        """Bundles in which these sets of jobs stay together, as far as there is room.
+
+        Args:
+            are_apart: whether no set joins another.
+        """
         leaders = {int(shard): self.shards.leaders.of(shard)[0] for shard in self.shards.replicas}
         bundles: list[Bundle] = []
         last: dict[frozenset[int], Bundle] = {}
         for members in sets:
             nodes = frozenset([self.shards.node, *[leaders[shard] for each in members for shard in each.divided]])
-            bundle = last.get(nodes)
-            if bundle is not None and len(bundle.members) + len(members) > jobs_max:
-                bundle = None
+            bundle = None if are_apart else last.get(nodes)
             for member in members:
                 if bundle is None or not bundle.has_room(member):
                     bundle = last[nodes] = Bundle(is_read_only=member.job.run.is_read_only)
@@ -223,7 +215,6 @@ class Bundles:
     # -- one of them
 
     def _prepare(self, bundle: Bundle, *, is_ordered: bool = False, replaces: TransactionId | None = None) -> None:
-        bundle.is_ordered = is_ordered
         self._count(bundle, 1)
         divided: dict[int, list[Name]] = {}
         for name, shard in bundle.owners.items():
@@ -241,17 +232,23 @@ class Bundles:
             is_tentative=True,
             is_ordered=is_ordered,
             replaces=replaces,
+            may_lack=len(bundle.members) > 1 and not is_ordered and replaces is None,
         )
 
     def _combine(self, bundle: Bundle, results: Mapping[int, bytes]) -> dict[int, list[Effect]] | None:
         """All locks are held: runs the jobs. Returns every shard's effects; None: nothing is to be committed."""
         is_in_wave = bundle in self._wave
         self._make_way(bundle)
-        if not bundle.is_ordered:
-            self._note_tries(len(bundle.members), 0)
         if b"" in results.values():
             return None
         fetched = {shard: decode_fetched(encoded) for shard, encoded in results.items()}
+        blocked = {(lock.db, lock.key) for lock in self.shards.coordinator.lacking(self.shards.coordinator.combined)}
+        if blocked:
+            self._leave_out(bundle, blocked)
+            for shard, rows in fetched.items():
+                fetched[shard] = [row for row in rows if (row.database, row.key) not in blocked]
+        if not bundle.members:
+            return None
         values = self.combining.borrowing.values(fetched)
         if values is None or refusal_among(fetched.values()) is not None:
             return None
@@ -266,6 +263,17 @@ class Bundles:
             return None
         owners = {key: shard for (_, key), shard in bundle.owners.items()}
         return scratch.effects_by_shard(owners.__getitem__, ())
+
+    def _leave_out(self, bundle: Bundle, blocked: set[tuple[int, bytes | None]]) -> None:
+        """It has not got these keys. Who wants one waits for it in another bundle."""
+        members, bundle.members = bundle.members, []
+        for member in members:
+            if blocked.isdisjoint(member.job.names):
+                bundle.members.append(member)
+            else:
+                member.job.has_met_locks = True
+                self._ready.append(member)
+        bundle.owners = {name: shard for name, shard in bundle.owners.items() if name not in blocked}
 
     def _run(self, bundle: Bundle, scratch: Scratch) -> None:
         """Runs the jobs that there is time for, and notes what each is the first to lack. The others leave."""
@@ -313,8 +321,6 @@ class Bundles:
                 self._answer(member, result.verdict, result.ts)
             return
         blocked = {(lock.db, lock.key) for lock in result.blocked}
-        if blocked:
-            self._note_tries(len(members), sum([not blocked.isdisjoint(member.job.names) for member in members]))
         may_repeat = bool(blocked) or any(bool(member.missing) for member in members)
         for member in members:
             job = member.job
@@ -328,10 +334,6 @@ class Bundles:
                 self._ready.append(member)
             else:
                 self._go_alone(member)
-
-    def _note_tries(self, count: int, conflicts: int) -> None:
-        """So many jobs have tried their locks, and so many of them have met another's."""
-        self._conflict_share += (conflicts - count * self._conflict_share) / (count + CONFLICT_MEMORY_JOBS)
 
     def _answer(self, member: Member, verdict: Verdict, ts: int) -> None:
         self.combining.requests.answered(Finished(member.ticket, verdict, {}, ts))

@@ -54,7 +54,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "server.shards.bundles.NAMES_MAX": (2, 8),
     "server.shards.bundles.SECONDS_MAX": (-1,),
     "server.shards.bundles.SETBACKS_MAX": (0, 2),
-    "server.shards.bundles.WAVE_SECONDS_MAX": (0,),
+    "server.shards.bundles.WAVE_PATIENCE": (0,),
     "server.shards.direct.BATCH_BYTES_MAX": (40, 300),
     "server.shards.direct.BATCH_REPLY_BYTES_MAX": (10, 100),
     "server.shards.direct.BATCH_REQUESTS_MAX": (1, 3),

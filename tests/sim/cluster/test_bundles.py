@@ -53,6 +53,21 @@ def test_nobody_waits_for_a_key_that_another_wants(world: SpreadWorld) -> None:
     clients = [world.send(1, f"MSET {{a}}{number} x {{c}}{number} x") for number in range(4)]
     world.run(50)
     assert [replies(client) for client in clients] == [[], ["OK"], ["OK"], ["OK"]]
+    assert world.info(1, "coordinated_attempts") == 2, "the others have not begun anew"
+    world.participant(3).unlock("somebody")
+    world.run(50)
+    assert replies(clients[0]) == ["OK"]
+
+
+def test_a_script_gets_no_key_that_its_bundle_lacks(world: SpreadWorld) -> None:
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
+    script = ["EVAL", "return redis.call('INCR', '{a}0')", "2", "a", "c"]
+    clients = [world.send(1, "MULTI", "INCR {a}0", "INCR {c}0", "EXEC"), world.send(1, script)]
+    world.run(100)
+    assert not any(map(replies, clients))
+    world.participant(3).unlock("somebody")
+    world.run(200)
+    assert sorted([replies(clients[0])[-1][0], *replies(clients[1])]) == [1, 2]
 
 
 @pytest.mark.parametrize("node", [1, 3])

@@ -15,13 +15,13 @@ from makoredis.server.shards.requests import Requests
 from makoredis.server.shards.scratch import Scratch
 from makoredis.server.shards.scripts import Bounds
 from makoredis.server.shards.series_parts import Parts, parts_of
-from makoredis.txn.coordinator import Verdict
+from makoredis.txn.coordinator import Coordinator, Verdict
 from makoredis.txn.history import History
 from makoredis.txn.locks import LockTable
 from makoredis.txn.output import Reply
 from tests.sim.cluster.crowd import Tagged, Throng, World
 
-SEEDS_MAX = 30
+SEEDS_MAX = 60
 
 
 def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -106,6 +106,7 @@ MUTATIONS = {
     "miss-changes": (History, "note", _nothing),
     "apply-changes-twice": (Borrowing, "_borrow", _apply_twice),
     "inherit-others-locks": (LockTable, "try_inherit", _inherit_all),
+    "run-without-locks": (Coordinator, "lacking", lambda *arguments: []),
     "answer-bundle-early": (Bundles, "_combine", _answer_at_once),
 }
 OF_SERIES = {

@@ -69,6 +69,21 @@ def test_the_closed_timestamp_goes_on_up_to_what_the_coordinator_promises() -> N
     assert not participant.take_output().to_nodes, "the coordinator has the vote"
 
 
+def test_who_may_lack_locks_gets_the_others() -> None:
+    participant = fresh()
+    taken, free = KeyLock(0, b"k", True), KeyLock(0, b"j", True)
+    assert participant.locks.try_lock("somebody", [taken])
+    message = changed(prepare(), part=Part(b"x", [taken, free]), may_lack=True)
+    participant.step(message)
+    participant.unlock("somebody")
+    participant.step(message)
+    (_, first), (_, second) = participant.take_output().to_nodes
+    assert isinstance(first, Prepared) and first.lacking == [taken] and second == first
+    assert participant.locks.blocked([taken, free]) == [free]
+    later = first.proposal_ts + 5
+    assert [participant.two_phase.row_ts(later, 0, key) for key in (b"k", b"j")] == [later, first.proposal_ts - 1]
+
+
 def test_a_frozen_vote_takes_no_commit_from_the_coordinator() -> None:
     participant = fresh()
     proposal_ts = vote(participant).proposal_ts
