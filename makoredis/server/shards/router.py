@@ -363,7 +363,7 @@ class Router:
 
     def end_turn(self) -> None:
         """Hands out answers and asks anew, until nothing is left to do; then tells the world what has become final."""
-        if self.shards.is_at_rest() and not self.combining.bundles.has_work():
+        if self.shards.is_at_rest() and not self.combining.bundles.has_work() and not self.waiting.has_work:
             return
         tracking, pubsub = self.server.tracking, self.server.pubsub
         self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns))

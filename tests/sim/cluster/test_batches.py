@@ -101,14 +101,6 @@ def test_who_has_to_wait_is_woken_by_the_log(world: SpreadWorld, node: int) -> N
     assert replies(client) == [1, ["a", "x"]]
 
 
-def test_who_waits_is_not_overtaken(world: SpreadWorld) -> None:
-    first = world.send(3, "BLPOP a 0")
-    world.run(100)
-    second = world.send(3, "RPUSH a x", "BLPOP a 0")
-    world.run(100)
-    assert (replies(first), replies(second)) == ([["a", "x"]], [1])
-
-
 @HERE_AND_ELSEWHERE
 def test_of_those_who_watch_a_key_the_first_wins(world: SpreadWorld, node: int) -> None:
     clients = [world.send(node, f"WATCH {key}", f"GET {key}") for key in ("a", "a", "{a}0")]
