@@ -14,7 +14,9 @@ Clients that wait for their answers get no more done than there are round trips,
 a cluster can do at 50 ms, and few to see its latency. With several numbers behind `--clients` each is measured, and the
 best of one `execution` is compared with the best of the other, as papers compare peak throughput. Where few
 transactions want a hot key it takes hundreds of round trips until the queue for it no longer grows, and until then the
-rate is higher than can be kept up: `--settle`.
+rate is higher than can be kept up: `--settle`. Whether it has ended, Little's law tells: `steady` is the rate times the
+mean latency over the number of clients, and below 1 while more get stuck than come loose. `steady_ratio` compares the
+best of those measurements in which it is at least 0.9.
 
 Prints a line of JSON per comparison. `conflicts` is the share of two-phase commits that met a lock, so that some
 of their clients' transactions were tried again; `bundled` is how many of these one had on average when it committed.
@@ -52,6 +54,7 @@ Names = list[list[bytes]]
 Next = Callable[[], tuple[bytes, int]]
 """Draws a request, and says how many replies it has."""
 COUNTERS = ("coordinated_attempts", "coordinated_conflicts", "bundles_committed", "bundled_requests")
+STEADY_MIN = 0.9
 EXECUTIONS = ("speculative", "synchronous")
 
 
@@ -232,6 +235,7 @@ def measure(cluster: Cluster, case: Case, clients: int, options: argparse.Namesp
     return {
         "clients": clients,
         "per_second": round(len(latencies) / taken),
+        "steady": round(sum(latencies) / taken / clients, 2),
         "median_ms": round(1000 * latencies[len(latencies) // 2], 1),
         "p99_ms": round(1000 * latencies[len(latencies) * 99 // 100], 1),
         "across_median_ms": round(1000 * across[len(across) // 2], 1),
@@ -245,15 +249,25 @@ def measure(cluster: Cluster, case: Case, clients: int, options: argparse.Namesp
 def peaks(
     clusters: dict[str, Cluster], case: Case, options: argparse.Namespace, names: Names
 ) -> dict[str, dict[str, Any]]:
-    """By execution, the best of its measurements with all numbers of clients, and the rates of all."""
+    """By execution, the best of its measurements with all numbers of clients, the best steady rate, and all rates."""
     rows: dict[str, list[dict[str, Any]]] = {execution: [] for execution in clusters}
     for clients in options.clients:
         for execution, cluster in clusters.items():
             rows[execution].append(measure(cluster, case, clients, options, names))
     return {
-        execution: {**max(each, key=lambda row: row["per_second"]), "rates": [row["per_second"] for row in each]}
+        execution: {
+            **max(each, key=lambda row: row["per_second"]),
+            "steady_per_second": max((row["per_second"] for row in each if row["steady"] >= STEADY_MIN), default=0),
+            "rates": [(row["per_second"], row["steady"]) for row in each],
+        }
         for execution, each in rows.items()
     }
+
+
+def ratio_of(rows: dict[str, dict[str, Any]], field: str) -> float | None:
+    """Speculative to synchronous; None if one of them has no such rate."""
+    speculative, synchronous = (rows[execution][field] for execution in EXECUTIONS)
+    return round(speculative / synchronous, 2) if speculative and synchronous else None
 
 
 def start(stack: ExitStack, folder: Path, execution: str, case: Case) -> Cluster:
@@ -303,8 +317,8 @@ def main() -> int:
                 folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
                 clusters = {execution: start(stack, folder, execution, case) for execution in EXECUTIONS}
             rows = peaks(clusters, case, options, names)
-            ratio = rows["speculative"]["per_second"] / max(1, rows["synchronous"]["per_second"])
-            print(json.dumps({**case.__dict__, "ratio": round(ratio, 2), **rows}), flush=True)
+            ratios = {f"{kind}ratio": ratio_of(rows, f"{kind}per_second") for kind in ("", "steady_")}
+            print(json.dumps({**case.__dict__, **ratios, **rows}), flush=True)
     return 0
 
 
