@@ -236,7 +236,7 @@ class Bundles:
         )
 
     def _combine(self, bundle: Bundle, results: Mapping[int, bytes]) -> dict[int, list[Effect]] | None:
-        """All locks are held: runs the jobs. Returns every shard's effects; None: nothing is to be committed."""
+        """All shards have voted: runs the jobs. Returns every shard's effects; None: nothing is to be committed."""
         is_in_wave = bundle in self._wave
         self._make_way(bundle)
         if b"" in results.values():

@@ -49,6 +49,29 @@ def test_only_who_wants_a_locked_key_goes_alone(world: SpreadWorld, node: int, l
 
 
 @HERE_AND_ELSEWHERE
+def test_each_key_of_a_command_counts(world: SpreadWorld, node: int) -> None:
+    leader = world.participant(3)
+    assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}locked", True)])
+    before = leader.pending.executed
+    seconds = ("{a}x", "{a}locked", "{a}y", "c", "{a}z")
+    clients = [world.send(node, f"MSET {{a}}{number} {{a}}locked {key} 2") for number, key in enumerate(seconds)]
+    world.run(50)
+    assert last_replies(clients) == ["OK", None, "OK", "OK", "OK"] and leader.pending.executed - before == 2
+    leader.unlock("somebody")
+    assert world.ask(2, ["MGET", *seconds]) == ["2"] * 5
+
+
+def test_the_keys_of_a_series_are_those_of_its_requests(world: SpreadWorld) -> None:
+    for name, route in world.node(1).server.router.direct.series.routes.items():
+        for count in filter(route.row.accepts, range(2, 9)):
+            requests = [[name, *[b"%d.%d" % (number, at) for at in range(1, count)]] for number in range(3)]
+            keys = series.keys_of(route, Series.of_requests(name, [], [2, 1], requests), 0)
+            each = [route.row.keys(argv) for argv in requests]
+            assert list(keys.column) == [key for own in each for key in own], name
+            assert keys.counts == [2 * len(each[0]), len(each[0])], name
+
+
+@HERE_AND_ELSEWHERE
 def test_nobody_waits_for_a_shard_whose_work_only_another_has_seen(world: SpreadWorld, node: int) -> None:
     """An undecided transaction keeps the watermark of shard 2 back. Those who wait for it are one transaction, too."""
     other = world.participant(2)
