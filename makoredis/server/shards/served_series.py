@@ -123,7 +123,7 @@ class ServedSeries:
             self._answer(sender, message, participant, keys.names, outcome, None, is_part=is_part)
             return True
 
-        series = Series(message.name, [], message.counts, message.columns)
+        series = Series(message.name, [], message.counts, message.columns)  # its sessions are not here
         return self.direct.series.execute(participant, route, keys, series, message.protocol, None, finish)
 
     # -- batches

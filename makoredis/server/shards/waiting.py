@@ -101,14 +101,19 @@ class Waiting:
         for line in lines:
             line[session.id] = waiter
         self.router.shards.snapshot.note_keys(True)
-        if is_behind:  # run as if no key were there, it says for how long it waits, or what is wrong with it
-            job = self._job_of(waiter)
-            waiter.tried_at = self.server.node.now()
-            self.router.combining.run_alone(job, Values([]))
-            job.finish(job.ran)
-            self.note(waiter.names)
+        if is_behind:
+            self._line_up(waiter)
         else:
             self._try(waiter)
+
+    def _line_up(self, waiter: Waiter) -> None:
+        """Run as if no key were there, a request says how long it waits, or what is wrong with it. Whether there is
+        one, the first of each line is to find out."""
+        job = self._job_of(waiter)
+        waiter.tried_at = self.server.node.now()
+        self.router.combining.run_alone(job, Values([]))
+        job.finish(job.ran)
+        self.note(waiter.names)
 
     def _try_again(self, waiter: Waiter) -> None:
         tracking = waiter.session.tracking
@@ -145,7 +150,8 @@ class Waiting:
             self._take_over(waiter, blocked)
         if was_tried:
             waiter.has_looked = True
-            for line in self._lines_of(waiter) if waiter.route.row.group in _TAKERS else ():
+        if was_tried and waiter.route.row.group in _TAKERS:
+            for line in self._lines_of(waiter):
                 self._tell_others(waiter, line)
         if waiter.ends_with is not None:
             self._end(waiter, waiter.ends_with)
