@@ -7,6 +7,8 @@ from typing import Any
 
 from makoredis.base.addresses import address_text
 from makoredis.base.record import record
+from makoredis.server import full_copy
+from makoredis.server.migration import Ends
 from resp.decode import ReplyError, ReplyParser
 from resp.encode import encode_command
 from resp.replies import BigNumber, Boolean, Double, Error, Map, Reply, SetReply, Simple, Verbatim
@@ -150,12 +152,9 @@ def ask_in_databases(wire: Wire, requests: list[tuple[int, Words]]) -> list[Repl
 
 
 def database_sizes(wire: Wire) -> dict[int, int]:
-    """Keys by database number, of the databases that have any."""
-    text = wire.ask(b"INFO", b"keyspace")
-    assert isinstance(text, bytes)
-    sizes: dict[int, int] = {}
-    for line in text.decode().splitlines():
-        name, _, facts = line.partition(":")
-        if facts.startswith("keys="):
-            sizes[int(name[2:])] = int(facts[5:].partition(",")[0])
-    return sizes
+    """See `full_copy.database_sizes`. Raises: Refused."""
+    try:
+        return full_copy.database_sizes(wire.ask_all)
+    except Ends as end:
+        assert isinstance(end.reply, Error)
+        raise Refused(error_text(end.reply)) from None

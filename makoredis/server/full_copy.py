@@ -14,10 +14,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from itertools import count
 from tempfile import TemporaryFile
 from threading import Thread
 from typing import IO
 
+from makoredis.commands.arguments import DATABASE_OUT_OF_RANGE
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.search.rdb.encode import sections
@@ -34,6 +36,9 @@ SCAN_COUNT = 256
 _LOOK_SECONDS = 0.01
 """How often the thread looks whether the client has taken something."""
 _NO_SPACE = "ERR the copy cannot be written in the data directory: {}"
+
+Ask = Callable[[list[tuple[bytes, ...]]], list[Reply]]
+"""Sends requests, and returns the replies. Others may be served between any two."""
 
 
 class _NeedsNewerFormat(Exception):
@@ -66,8 +71,6 @@ class FullCopy:
     directory: str
     redis_version: bytes
     functions_only: bool
-    catalog: dict[bytes, bytes]
-    """As `Keyspace.catalog`: indexes and dictionaries of search."""
     on_pieces: Callable[[], None]
     """Called by the thread when `pieces` has more, and at its end."""
     pieces: deque[bytes] = field(default_factory=deque)
@@ -119,12 +122,12 @@ class FullCopy:
     def _write_all(self, file: IO[bytes], here: Connection, *, has_field_deadlines: bool) -> None:
         writer = FileWriter(file, DataConfig(), has_field_deadlines)
         writer.aux(b"redis-ver", self.redis_version)
-        for section in () if self.functions_only else sections(self.catalog):
+        for section in () if self.functions_only else sections(_catalog(here)):
             writer.section(section.name, section.version, section.write)
         for source in _libraries(here):
             writer.library(source)
         try:
-            for db in () if self.functions_only else _databases(here):
+            for db in () if self.functions_only else database_sizes(here.ask):
                 for key, payload, deadline_ms in self._entries(here, db):
                     writer.put_payload(db, key, payload, deadline_ms)
         except ValueError:
@@ -196,14 +199,8 @@ class FullCopy:
         return is_done
 
 
-def dumps(
-    ask: Callable[[list[tuple[bytes, ...]]], list[Reply]], keys: list[bytes]
-) -> Iterator[tuple[bytes, Reply, Reply]]:
-    """What DUMP and PEXPIRETIME answer for each key, as of one moment: no value may get another one's deadline.
-
-    Args:
-        ask: sends requests, and returns the replies. Others may be served between any two.
-    """
+def dumps(ask: Ask, keys: list[bytes]) -> Iterator[tuple[bytes, Reply, Reply]]:
+    """What DUMP and PEXPIRETIME answer for each key, as of one moment: no value may get another one's deadline."""
     words = (b"PEXPIRETIME", b"DUMP", b"PEXPIRETIME")
     replies = ask([(word, key) for key in keys for word in words])
     for key, before, payload, deadline in zip(keys, replies[::3], replies[1::3], replies[2::3]):
@@ -223,9 +220,27 @@ def _libraries(here: Connection) -> Iterator[bytes]:
         yield source
 
 
-def _databases(here: Connection) -> list[int]:
-    """The numbers of those that have keys."""
-    (text,) = checked(here.ask([(b"INFO", b"keyspace")]))
-    assert isinstance(text, bytes)
-    names = (line.partition(b":")[0] for line in text.splitlines() if line.startswith(b"db"))
-    return [int(name[2:]) for name in names]
+def _catalog(here: Connection) -> dict[bytes, bytes]:
+    """As `Keyspace.catalog`: indexes and dictionaries of search."""
+    (words,) = checked(here.ask([(b"MAKO", b"DEFINITIONS")]))
+    assert isinstance(words, list)
+    return dict(zip(words[::2], words[1::2]))
+
+
+def database_sizes(ask: Ask) -> dict[int, int]:
+    """Keys by database number, of the databases that have any. Database 0 is selected afterwards.
+
+    The leaders count them. INFO would tell of one node's replicas, which may lag, or be log witnesses.
+
+    Raises: Ends with an error reply.
+    """
+    sizes: dict[int, int] = {}
+    for number in count():
+        replies = ask([(b"SELECT", b"%d" % number), (b"DBSIZE",), (b"SELECT", b"0")])
+        if replies[0] == Error(DATABASE_OUT_OF_RANGE.text):
+            break
+        size = checked(replies)[1]
+        assert isinstance(size, int)
+        if size:
+            sizes[number] = size
+    return sizes

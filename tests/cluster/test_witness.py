@@ -1,12 +1,20 @@
 """Two full replicas and a log witness, which votes and keeps no data."""
 
 import re
+from io import BytesIO
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from makoredis.admin import backup_tool, rdb_tool
+from makoredis.admin.wire import Address, Failed
+from makoredis.data.rdb.file import read_file
+from makoredis.search.catalog import definitions
+from makoredis.search.rdb.decode import read_section
 from tests.cluster.processes import Cluster, Node, wait_for
+from tests.compat.conftest import RunningServer
+from tests.compat.test_full_copy import fetch_copy
 
 SMALL_LOG = {"checkpoint_log_bytes": 8192, "log_keep_bytes": 8192, "disk_ballast_bytes": 0}
 
@@ -54,3 +62,23 @@ def test_a_witness_keeps_the_cluster_going_and_catches_up_without_data(tmp_path:
         wait_for(lambda: last_indexes(cluster[2]) == last_indexes(cluster[1]), "and the whole log", 60)
         cluster[1].kill()
         wait_for(lambda: through_witness.get("third:7") == b"x" * 200, "and can lead", 60)
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_tools_see_everything_through_a_witness(tmp_path: Path, shards: int) -> None:
+    """It has nothing itself, as a replica that lags may lack a database or an index."""
+    with WithWitness(tmp_path, **SMALL_LOG, shards=shards).start() as cluster:
+        for db in (0, 15):
+            cluster[1].client(db=db).set("key", db)
+        cluster[1].client().execute_command("FT.CREATE", "index", "SCHEMA", "text", "TEXT")
+        witness = Address("127.0.0.1", cluster[3].port, "default", "")
+
+        rdb_tool.export_file(witness, tmp_path / "export.rdb", pauses=False)
+        for file in ((tmp_path / "export.rdb").read_bytes(), fetch_copy(RunningServer(witness.port))):
+            section, *entries = read_file(BytesIO(file), read_section)
+            assert [each.name for each in definitions(section.content.entries)] == [b"index"]
+            assert [(entry.db, entry.key) for entry in entries] == [(0, b"key"), (15, b"key")]
+
+        backup_tool.save(Address("127.0.0.1", cluster[1].port, "default", ""), tmp_path / "backup", 60)
+        with pytest.raises(Failed, match="there are 2 keys"):
+            backup_tool.restore(witness, tmp_path / "backup", replaces=False)

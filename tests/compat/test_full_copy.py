@@ -48,7 +48,7 @@ def _fill(client: Any) -> None:
     client.function_load(_LIBRARY)
 
 
-def _fetch(server: RunningServer, *before: bytes) -> bytes:
+def fetch_copy(server: RunningServer, *before: bytes) -> bytes:
     """The file that SYNC answers with, and that nothing follows it."""
     with server.connect() as sock:
         for line in before:
@@ -75,7 +75,7 @@ def _line(sock: socket.socket) -> bytes:
 
 def test_a_copy_has_everything(makoredis_process: RunningServer, client: Any) -> None:
     _fill(client)
-    items = list(read_file(BytesIO(_fetch(makoredis_process, b"REPLCONF capa eof"))))
+    items = list(read_file(BytesIO(fetch_copy(makoredis_process, b"REPLCONF capa eof"))))
     assert [item.source.decode() for item in items if isinstance(item, Library)] == [_LIBRARY]
     entries = [item for item in items if isinstance(item, Entry)]
     in_first = {entry.key: entry for entry in entries if entry.db == 0}
@@ -88,9 +88,9 @@ def test_a_copy_has_everything(makoredis_process: RunningServer, client: Any) ->
 
 def test_deadlines_of_fields_need_a_newer_file(makoredis_process: RunningServer, client: Any) -> None:
     client.hset("hash", mapping={"a": "1", "b": "2"})
-    assert _fetch(makoredis_process)[:9] == b"REDIS0010"
+    assert fetch_copy(makoredis_process)[:9] == b"REDIS0010"
     client.execute_command("HEXPIRE", "hash", 1000, "FIELDS", 1, "a")
-    file = _fetch(makoredis_process)
+    file = fetch_copy(makoredis_process)
     assert file[:9] == b"REDIS0012"
     (entry,) = read_file(BytesIO(file))
     assert isinstance(entry, Entry) and encode_value(entry.value) == encode_value(restore(client.dump("hash")))
@@ -98,14 +98,14 @@ def test_deadlines_of_fields_need_a_newer_file(makoredis_process: RunningServer,
 
 def test_indexes_are_in_it(makoredis_process: RunningServer, client: Any) -> None:
     client.execute_command("FT.CREATE", "index", "SCHEMA", "text", "TEXT")
-    (section,) = read_file(BytesIO(_fetch(makoredis_process)), read_section)
+    (section,) = read_file(BytesIO(fetch_copy(makoredis_process)), read_section)
     assert isinstance(section, Section)
     assert [each.name for each in definitions(section.content.entries)] == [b"index"]
 
 
 def test_only_functions(makoredis_process: RunningServer, client: Any) -> None:
     _fill(client)
-    (library,) = read_file(BytesIO(_fetch(makoredis_process, b"REPLCONF rdb-filter-only functions")))
+    (library,) = read_file(BytesIO(fetch_copy(makoredis_process, b"REPLCONF rdb-filter-only functions")))
     assert isinstance(library, Library)
 
 

@@ -101,7 +101,6 @@ def sync(server: "Server", session: Session) -> Reply:
         server.config.table.values["dir"],
         server.config.table.values["redis-version"].encode(),
         session.id in copies.functions_only,
-        dict(server.node.host.space.catalog),
         bell.ring,
     )
 
