@@ -282,6 +282,8 @@ class SeriesSubmitted(Wire, tag=27):
     """How long each of different commands took."""
     mixed_nulls: list[int] = field(default_factory=list)
     """The places in that list of those whose reply is null."""
+    slow: list[tuple[int, int]] = field(default_factory=list)
+    """Of equal commands, those that took long: the place among them, and microseconds."""
 
 
 class Followed(Wire, tag=40):

@@ -28,7 +28,7 @@ _NAME = itemgetter(0)
 class Series:
     """Requests of one command, and whose they are; those of a session in their order, behind one another."""
 
-    __slots__ = ("_requests", "columns", "counts", "name", "origin", "sessions", "total")
+    __slots__ = ("_requests", "columns", "counts", "name", "origin", "sessions", "slow", "total")
 
     def __init__(
         self,
@@ -52,6 +52,8 @@ class Series:
         self.origin: tuple[int, list[int], list[int]] | None = None
         """Of requests from another node: its incarnation, and the session and sequence of each client's; `sessions` are
         their proxies."""
+        self.slow: list[tuple[int, int]] = []
+        """Of the requests that have taken long: the place, and microseconds."""
 
     @classmethod
     def of_items(cls, name: bytes, items: list[Work]) -> "Series":

@@ -318,14 +318,14 @@ class SeriesRunner:
                 are_equal = False  # each is counted
             ended = perf_counter()
             if ended - started > slow_seconds:
-                self._note_slow(series, len(replies) - 1, (ended - started) * 1e6)
+                self.note_slow(series, len(replies) - 1, int((ended - started) * 1e6))
             if are_equal and not (access.effects or access.unlogged):
                 return replies * series.total
             are_equal = False
             started = ended
         return replies
 
-    def _note_slow(self, series: Series, at: int, microseconds: float) -> None:
+    def note_slow(self, series: Series, at: int, microseconds: int) -> None:
         """Notes that one request of a series took long."""
         argv = series.requests[at]
         for session, count in zip(series.sessions, series.counts):
@@ -342,6 +342,7 @@ class SeriesRunner:
         is_kept = node.is_replicated and (gate is not None or any(session.held for session in series.sessions))
         if is_kept or (gate is None and node.host.executor.pending_count):
             self._answer_each(access, route, series, answers, gate)
+        series.slow.append((at, microseconds))
         else:
             for session, data in zip(series.sessions, answers):
                 if gate is not None:

@@ -139,6 +139,8 @@ class JointRequest:
         assert server.router is not None
         if not series.mixed:
             series_answered(server.routes.direct[series.name], series.total, message.micros, message.missed)
+            for at, micros in message.slow:
+                server.series.note_slow(series, at, micros)
             return
         self.requests.accounts.mixed_answered(series, message.mixed_micros or [0] * series.total, message.mixed_nulls)
         server.router.direct.mixed.note_all_watched(series, message.ts)
@@ -405,7 +407,7 @@ class JointRequests:
                 requests.answered(Reply(ticket, data, message.ts))
         if joint is not None:
             if len(answered) < len(message.sessions):  # it is not known which are whose
-                message = changed(message, mixed_micros=[], mixed_nulls=[])
+                message = changed(message, mixed_micros=[], mixed_nulls=[], slow=[])
             joint.note_answered(Series.of_items(joint.series.name, answered), message)
 
     def answered_apart(self, name: tuple[int, int]) -> None:

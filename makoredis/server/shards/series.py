@@ -36,16 +36,18 @@ what is around it matters little."""
 class Outcome:
     """What a series has done."""
 
-    def __init__(self, answers: list[bytes], micros: int, missed: int) -> None:
+    def __init__(self, answers: list[bytes], micros: int, missed: int, slow: list[tuple[int, int]]) -> None:
         """
         Args:
             answers: by session.
             micros: how long all commands took.
             missed: how many replies are null.
+            slow: see `Series`.
         """
         self.answers = answers
         self.micros = micros
         self.missed = missed
+        self.slow = slow
 
 
 Finish = Callable[[Access, Outcome], bool]
@@ -169,7 +171,7 @@ class ShardSeries:
             access.rollback()
             replies = self.server.series.each(access, route, series)
         answers = encode_runs(replies, series.counts, access.protocol)
-        return Outcome(answers, int((perf_counter() - started) * 1e6), replies.count(None))
+        return Outcome(answers, int((perf_counter() - started) * 1e6), replies.count(None), series.slow)
 
     def _finish(
         self,

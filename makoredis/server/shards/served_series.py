@@ -156,7 +156,7 @@ class ServedSeries:
     def _finish(self, sender: NodeId, message: SubmitSeries, participant: Participant, done: Done) -> None:
         is_part = len(done.places) < len(message.sessions)
         part = part_of(message, done.places) if is_part else message
-        outcome = Outcome(done.answers, sum(done.micros), len(done.nulls))
+        outcome = Outcome(done.answers, sum(done.micros), len(done.nulls), [])
         self._answer(sender, part, participant, done.names, outcome, done, is_part=is_part)
 
     # -- either
@@ -189,6 +189,7 @@ class ServedSeries:
             message.sequences if is_part else [],
             [] if mixed is None else mixed.micros,
             [] if mixed is None else mixed.nulls,
+            outcome.slow,
         )
         AnswerElsewhere(self.shards, sender, message, answer).wait_at(gate)
 

@@ -208,6 +208,18 @@ def test_behind_long_answers_the_others_go_alone(world: SpreadWorld, node: int) 
 
 
 @HERE_AND_ELSEWHERE
+def test_a_slow_one_among_equal_ones_is_in_the_slow_log(
+    world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    route = world.node(3).server.routes.by_name["DEL"]
+    monkeypatch.setattr(route, "handler", lambda access, key: time.sleep(0.02 if key == b"{a}2" else 0))
+    for number in range(4):
+        world.send(node, f"DEL {{a}}{number}")
+    world.run(50)
+    assert ["DEL", "{a}2"] in [entry[3] for entry in world.ask(node, "SLOWLOG GET")]
+
+
+@HERE_AND_ELSEWHERE
 def test_a_slow_one_among_them_is_in_the_slow_log(
     world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
