@@ -82,6 +82,8 @@ class CommandRow:
         if self.first_key:
             last = self.last_key
             return list(argv[self.first_key : (len(argv) + last if last < 0 else last) + 1 : self.key_step])
+        if len(self.key_specs) == 1 and self.key_specs[0].is_counted:
+            return [argv[at] for at in _positions(self.key_specs[0], argv)]
         return [argv[at] for at, _ in self.key_positions(argv)]
 
     def key_positions(self, argv: Sequence[bytes]) -> list[tuple[int, KeySpec]]:

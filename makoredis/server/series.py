@@ -48,6 +48,7 @@ from resp.encode import encode_runs
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
+    from makoredis.server.shards.direct import Direct
 
 NAME_BYTES: Final = 13
 """At the start of a request, up to the end of a name of three letters: those of one series begin alike."""
@@ -69,6 +70,8 @@ class SeriesRunner:
         self.server = server
         self._writer: ShardHost | ShardReplica | None = None
         """Whose entry the last chunks have all gone to (`awaits_more`)."""
+        self._has_run_chunks = False
+        """Whether any of the last ones have run without being parsed."""
         self.round = Round()
         """Where there are several shards, and writes went to more than one, or to one that is led elsewhere."""
         self.is_alone = server.node.shards is None and not server.node.is_replicated
@@ -93,7 +96,7 @@ class SeriesRunner:
         if not self.is_calm():
             return work
         if router is not None:
-            return router.direct.series.run(work)
+            return self._run_in_shards(router.direct, work)
         is_led_elsewhere = node.is_replicated and not node.serves(self._are_about_data(work))
         if is_led_elsewhere and node.settings.redirects:
             return work
@@ -106,6 +109,14 @@ class SeriesRunner:
         if is_led_elsewhere:
             return self._forward(left)
         return self._pipelines.run(left) if self.is_alone and left else left
+
+    def _run_in_shards(self, direct: "Direct", work: Collection[Work]) -> Iterable[Work]:
+        """`run` where there are several. As `_expect_more`, for different commands."""
+        left = direct.series.run(work)
+        shard, count = direct.mixed.written
+        if count == len(work) and not self._has_run_chunks and direct.shards.replicas[ShardId(shard)].is_leader:
+            self._expect_in(direct.shards.replicas[ShardId(shard)])
+        return left
 
     def is_gathering(self) -> bool:
         """Whether an entry gathers for which more is likely to come, or a round is under way."""
@@ -143,7 +154,7 @@ class SeriesRunner:
             self._writer.gathering.unrun = 0
             self._writer.gathering.keeps_clients = self.server.router is None
             self._writer = None
-        self.round.is_on = False
+        self.round.is_on = self._has_run_chunks = False
         is_single = len(chunks) == 1 and len(chunks[0][1]) < CHUNK_BYTES_MIN
         if is_single or not self.is_calm():
             return chunks
@@ -164,6 +175,7 @@ class SeriesRunner:
             groups.setdefault((start, session.database, session.protocol), []).append(chunk)
         for group in groups.values():
             left += self._run_chunks(group, len(chunks))
+        self._has_run_chunks = len(left) < len(chunks)
         return left
 
     def _run_chunks(self, chunks: list[Chunk], chunk_count: int) -> Collection[Chunk]:
@@ -200,10 +212,13 @@ class SeriesRunner:
         router = self.server.router
         shard = ShardId(0) if router is None else router.direct.series.shard
         if series.total == chunk_count and (router is None or shard):
-            self._writer = self.server.node.host if router is None else router.shards.replicas[shard]
-            self._writer.gathering.keeps_clients = True
+            self._expect_in(self.server.node.host if router is None else router.shards.replicas[shard])
         elif router is not None and len(series.sessions) == chunk_count:
             self.round.begin(series.sessions, self.server.node.now(), self.server.node.host.gathering.seconds)
+
+    def _expect_in(self, writer: ShardHost | ShardReplica) -> None:
+        self._writer = writer
+        writer.gathering.keeps_clients = True
 
     def is_calm(self) -> bool:
         """Whether nothing looks at single requests or effects."""
@@ -327,6 +342,7 @@ class SeriesRunner:
 
     def note_slow(self, series: Series, at: int, microseconds: int) -> None:
         """Notes that one request of a series took long."""
+        series.slow.append((at, microseconds))
         argv = series.requests[at]
         for session, count in zip(series.sessions, series.counts):
             if at < count:
@@ -342,7 +358,6 @@ class SeriesRunner:
         is_kept = node.is_replicated and (gate is not None or any(session.held for session in series.sessions))
         if is_kept or (gate is None and node.host.executor.pending_count):
             self._answer_each(access, route, series, answers, gate)
-        series.slow.append((at, microseconds))
         else:
             for session, data in zip(series.sessions, answers):
                 if gate is not None:

@@ -15,7 +15,7 @@ from makoredis.server.equal_requests import MIXED, SERIES_MIN, Series, may_join
 from makoredis.server.session import Session, Work
 from makoredis.server.shards.batches import Batch, Batches, Done
 from makoredis.server.shards.keys import Name
-from makoredis.server.shards.scripts import library_digests, text_of
+from makoredis.server.shards.scripts import is_unknown, library_digests, text_of
 from makoredis.txn.messages import WatchedKey
 from makoredis.txn.participant import Participant
 from resp.replies import OK, QUEUED
@@ -59,6 +59,8 @@ class MixedSeries:
         self.direct = direct
         self.server = direct.server
         self.batches = Batches(direct)
+        self.written: tuple[int, int] = (0, 0)
+        """If all batches of the last `run` may write and were for one shard: that, and how many they were."""
         self._alone_until: dict[int, float] = {}
         """By session, monotonic seconds."""
         self._watched_before: dict[int, dict[Name, int]] = {}
@@ -81,8 +83,12 @@ class MixedSeries:
                 members = found[kind] = Members()
             members.sessions.append(session)
             members.batches.append(batch)
-        for kind, members in found.items():
-            left += members.work(self._run_in(ShardId(kind[0]), members))
+        self.written = (0, 0)
+        for (shard, is_write, _, _), members in found.items():
+            places = self._run_in(ShardId(shard), members)
+            left += members.work(places)
+            if is_write and not places and len(found) == 1:
+                self.written = (shard, len(members.sessions))
         return left
 
     def run_few(self, work: Iterable[Work]) -> Iterable[Work]:
@@ -107,6 +113,9 @@ class MixedSeries:
         is_alone = bool(self._alone_until) and self._alone_until.get(session.id, 0.0) > self.server.node.now()
         if is_alone or len(session.watch_marks) > WATCHED_MAX:
             return None
+        for route, argv in zip(batch.routes, requests):
+            if route.runs_scripts and is_unknown(self.server, route, argv):
+                return None
         waiting = self.direct.router.waiting
         if waiting.waiters and waiting.would_overtake(session.database, batch.routes, batch.keys):
             return None

@@ -23,7 +23,7 @@ from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.server.routes import Route
 from makoredis.server.shards import pipelines
-from makoredis.server.shards.keys import Name, Reach, names_of
+from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach, names_of
 from makoredis.server.shards.operations import Command, Run
 from makoredis.txn.participant import Participant
 
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from makoredis.server.shards.job import Job
     from makoredis.server.shards.router import Router
 
+_BY_SHA1: Final = ("EVALSHA", "EVALSHA_RO")
 _TEXTS: Final = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
 _WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
 """Commands that are not on keys, and do the same for everybody."""
@@ -91,7 +92,10 @@ class Bounds:
         self.check_time()
         reach = self.router.reaches[row.name]
         if reach is Reach.NAMED:
-            route, access = self.router.server.routes.by_name[row.name], self.access
+            access, has_one_key = self.access, row.first_key == row.last_key == 1 and row.name not in OTHER_DATABASES
+            if has_one_key and (access.number, argv[1]) in self.names:
+                return
+            route = self.router.server.routes.by_name[row.name]
             for name in names_of(route, argv, access.number, len(access.space.databases)):
                 if not self._is_here(name):
                     self._cross()
@@ -136,11 +140,18 @@ def for_leader(router: "Router", job: "Job", shard: ShardId) -> Run | None:
         if route.runs_scripts:
             if route.name.startswith("FCALL"):
                 return None  # whoever leads by then may not have heard of a library yet
+            if is_unknown(server, route, argv):
+                return None
             argv = with_text(argv, text_of(server, route, argv))
         elif route.row.group != "pubsub" and router.reaches[route.name] is not Reach.NAMED:
             return None
         commands.append((number, argv))
     return changed(job.run, commands=commands, has_scripts=True)
+
+
+def is_unknown(server: "Server", route: Route, argv: list[bytes]) -> bool:
+    """Whether this node answers with NOSCRIPT. A leader may still have the script, after SCRIPT FLUSH here."""
+    return route.name in _BY_SHA1 and not server.scripting.engine.scripts.has(argv[1])
 
 
 def text_of(server: "Server", route: Route, argv: list[bytes]) -> bytes | None:
@@ -150,7 +161,7 @@ def text_of(server: "Server", route: Route, argv: list[bytes]) -> bytes | None:
     if route.name in ("EVAL", "EVAL_RO"):
         with suppress(ClientError):  # whoever runs it says so
             scripts.evaluated(argv[1])
-    script = scripts.find(argv[1]) if route.name in ("EVALSHA", "EVALSHA_RO") else None
+    script = scripts.find(argv[1]) if route.name in _BY_SHA1 else None
     return None if script is None else script.body
 
 

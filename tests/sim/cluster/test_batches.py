@@ -83,6 +83,14 @@ def test_a_script_that_takes_long_goes_alone(world: SpreadWorld, node: int, monk
 
 
 @HERE_AND_ELSEWHERE
+def test_a_script_that_was_flushed_is_gone(world: SpreadWorld, node: int) -> None:
+    sha = world.ask(node, ["SCRIPT", "LOAD", COUNT])
+    assert world.ask(node, f"EVALSHA {sha} 1 a") == 1
+    world.ask(node, "SCRIPT FLUSH")
+    assert str(world.ask(node, f"EVALSHA {sha} 1 a")).startswith("NOSCRIPT")
+
+
+@HERE_AND_ELSEWHERE
 def test_what_a_script_publishes_is_heard_once(world: SpreadWorld, node: int) -> None:
     listener = world.send(2, "SUBSCRIBE news")
     world.run(200)
