@@ -56,6 +56,7 @@ Next = Callable[[], tuple[bytes, int]]
 COUNTERS = ("coordinated_attempts", "coordinated_conflicts", "bundles_committed", "bundled_requests")
 STEADY_MIN = 0.9
 EXECUTIONS = ("speculative", "synchronous")
+SETTINGS = {"heartbeat_ms": 100, "election_ms": 4000, "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 
 
 @dataclass
@@ -278,11 +279,8 @@ def start(stack: ExitStack, folder: Path, execution: str, case: Case) -> Cluster
         shards=SHARDS,
         execution=execution,
         peer_delay_ms=case.delay_ms,
-        heartbeat_ms=100,
-        election_ms=4000,
         prefer_spread_leaders=not case.are_leaders_near,
-        disk_free_bytes_min=0,
-        disk_ballast_bytes=0,
+        **SETTINGS,
     )
     stack.enter_context(cluster.start())
 
