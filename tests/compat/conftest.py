@@ -20,6 +20,7 @@ import redis
 from hypothesis import HealthCheck, settings
 
 from tests.cluster.processes import Cluster
+from tests.compat.differences import reason_against
 from tests.compat.harness import Differential, InProcessSide, NetworkSide
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
@@ -43,6 +44,12 @@ cluster: differential
 nodes: {{n1: {{id: 1, host: 127.0.0.1, port: {port}, peer_port: {peer_port}, dir: {folder}}}}}
 shards: {shards}
 """
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    reason = reason_against(f"{item.path.name}::{item.name}", _NODES, _SHARDS)
+    if reason is not None:
+        pytest.skip(reason)
 
 
 def connect(path: Path) -> socket.socket:
