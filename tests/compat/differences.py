@@ -31,7 +31,8 @@ NODES = {
 }
 
 SHARDS = {
-    "what only reads does not change a value": (
+    "what only reads may not change a value": (
+        "test_hyperloglog.py::test_cases",
         "test_hyperloglog.py::test_random",
         "test_random_long.py::test_found[SORT makes a skip list",
     ),
