@@ -25,7 +25,7 @@ nodes:
     # later has `join: true`: it begins empty and waits to be added.
     dir: ./makoredis-data/n1
     join: false
-    # Votes, but keeps no data: a third machine that only has to break ties. It never leads.
+    # Votes, but keeps no data: a third machine that only has to break ties. It never leads, and is not for clients.
     witness: false
   n2:
     id: 2

@@ -239,8 +239,7 @@ class Node:
 
     def has_replica(self) -> bool:
         """Whether this node is to keep the data: it is a member, and no witness."""
-        id = self.settings.id
-        return id not in self.settings.witnesses and id in self.host.core.status().configuration.members()
+        return not self.settings.is_witness and self.settings.id in self.host.core.status().configuration.members()
 
     def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
         """Where the members listen for clients, as far as it is known.

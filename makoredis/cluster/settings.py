@@ -81,3 +81,8 @@ class NodeSettings:
     def is_replicated(self) -> bool:
         """Whether there are other nodes, or may be."""
         return self.listen is not None
+
+    @property
+    def is_witness(self) -> bool:
+        """Whether this node votes and keeps no data."""
+        return self.id in self.witnesses

@@ -5,7 +5,8 @@ Reading order: `reactor` (the turn) → `session` (one connection) → `dispatch
 about:
 
 * requests that come together: `series`, `equal_requests`, `pipelines`, `rounds`
-* other nodes: `forwarding` (asks the leader), `proxies` (is asked), `request`, `joint_forwards`, `divided`; `shards/`
+* other nodes: `forwarding` (asks the leader), `proxies` (is asked), `request`, `joint_forwards`, `divided`; `shards/`;
+  `witness` (what one without data refuses)
 * who gets in: `listeners`, `doors`, `admission`; `acl`, `acl_user`, `acl_selector`, `acl_arguments`, `acl_categories`,
   `acl_log`, `acl_unnamed`
 * who waits: `blocking`, `watches`, `waits`, `pause`, `unblocking`, `long_requests`

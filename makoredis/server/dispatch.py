@@ -20,6 +20,7 @@ from makoredis.server.request import ARGUMENTS_MANY, INTERNAL_ERROR, ForwardKind
 from makoredis.server.routes import FLUSHES, NO_REPLY, OF_SCRIPT_CACHE, Route, Routes
 from makoredis.server.scripting import OUT_OF_MEMORY
 from makoredis.server.session import Session, Work
+from makoredis.server.witness import witness_refusal
 from makoredis.txn.gate import Gate
 from makoredis.txn.requests import RequestRecord
 from resp.encode import encode, encoder_table
@@ -276,6 +277,8 @@ class Dispatcher:
             return ClientError("ERR Command not allowed inside a transaction")
         denied: ClientError | None = server.acl_refusal(session, route, argv)
         if denied is not None:
+            return denied
+        if server.node.settings.is_witness and (denied := witness_refusal(server, route, argv)) is not None:
             return denied
         if route.is_write or "denyoom" in route.row.flags:
             refused: ClientError | None = server.write_refusal(route)

@@ -93,9 +93,9 @@ class Forwarding:
 
         A witness has none.
         """
-        host, settings = self.server.node.host, self.server.node.settings
+        host = self.server.node.host
         is_recent = host.applied_index >= session.seen_index and host.is_consistent()
-        has_data = settings.id not in settings.witnesses
+        has_data = not self.server.node.settings.is_witness
         return has_data and not session.remote_count and is_recent and not self._is_old()
 
     def is_stale(self) -> bool:
@@ -278,11 +278,7 @@ class Forwarding:
         node that is no member, or a witness, never gets them.
         """
         node = self.server.node
-        if (
-            self.server.router is None
-            or index <= node.host.applied_index
-            or node.settings.id in node.settings.witnesses
-        ):
+        if self.server.router is None or index <= node.host.applied_index or node.settings.is_witness:
             return False
         found = self.waiting.get((session_id, sequence))
         if found is None or node.now() - found[0].asked_at > AHEAD_SECONDS_MAX:

@@ -37,7 +37,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
 
 def _begin(server: "Server", session: Session) -> Map:
     node = server.node
-    if node.settings.id in node.settings.witnesses:
+    if node.settings.is_witness:
         raise ClientError("ERR this node is a witness: it has no data to back up")
     close(server, session)
     if len(server.backups) >= BACKUPS_MAX:

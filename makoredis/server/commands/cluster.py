@@ -80,10 +80,11 @@ def _need_followers(server: "Server") -> None:
 
 
 def _nodes(server: "Server", session: Session, leader: NodeId | None) -> list[tuple[NodeId, str, int]]:
-    """Id, host and port for clients like this one of every node, the leader of a shard first."""
-    clients = server.node.client_addresses(has_tls=session.has_tls)
+    """Id, host and port for clients like this one of every node, the leader of a shard first. Of log witnesses only
+    the one that is asked: clients would subscribe there."""
+    clients, settings = server.node.client_addresses(has_tls=session.has_tls), server.node.settings
     order = sorted(clients, key=lambda node: (node != leader, node))
-    return [(node, *clients[node]) for node in order]
+    return [(node, *clients[node]) for node in order if node == settings.id or node not in settings.witnesses]
 
 
 def _nodes_of(

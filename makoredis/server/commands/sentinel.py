@@ -57,7 +57,7 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
     return [
         Map([*_state(server, b"%b:%d" % (at[0].encode(), at[1]), node, at, b"slave"), *link])
         for node, at in addresses.items()
-        if node != leader and not leads_any(server, node)
+        if node != leader and not leads_any(server, node) and node not in server.node.settings.witnesses
     ]
 
 

@@ -79,7 +79,7 @@ class Borrowing:
         local, settings = self.shards.snapshot.local[shard], self.server.node.settings
         if not isinstance(local, Replica):
             return _PRESENT_TS
-        return local.ts if local.is_whole and settings.id not in settings.witnesses else 0
+        return local.ts if local.is_whole and not settings.is_witness else 0
 
     def values(self, fetched: Mapping[int, list[Fetched]]) -> Values | None:
         """What the shards have answered, by shard. None: a replica here lacks what a difference builds on.
