@@ -42,7 +42,7 @@ def makoredis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Serve
         folder = tmp_path_factory.mktemp("makoredis")
         with Cluster(folder, nodes, shards=shards) as cluster:
             server = ServerProcess(folder)
-            server.port = cluster.start().followers()[-1].port
+            server.port = cluster.start().wait_spread().followers()[-1].port
             yield server
         return
     node = {"id": 1, "peer_port": free_ports(1)[0]}

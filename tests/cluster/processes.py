@@ -268,6 +268,17 @@ class Cluster:
         leader = leader or self.leader()
         return [node for node in self.running() if node is not leader]
 
+    def wait_spread(self) -> "Cluster":
+        """Waits until no node leads two shards more than another: from then on leaders stay where they are."""
+
+        def is_spread() -> bool:
+            led = [node.info("mako")["shards_led"] for node in self.running()]
+            return sum(led) == self.settings["shards"] and max(led) - min(led) < 2
+
+        if self.settings.get("shards", 1) > 1:
+            wait_for(is_spread, "the leaders are spread")
+        return self
+
     def wait_equal(self, *nodes: Node) -> dict[bytes, bytes]:
         """Waits until these replicas, or all that run, hold the strings that the leaders answer with, and returns them.
 

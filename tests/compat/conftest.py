@@ -106,7 +106,7 @@ def _makoredis(folder: Path) -> Iterator[RunningServer]:
     """Starts makoredis on a free port with an empty data folder, and ends it."""
     if _NODES > 1:
         with Cluster(folder, _NODES, shards=_SHARDS, durability="interval") as cluster:
-            yield RunningServer(cluster.start().followers()[-1].port)
+            yield RunningServer(cluster.start().wait_spread().followers()[-1].port)
         return
     options = ["--port", "0", "--dir", str(folder), "--durability", "memory"]
     if _SHARDS > 1:

@@ -22,12 +22,17 @@ NODES = {
         "test_scripts_on_a_server.py::test_nothing_waits_in_a_script",
         "test_scripts_on_a_server.py::test_missing_replicas",
     ),
-    "parameters and pauses are each node's own": (
+    "parameters, pauses and figures are each node's own": (
         "test_introspection.py::test_parameters_of_filters",
         "test_introspection.py::test_a_pause_holds_writes_and_expiry",
+        "test_introspection.py::test_deleting_many_expired_keys",
         "test_keys.py::test_how_often_and_how_long_ago_a_key_was_used",
     ),
-    "a message comes when its node has applied it": ("test_pubsub.py::test_what_a_client_publishes_to_itself",),
+    "a message comes when its node has applied it, perhaps behind later replies": (
+        "test_pubsub.py::test_what_a_client_publishes_to_itself",
+        "test_pubsub.py::test_story[notifications",
+        "test_tracking.py::test_story",
+    ),
 }
 
 SHARDS = {
@@ -38,12 +43,7 @@ SHARDS = {
     ),
     "SWAPDB fails every WATCH": ("test_introspection.py::test_a_swapped_database_touches_watched_keys",),
     "messages and notifications are in different logs": ("test_pubsub.py::test_story[notifications: between",),
-    "invalidations come shard by shard, some in vain": (
-        "test_tracking.py::test_story[OPTIN and OPTOUT",
-        "test_tracking.py::test_story[BCAST]",
-        "test_tracking.py::test_story[what was read before one's own change",
-        "test_tracking.py::test_story[a transaction's keys come one by one",
-    ),
+    "invalidations come shard by shard, some in vain": ("test_tracking.py::test_story",),
 }
 
 
