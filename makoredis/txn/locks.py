@@ -90,6 +90,8 @@ class LockTable:
         self._areas: dict[tuple[int, int], _Key] = {}
         """Runs of positions; few, and most of the time none."""
         self._arrivals = 0
+        self._brief_count = 0
+        """Of those that wait."""
 
     def __len__(self) -> int:
         return len(self._held) + len(self._waiting)
@@ -132,6 +134,7 @@ class LockTable:
         """Queues; a later `release` returns the owner."""
         claim = self._waiting[owner] = self._claim(owner, wanted)
         claim.is_brief = is_brief
+        self._brief_count += is_brief
         for lock, key in zip(wanted, claim.keys):
             was_exclusive = key.waiters.get(claim, False)
             key.waiters[claim] = was_exclusive or lock.is_exclusive
@@ -182,6 +185,7 @@ class LockTable:
 
     def _leave_queues(self, claim: _Claim) -> None:
         del self._waiting[claim.owner]
+        self._brief_count -= claim.is_brief
         for key in claim.keys:
             key.exclusive_waiters -= key.waiters.pop(claim, False)
 
@@ -197,6 +201,8 @@ class LockTable:
 
     def _brief_behind(self, released: _Claim) -> list[_Claim]:
         """The brief ones that it may have been in the way of, in order of arrival."""
+        if not self._brief_count:
+            return []
         if self._concerns_all([released]):
             return [claim for claim in self._waiting.values() if claim.is_brief]
         return sorted({claim for key in released.keys for claim in key.waiters if claim.is_brief}, key=_number)
