@@ -129,12 +129,18 @@ class Unblock(Wire, tag=7):
 class WhoLeads(Wire, tag=8):
     """Asked by a node that is no member (yet, or any more), and by one that cannot reach the leader it knows."""
 
+    applied: int = 0
+    """If not 0, it is to be answered when the receiver has applied the log up to here, whether it knows a leader or not
+    (`server.shards.definitions`). An earlier version answers at once."""
+
 
 class Leads(Wire, tag=9):
     """The answer, if the node that was asked knows one."""
 
     node: int
     term: int
+    applied: int | None = None
+    """Up to where that node has applied the log; None: it is of an earlier version."""
 
 
 class Listeners(Wire, tag=11):

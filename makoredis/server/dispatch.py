@@ -361,7 +361,8 @@ class Dispatcher:
                 self.answer(session, server.error_reply(redirection), None)
                 return
         self.goes_elsewhere(session, ((route, argv),))
-        server.forwarding.submit(session, ForwardKind.SINGLE, [argv], may_block="blocking" in route.row.flags)
+        may_block, defines = "blocking" in route.row.flags, server.forwarding.defines(route)
+        server.forwarding.submit(session, ForwardKind.SINGLE, [argv], may_block=may_block, defines=defines)
 
     def goes_elsewhere(self, session: Session, requests: Iterable[tuple[Route, list[bytes]]]) -> None:
         """What a client's own node notes of requests that another one executes."""
@@ -381,6 +382,8 @@ class Dispatcher:
 
     def _may_run_here(self, session: Session, route: Route) -> bool:
         forwarding = self.server.forwarding
+        if session.proxy is None and forwarding.defines(route):
+            return False
         if route.row.group == "connection" or forwarding.may_run_here(session):
             return True
         if self.server.router is not None and route.name in OF_SCRIPT_CACHE:

@@ -35,6 +35,7 @@ from makoredis.server.equal_requests import sessions_at
 from makoredis.server.joint_forwards import JointForwards
 from makoredis.server.proxies import Proxies
 from makoredis.server.request import ANSWER_SECONDS_MAX, NO_LEADER, ForwardKind, Request
+from makoredis.server.routes import Route
 from makoredis.server.session import Held, Session
 from makoredis.txn.gate import Gate
 
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 AHEAD_SECONDS_MAX = 5.0
-"""So long after it was asked an answer waits for this node to have what it tells of."""
+"""So long after it was asked an answer waits for the nodes to have what it tells of."""
 
 
 class Forwarding:
@@ -69,7 +70,7 @@ class Forwarding:
         self._looked_to = 0
         """Up to here the log has been searched for answers."""
         self._ahead: list[tuple[int, int, bytes, int]] = []
-        """Answers that wait until this node has what they tell of."""
+        """Answers that wait until the nodes have what they tell of."""
 
     # -- asking
 
@@ -87,6 +88,10 @@ class Forwarding:
     def may_run_here(self, session: Session, is_use: bool = True) -> bool:
         """Whether this node executes the session's next request itself."""
         return session.proxy is not None or (not session.remote_count and self.server.node.serves(is_use))
+
+    def defines(self, route: Route) -> bool:
+        """See `Request.defines`. Such a command is submitted even if this node leads."""
+        return self.server.router is not None and self.server.router.definitions.are_changed_by(route)
 
     def may_read_here(self, session: Session) -> bool:
         """Whether a READONLY session's read may be answered from this follower's state, which is always final.
@@ -118,6 +123,7 @@ class Forwarding:
         *,
         may_block: bool = False,
         is_silent: bool = False,
+        defines: bool = False,
         guard_term: int = 0,
         divided: DividedTransaction | None = None,
     ) -> None:
@@ -126,6 +132,7 @@ class Forwarding:
         request = Request(session.sequence, int(kind), session.database, session.protocol, commands)
         request.may_block = may_block
         request.is_silent = is_silent or session.reply_mode in ("off", "skip")
+        request.defines = defines
         request.guard_term = guard_term
         request.divided = divided
         self._wait(session, request, Gate(0))
@@ -211,6 +218,8 @@ class Forwarding:
             self._looked_to = host.applied_index
             if not host.is_leader:
                 self._answer_from_log()
+        if self.server.router is not None:
+            self.server.router.definitions.end_turn()
         ahead, self._ahead = self._ahead, []
         for answer in ahead:
             self._answered(*answer)
@@ -272,18 +281,18 @@ class Forwarding:
                 self._answered(session_id, sequence, request.failed(NO_LEADER), 0)
 
     def _is_ahead(self, session_id: int, sequence: int, index: int) -> bool:
-        """Whether an answer tells of functions that are not here yet.
+        """Whether an answer tells of functions or indexes that are not here yet, or not on other nodes.
 
-        Where there are several shards the client's node runs them itself: what was just loaded must not be missing. A
-        node that is no member, or a witness, never gets them.
+        Where there are several shards a client's node uses its own: what was just loaded must not be missing. A node
+        that is no member, or a witness, never gets them.
         """
-        node = self.server.node
-        if self.server.router is None or index <= node.host.applied_index or node.settings.is_witness:
+        node, router = self.server.node, self.server.router
+        found = None if router is None else self.waiting.get((session_id, sequence))
+        if router is None or found is None or not found[0].defines:
             return False
-        found = self.waiting.get((session_id, sequence))
-        if found is None or node.now() - found[0].asked_at > AHEAD_SECONDS_MAX:
+        if node.now() - found[0].asked_at > AHEAD_SECONDS_MAX:
             return False
-        return any(words[0].upper() == b"FUNCTION" for words in found[0].commands)
+        return router.definitions.are_awaited(index) or (index > node.host.applied_index and node.has_replica())
 
     def _answered(self, session_id: int, sequence: int, reply: bytes, index: int) -> None:
         if self._is_ahead(session_id, sequence, index):
@@ -423,6 +432,7 @@ class Forwarding:
         self.server.pubsub.interests.peer_connected(node)
         if self.server.router is not None:
             self.server.router.requests.peer_connected(node)
+            self.server.router.definitions.peer_connected(node)
         if node == self.leadership()[0]:
             self._is_asking_anew = True
 
@@ -436,6 +446,11 @@ class Forwarding:
         self.server.pubsub.interests.peer_gone(node)
         self.proxies.node_gone(node)
 
+    def tell_leader(self, node: NodeId) -> None:
+        """Answers `WhoLeads`."""
+        leader, term = self.leadership()
+        self.send(node, Leads(leader, term, self.server.node.host.applied_index))
+
     def peer_message(self, sender: NodeId, message: PeerMessage) -> None:
         if type(message) is Forward:
             self.proxies.serve(sender, message)
@@ -446,11 +461,15 @@ class Forwarding:
         elif type(message) is Refused:
             self._is_refused = True
         elif type(message) is WhoLeads:
-            leader, term = self.leadership()
-            if leader:
-                self.send(sender, Leads(leader, term))
+            if message.applied and self.server.router is not None:
+                self.server.router.definitions.asked(sender, message.applied)
+            elif self.leadership()[0]:
+                self.tell_leader(sender)
         elif type(message) is Leads:
-            self._heard = max(self._heard, (message.node, message.term), key=lambda leadership: leadership[1])
+            if message.node:
+                self._heard = max(self._heard, (message.node, message.term), key=lambda leadership: leadership[1])
+            if self.server.router is not None:
+                self.server.router.definitions.answered(sender, message.applied)
         elif type(message) is SessionClosed:
             self.proxies.session_closed(message.incarnation, message.session)
         elif type(message) is Unblock:

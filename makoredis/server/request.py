@@ -46,6 +46,8 @@ class Request(Wire, frozen=False):
     asked_at: float = 0.0
     """Monotonic seconds, as everything that is waited for: clocks are set."""
     may_block: bool = False
+    defines: bool = False
+    """Whether it may change functions or indexes where there are several shards: its answer waits for all nodes."""
     guard_term: int = 0
     """The leadership whose watch table guards a transaction; 0 if nothing is watched."""
     is_silent: bool = False

@@ -49,7 +49,7 @@ def exec_(server: "Server", session: Session) -> Reply:
         raise ClientError("EXECABORT Transaction discarded because of previous errors.")
     if server.router is not None and server.router.execute(session, queued):
         return NO_REPLY
-    if server.node.is_replicated and not server.forwarding.may_run_here(session):
+    if server.node.is_replicated and (not server.forwarding.may_run_here(session) or _defines(server, queued)):
         _forward(server, session, queued)
         return NO_REPLY
     guard_term = session.guard_term
@@ -64,6 +64,10 @@ def exec_(server: "Server", session: Session) -> Reply:
     _check_writes(server, queued)
     run(server, session, queued, guard_term)
     return NO_REPLY
+
+
+def _defines(server: "Server", queued: list[tuple[Route, list[bytes]]]) -> bool:
+    return server.router is not None and any(server.forwarding.defines(route) for route, _ in queued)
 
 
 def _check_writes(server: "Server", queued: list[tuple[Route, list[bytes]]]) -> None:
@@ -86,8 +90,10 @@ def _forward(server: "Server", session: Session, queued: list[tuple[Route, list[
     server.dispatcher.goes_elsewhere(session, queued)
     transaction = DividedTransaction(server, session, queued)
     divided = transaction if transaction.refused or DividedTransaction.concerns(queued) else None
-    commands = transaction.commands
-    server.forwarding.submit(session, ForwardKind.TRANSACTION, commands, guard_term=guard_term, divided=divided)
+    commands, defines = transaction.commands, _defines(server, queued)
+    server.forwarding.submit(
+        session, ForwardKind.TRANSACTION, commands, defines=defines, guard_term=guard_term, divided=divided
+    )
     if divided is not None:
         session.blocked = divided
         session.refresh_special()

@@ -26,6 +26,7 @@ from makoredis.server.session import Held, Session
 from makoredis.server.shards import everything, pipelines, scripts, searching
 from makoredis.server.shards.borrowing import Values
 from makoredis.server.shards.combining import Combining
+from makoredis.server.shards.definitions import Definitions
 from makoredis.server.shards.direct import Direct, Drain
 from makoredis.server.shards.exec import QueuedCommands
 from makoredis.server.shards.job import Job
@@ -80,6 +81,7 @@ class Router:
         self.direct = Direct(self)
         self.pipelines = Pipelines(self)
         self.libraries = SameLibraries(server)
+        self.definitions = Definitions(self)
         self.unknown: list[searching.Unknown] = []
 
     def takes(self, route: Route) -> bool:
@@ -178,7 +180,7 @@ class Router:
         """Indexes and dictionaries go with the keys, as `commands.databases` has it. They are no part of the shards."""
         if route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database):
             for entry in list(self.server.node.host.space.catalog):
-                self.server.forwarding.submit(session, ForwardKind.SINGLE, [searching.removal(entry)], is_silent=True)
+                searching.remove(self, session, entry, is_silent=True)
 
     # -- any commands
 

@@ -32,9 +32,10 @@ HEARSAY_SECONDS = 0.3
 """After so long a node has heard of an index that another one has made."""
 
 
-def removal(entry: bytes) -> list[bytes]:
-    """The command that removes an entry of the catalog, for the group that has it."""
-    return [b"MAKO", b"DEFINE", entry, b""]
+def remove(router: "Router", session: "Session", entry: bytes, *, is_silent: bool = False) -> None:
+    """Has an entry of the catalog removed by the group that has it."""
+    command = [b"MAKO", b"DEFINE", entry, b""]
+    router.server.forwarding.submit(session, ForwardKind.SINGLE, [command], is_silent=is_silent, defines=True)
 
 
 def drop(router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
@@ -49,7 +50,7 @@ def drop(router: "Router", session: "Session", route: Route, argv: list[bytes]) 
         return
 
     def forget(result: Finished | None = None) -> None:
-        router.server.forwarding.submit(session, ForwardKind.SINGLE, [removal(index_entry(definition.name))])
+        remove(router, session, index_entry(definition.name))
         if result is not None:
             router.requests.reply(session, b"")  # that to the client comes behind it
 

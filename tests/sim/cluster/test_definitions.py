@@ -1,0 +1,71 @@
+"""What one node has acknowledged of functions and indexes counts on all nodes."""
+
+from typing import Any
+
+import pytest
+
+from makoredis.cluster.messages import Leads
+from makoredis.server.shards.definitions import PATIENCE_SECONDS
+from tests.sim.cluster.spread import SpreadWorld, replies
+
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
+NODES = (1, 2, 3)
+
+
+@pytest.fixture
+def world() -> SpreadWorld:
+    return SpreadWorld()
+
+
+def milliseconds_for(world: SpreadWorld, node: int, *requests: str | list[str]) -> int:
+    """Lets no more time pass than the answers take."""
+    client = world.send(node, *requests)
+    for passed in range(10_000):
+        if len(replies(client)) == len(requests):
+            assert not any(isinstance(reply, Exception) for reply in replies(client))
+            return passed
+        world.run(1)
+    raise AssertionError(f"no answer to {requests}")
+
+
+def defined(world: SpreadWorld, node: int) -> Any:
+    space = world.node(node).node.host.space
+    return dict(space.libraries), dict(space.catalog)
+
+
+@pytest.mark.parametrize("node", NODES)
+def test_all_nodes_have_what_is_acknowledged(world: SpreadWorld, node: int) -> None:
+    changes: list[list[Any]] = [
+        [["FUNCTION", "LOAD", LIBRARY % 1]],
+        ["MULTI", ["FUNCTION", "LOAD", "REPLACE", LIBRARY % 2], "EXEC"],
+        ["FUNCTION DELETE lib"],
+        ["FT.CREATE first SCHEMA text TEXT"],
+        ["FT.DROPINDEX first DD"],
+        ["FT.CREATE second SCHEMA text TEXT"],
+        ["FLUSHALL"],
+    ]
+    for requests in changes:
+        before = defined(world, node)
+        assert milliseconds_for(world, node, *requests) < 200
+        assert before != defined(world, 1) == defined(world, 2) == defined(world, 3), requests
+
+
+def test_a_node_that_hangs_is_waited_for_once(world: SpreadWorld) -> None:
+    leader = next(node for node in NODES if world.node(node).node.host.is_leader)
+    other = leader % 3 + 1
+    world.node(other).pause()
+    waits = [milliseconds_for(world, leader, ["FUNCTION", "LOAD", "REPLACE", LIBRARY % each]) for each in range(2)]
+    assert 1000 * PATIENCE_SECONDS <= waits[0] < 1000 * PATIENCE_SECONDS + 200 and waits[1] < 200
+    world.node(other).resume()
+    world.run(3000)
+    milliseconds_for(world, leader, "FUNCTION FLUSH")
+    assert defined(world, other) == ({}, {})
+
+
+def test_a_node_of_an_earlier_version_is_not_waited_for(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It answers at once, and does not say how far it is."""
+    old = world.node(2).server
+    monkeypatch.setattr(
+        old.router.definitions, "asked", lambda peer, _: old.forwarding.send(peer, Leads(*old.forwarding.leadership()))
+    )
+    assert milliseconds_for(world, 1, ["FUNCTION", "LOAD", LIBRARY % 1]) < 200
