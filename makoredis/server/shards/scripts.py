@@ -141,7 +141,7 @@ def for_leader(router: "Router", job: "Job", shard: ShardId) -> Run | None:
             if route.name.startswith("FCALL"):
                 return None  # whoever leads by then may not have heard of a library yet
             if is_unknown(server, route, argv):
-                return None
+                argv = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
             argv = with_text(argv, text_of(server, route, argv))
         elif route.row.group != "pubsub" and router.reaches[route.name] is not Reach.NAMED:
             return None
