@@ -148,7 +148,7 @@ class Eviction:
         if self._used <= self.limit or not self._judges():
             self._within_limit()
         elif self._policy is None:
-            self._refuse(self._used_measured > self.limit)
+            self._refuse(self._is_measured_above())
         else:
             self._evict(now, self._seconds_max * max(changes, 1))
             self.server.note_spike("eviction-cycle", int(1000 * (time.perf_counter() - now)))
@@ -172,6 +172,13 @@ class Eviction:
         if self.is_refusing is not refuses:
             self.is_refusing = refuses
             self.server.refresh_special()
+
+    def _is_measured_above(self) -> bool:
+        """Whether more than the estimate says that the limit is passed. Where nothing can be evicted, what is written
+        until the next measurement would stay: so that is taken now, on time that is still to be saved."""
+        if self._used_measured - self._evicted_since <= self.limit and self._saved_seconds > -MEASURING_SAVED_SECONDS:
+            self._measure()
+        return self._used_measured - self._evicted_since > self.limit
 
     def _measure(self) -> None:
         """Finds out what is used, and what a change adds on average."""
@@ -219,7 +226,7 @@ class Eviction:
         if has_more and not self._goes_on:
             self._within_limit()
         is_hopeless = not has_more and not self._not_final
-        self._refuse(is_hopeless and self._used_measured - self._evicted_since > self.limit)
+        self._refuse(is_hopeless and self._is_measured_above())
 
     def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
         """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
