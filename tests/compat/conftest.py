@@ -39,7 +39,6 @@ settings.load_profile("differential")
 _START_TIMEOUT_S = 20
 _SHARDS = int(os.environ.get("DIFFERENTIAL_SHARDS", "1"))
 _NODES = int(os.environ.get("DIFFERENTIAL_NODES", "1"))
-_SHARED_SERVERS = frozenset(("makoredis_server", "makoredis_process", "differential"))
 _CLUSTER = """
 cluster: differential
 nodes: {{n1: {{id: 1, host: 127.0.0.1, port: {port}, peer_port: {peer_port}, dir: {folder}}}}}
@@ -48,8 +47,6 @@ shards: {shards}
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    if (_NODES > 1 or _SHARDS > 1) and _SHARED_SERVERS.isdisjoint(getattr(item, "fixturenames", ())):
-        pytest.skip("its server is the same however many nodes and shards are asked for")
     reason = reason_against(f"{item.path.name}::{item.name}", _NODES, _SHARDS)
     if reason is not None:
         pytest.skip(reason)
