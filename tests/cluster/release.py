@@ -1,0 +1,62 @@
+"""The released version, taken from the git history and run uncompiled beside the present code."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node
+
+RELEASE = "da17fdfb69a5f5db5e767368b8f1a8bf087e1941"
+
+
+def extract_release(folder: Path) -> Path:
+    """Writes the release's sources into a folder. Skips the test in a copy without history, except in CI."""
+    command = ["git", "archive", RELEASE, "makoredis", "resp", "conf", "Makefile"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True)
+    if archive.returncode:
+        give_up = pytest.fail if os.environ.get("CI") else pytest.skip
+        give_up(f"the release is not in the git history (git fetch --unshallow): {archive.stderr.decode()}")
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    return folder
+
+
+def _python_in(tree: Path, *words: object) -> dict[str, Any]:
+    """Arguments for `subprocess` that run Python on the sources in a tree, whatever is installed."""
+    environment = {**os.environ, "PYTHONPATH": str(tree)}
+    return {"args": [sys.executable, "-u", *map(str, words)], "cwd": tree, "env": environment}
+
+
+def run_python(tree: Path, *words: object) -> str:
+    """The output of Python, run on the sources in a tree. It has to succeed."""
+    done = subprocess.run(**_python_in(tree, *words), capture_output=True, text=True, timeout=2 * WAIT_SECONDS)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+class UpgradableNode(Node):
+    """A node that runs the release or the present code, on the same files."""
+
+    release: Path | None = None
+    """The sources that the next start runs; None for the present code."""
+
+    def start(self, *options: str) -> Node:
+        if self.release is None:
+            return super().start(*options)
+        command = _python_in(self.release, "-m", "makoredis", "--config", self.config, "--node", self.name, *options)
+        with self.log_path.open("ab") as log:
+            self.process = subprocess.Popen(**command, stdout=log, stderr=log)
+        return self
+
+
+class UpgradableCluster(Cluster):
+    node_class = UpgradableNode
+
+    def use(self, release: Path | None) -> "UpgradableCluster":
+        """Chooses the sources that nodes run from their next start on; None for the present code."""
+        for node in self.nodes:
+            node.release = release
+        return self

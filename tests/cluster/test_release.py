@@ -1,0 +1,183 @@
+"""The two promises to users of the release: its data opens whole, and its interfaces keep working.
+
+The release itself writes the data and shows its interfaces, so nothing here is a recording that could be updated.
+"""
+
+import json
+import re
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.every_type import READS, differences, read_all, write_round
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node, wait_for
+from tests.cluster.release import UpgradableCluster, extract_release, run_python
+from tools.ports import free_ports
+
+DEPLOYMENTS = {"single-node": (1, 1), "three-replicas": (3, 1), "three-shards": (3, 3)}
+"""Nodes and shards."""
+ROUNDS = 4
+HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")
+"""INFO has these for the commands that a process happens to have run."""
+
+# Run in a tree: prints the options of every command, and the public names of `resp`.
+STATIC_INTERFACES = r"""
+import contextlib, importlib, io, pkgutil, re, sys
+import resp
+from makoredis.__main__ import main, makoctl
+
+def options(program, *words):
+    sys.argv[1:] = [*words, "--help"]
+    with contextlib.redirect_stdout(io.StringIO()) as text, contextlib.suppress(SystemExit):
+        program()
+    for option in re.findall(r"(?:^  |, )(--?[a-z][a-z-]*)", text.getvalue(), re.M):
+        print(program.__name__, *words, option)
+    return text.getvalue()
+
+for words in [], ["import"], ["export"], ["follow"]:
+    options(main, *words)
+for command in re.findall(r"^    ([a-z-]+)(?:  |$)", options(makoctl), re.M):
+    options(makoctl, command)
+for module in [resp, *(importlib.import_module(each.name) for each in pkgutil.iter_modules(resp.__path__, "resp."))]:
+    for name, value in vars(module).items():
+        if not name.startswith("_") and getattr(value, "__module__", "").startswith(module.__name__):
+            print(module.__name__, name)
+"""
+
+
+@dataclass
+class Released:
+    """What the release has left behind, and what it showed while it ran."""
+
+    cluster: UpgradableCluster
+    backup: Path
+    data: dict[object, Any]
+    interfaces: set[str]
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return extract_release(tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module", params=DEPLOYMENTS)
+def released(request: pytest.FixtureRequest, release: Path, tmp_path_factory: pytest.TempPathFactory) -> Released:
+    """Two rounds of writes are in checkpoints and two in the log; one replica missed the last. All nodes are killed."""
+    nodes, shards = DEPLOYMENTS[request.param]
+    folder = tmp_path_factory.mktemp(request.param)
+    cluster = UpgradableCluster(folder, nodes, shards=shards, disk_ballast_bytes=0)
+    for node, port in zip(cluster.nodes, free_ports(nodes)):
+        node.settings["http_port"] = port
+    cluster.write_config()
+    with cluster.use(release).start().wait_spread():
+        leader = cluster.leader()
+        for round in range(ROUNDS - 2):
+            write_round(leader, round)
+            for node in cluster.nodes:
+                with node.client() as client:
+                    assert client.save()
+        write_round(leader, ROUNDS - 2)
+        interfaces = interfaces_of(cluster, release)
+        for behind in cluster.followers(leader)[:1]:
+            behind.kill()
+        write_round(leader, ROUNDS - 1)
+        data = read_all(leader)
+        makoctl(release, leader, "backup", folder / "backup")
+    assert {reply for name, reply in data.items() if name[-1] == "TYPE"} == set(READS)
+    return Released(cluster.use(None), folder / "backup", data, interfaces)
+
+
+def makoctl(tree: Path, node: Node, *words: object) -> Any:
+    return json.loads(run_python(tree, "-m", "makoredis.admin.makoctl", "--json", "--port", node.port, *words))
+
+
+def key_paths(value: Any, path: str) -> Iterator[str]:
+    """The keys of a JSON value, at any depth."""
+    if isinstance(value, dict):
+        for key, inner in value.items():
+            yield f"{path}.{key}"
+            yield from key_paths(inner, f"{path}.{key}")
+    elif isinstance(value, list):
+        for inner in value:
+            yield from key_paths(inner, f"{path}[]")
+
+
+def fetch(node: Node, path: str) -> str:
+    """A page, which has to come with status 200."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://{node.host}:{node.settings['http_port']}{path}", timeout=WAIT_SECONDS) as response:
+        return response.read().decode()
+
+
+def interfaces_of(cluster: Cluster, tree: Path) -> set[str]:
+    """The names that programs rely on, over all nodes, since some depend on a node's role."""
+    names = set(key_paths(makoctl(tree, cluster.leader(), "status"), "makoctl status "))
+    for node in cluster.nodes:
+        with node.client() as client:
+            info = client.info("everything")
+            fields = {name: value for name, value in info.items() if not name.startswith(HISTORY_FIELDS)}
+            names.update(re.sub(r"(?<=peer)\d+", "N", name) for name in key_paths(fields, "INFO "))
+            names.update(f"parameter {name}" for name in client.config_get("*"))
+            names.update(f"command {name}" for name in client.command_list())
+        for path in ("/", "/live", "/ready"):
+            assert wait_for(lambda node=node, path=path: fetch(node, path), f"{path} is served")
+        names.update(key_paths(json.loads(fetch(node, "/status"))["status"], "/status "))
+        metrics = fetch(node, "/metrics")
+        names.update(re.findall(r"^# TYPE .*", metrics, re.M))
+        for metric, labels in re.findall(r"^(\w+)\{(.*)\}", metrics, re.M):
+            names.update(f"label {metric} {label}" for label in re.findall(r'(\w+)="', labels))
+    return names
+
+
+def assert_every_node_has(cluster: Cluster, expected: dict[object, Any]) -> None:
+    different = differences(expected, read_all(cluster.leader()))
+    assert not different, "\n".join(different[:20])
+    if len(cluster.nodes) > 1:
+        for node in cluster.nodes:
+            wait_for(lambda node=node: read_all(node, as_replica=True) == expected, f"{node.name} has all data")
+
+
+def test_directories_open_whole_and_interfaces_remain(released: Released) -> None:
+    with released.cluster.start() as cluster:
+        assert_every_node_has(cluster, released.data)
+
+        # The present code adds its own checkpoint and log to the release's.
+        write_round(cluster.wait_spread().leader(), ROUNDS)
+        for node in cluster.nodes:
+            with node.client() as client:
+                assert client.save()
+        write_round(cluster.leader(), ROUNDS + 1)
+        missing = sorted(released.interfaces - interfaces_of(cluster, ROOT))
+        assert not missing, "\n".join(missing)
+        expected = read_all(cluster.leader())
+        for node in cluster.nodes:
+            node.kill()
+        assert_every_node_has(cluster.start(), expected)
+
+
+def test_backups_restore_whole(released: Released, tmp_path: Path) -> None:
+    with Cluster(tmp_path, len(released.cluster.nodes), **released.cluster.settings).start() as cluster:
+        makoctl(ROOT, cluster[1], "check", released.backup)
+        makoctl(ROOT, cluster[1], "restore", released.backup)
+        assert_every_node_has(cluster, released.data)
+
+
+def test_options_and_the_resp_package_remain(release: Path) -> None:
+    released, present = (set(run_python(tree, "-c", STATIC_INTERFACES).splitlines()) for tree in (release, ROOT))
+    assert {"main --repair", "main follow --port", "makoctl restore --replace", "resp.replies Error"} <= released
+    assert not sorted(released - present)
+
+
+def test_make_targets_remain(release: Path) -> None:
+    released, present = (re.findall(r"^([a-z-]+):", (tree / "Makefile").read_text(), re.M) for tree in (release, ROOT))
+    assert "run" in released
+    assert not set(released) - set(present)
+
+
+@pytest.mark.parametrize("name", ["single.yml", "3replica.yml", "3shard.yml"])
+def test_configuration_files_remain_valid(release: Path, name: str) -> None:
+    assert "is valid" in run_python(ROOT, "-m", "makoredis", "--check-config", "--config", release / "conf" / name)
