@@ -60,8 +60,8 @@ LONG_FUNCTIONS = {
 
 _LEFT_UNDONE = re.compile(r"\b(TODO|FIXME|XXX)\b")
 
-CODE = ("makoredis", "resp")
-EVERYTHING = ("makoredis", "resp", "tests", "tools")
+CODE = ("makoredis", "makobench", "resp")
+EVERYTHING = ("makoredis", "makobench", "resp", "tests", "tools")
 
 
 def _files(*folders: str) -> list[Path]:
@@ -113,10 +113,11 @@ def test_imports_point_down() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_resp_knows_nothing_of_makoredis() -> None:
+@pytest.mark.parametrize("package", ["resp", "makobench"])
+def test_other_packages_know_nothing_of_makoredis(package: str) -> None:
     wrong = [
         f"{_name(path)}:{line}"
-        for path in _files("resp")
+        for path in _files(package)
         for line, module, _ in _imports(path)
         if module.split(".")[0] == "makoredis"
     ]
