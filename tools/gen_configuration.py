@@ -98,6 +98,7 @@ MEANINGS = {
     "protected-mode": "Without a password only clients of this machine are served.",
     "proto-max-bulk-len": "The longest argument, and how long APPEND, SETRANGE and the like may make a string.",
     "redis-version": "makoredis's own: which version of Redis `INFO`, `HELLO` and scripts name.",
+    "request-timeout-ms": "makoredis's own: how long a command, or a whole pipeline, waits for a missing leader.",
     "requirepass": "Password of the default user.",
     "set-max-intset-entries": _ENCODING,
     "set-max-listpack-entries": _ENCODING,

@@ -12,7 +12,7 @@ from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.txn.messages import Part, WatchedKey, Watermark
 
-PROTOCOL_VERSION = 6
+PROTOCOL_VERSION = 7
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
 LONG_BYTES = 8 * 1024 * 1024
 """A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""
@@ -82,6 +82,8 @@ class Forward(Wire, tag=3):
     of its own, and what a script calls is known to the leader alone."""
     waited_ms: int = 0
     """How long the client has been blocked by this request already, on leaders before."""
+    scripts: list[bytes] = field(default_factory=list)
+    """The texts of scripts that the commands call by SHA1, where the leader may lack them."""
 
 
 class Answers(Wire, tag=13):

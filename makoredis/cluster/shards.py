@@ -60,10 +60,6 @@ from makoredis.txn.pending import PendingTransaction
 from makoredis.txn.replica import Replica
 from makoredis.txn.requests import JointAnswers, RequestRecord
 
-GIVE_UP_AFTER_US = 30_000_000
-"""A transaction over several shards that has no outcome by then is answered with an error: about as long as a command
-for one shard is tried."""
-
 ANY_ATTEMPT = -1
 """Of a ticket whose answer is in the log: it is the same for all of them."""
 
@@ -123,7 +119,7 @@ class Shards:
         self.rng = rng
         self.knowledge = Knowledge(slots.shards)
         self.snapshot = Snapshot([Replica(shard, make_space()) for shard in slots.shards], self.knowledge)
-        self.coordinator = Coordinator(node, incarnation, self.knowledge, GIVE_UP_AFTER_US)
+        self.coordinator = Coordinator(node, incarnation, self.knowledge)
         self.replicas: dict[ShardId, ShardReplica] = {}
         self._everyone: list[ShardReplica] = []
         """The same for what is done in every turn: a list is gone over in a fraction of the time."""

@@ -66,6 +66,7 @@ class Config:
         self.is_protected_mode = table["protected-mode"] == "yes"
         self.tracking_keys_max = table.integer("tracking-table-max-keys")
         self.timeout_seconds = table.integer("timeout")
+        self.request_timeout_seconds = table.integer("request-timeout-ms") / 1000
         self.keepalive_seconds = table.integer("tcp-keepalive")
         self.maxmemory_bytes = table.integer("maxmemory")
         self.redis_version = table["redis-version"]

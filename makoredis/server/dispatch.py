@@ -16,6 +16,7 @@ from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.data.slots import slot_of
 from makoredis.server.commands.cluster import moved
+from makoredis.server.outage import OVERDUE
 from makoredis.server.request import ARGUMENTS_MANY, INTERNAL_ERROR, ForwardKind, Request
 from makoredis.server.routes import FLUSHES, NO_REPLY, OF_SCRIPT_CACHE, Route, Routes
 from makoredis.server.scripting import OUT_OF_MEMORY
@@ -224,9 +225,15 @@ class Dispatcher:
         server = self.server
         self._begun = None
         session.last_command = argv
+        is_overdue = session.overdue > 0
+        if is_overdue:
+            session.overdue -= 1
+            session.refresh_special()
         try:
             route = self.routes.find(argv)
             refusal = self._refusal(session, route, argv)
+            if refusal is None and is_overdue and server.lacks_leader(session, route, argv):
+                refusal = OVERDUE
         except ClientError as error:
             if argv[0].lower() in _OF_HTTP:
                 self._hang_up(session)

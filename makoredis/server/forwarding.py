@@ -10,9 +10,10 @@ Invariants:
 * A reply that was taken back becomes a request again; it is never shown.
 """
 
-from math import inf
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
 from makoredis.cluster.messages import (
     Answers,
@@ -33,8 +34,9 @@ from makoredis.data.access import Access
 from makoredis.server.divided import DividedTransaction
 from makoredis.server.equal_requests import sessions_at
 from makoredis.server.joint_forwards import JointForwards
+from makoredis.server.outage import blocking_seconds, may_write, timeout_error
 from makoredis.server.proxies import Proxies
-from makoredis.server.request import ANSWER_SECONDS_MAX, NO_LEADER, ForwardKind, Request
+from makoredis.server.request import ForwardKind, Request
 from makoredis.server.routes import Route
 from makoredis.server.session import Held, Session
 from makoredis.txn.gate import Gate
@@ -44,6 +46,8 @@ if TYPE_CHECKING:
 
 AHEAD_SECONDS_MAX = 5.0
 """So long after it was asked an answer waits for the nodes to have what it tells of."""
+SENT_SCRIPTS_MAX = 10_000
+"""Scripts that the leader is known to have. Beyond this they are forgotten, and EVALSHA carries the text."""
 
 
 class Forwarding:
@@ -67,6 +71,8 @@ class Forwarding:
         """The leader that this node knows does not lead: all is asked again at the next tick."""
         self._served_at = 0.0
         """When there was a leader last that knew of everything; monotonic seconds."""
+        self._sent_scripts: set[bytes] = set()
+        """The SHA1 of the scripts whose text the present leader was sent."""
         self._looked_to = 0
         """Up to here the log has been searched for answers."""
         self._ahead: list[tuple[int, int, bytes, int]] = []
@@ -135,6 +141,7 @@ class Forwarding:
         request.defines = defines
         request.guard_term = guard_term
         request.divided = divided
+        request.is_unsent = True
         self._wait(session, request, Gate(0))
         if self.is_in_touch():
             self._ask(session, request)
@@ -175,6 +182,7 @@ class Forwarding:
         if not leader:
             return
         self.forwarded_count += 1
+        request.is_unsent = False
         message = Forward(
             node.incarnation,
             session.id,
@@ -188,9 +196,30 @@ class Forwarding:
             term,
             b"" if session.user is None or session.user.is_unrestricted else session.user.permissions(),
             self._waited_ms(session, request),
+            self._scripts_for(request),
         )
         node.host.core.wake()  # the leader may be gone, and nobody have noticed
         self.send(NodeId(leader), message)
+
+    def _scripts_for(self, request: Request) -> list[bytes]:
+        """The scripts that a request calls by SHA1 and the present leader may lack. This node caches those that its
+        clients load, so they outlive the leader that they were loaded on."""
+        scripts, texts = self.server.scripting.engine.scripts, []
+        for argv in request.commands if request.kind in (ForwardKind.SINGLE, ForwardKind.TRANSACTION) else ():
+            name = self.server.routes.find_any_arity(argv).name
+            if name in ("EVALSHA", "EVALSHA_RO"):
+                script = scripts.find(argv[1])
+                if script is not None and script.sha not in self._sent_scripts:
+                    texts.append(script.body)
+            elif name == "SCRIPT|FLUSH" and [word.upper() for word in argv[2:]] in ([], [b"SYNC"], [b"ASYNC"]):
+                scripts.flush()
+            elif name in ("SCRIPT|LOAD", "EVAL", "EVAL_RO"):
+                if len(self._sent_scripts) >= SENT_SCRIPTS_MAX:
+                    self._sent_scripts.clear()
+                with suppress(ClientError):  # the leader reports it
+                    script = scripts.load(argv[2]) if name == "SCRIPT|LOAD" else scripts.evaluated(argv[1])
+                    self._sent_scripts.add(script.sha)
+        return texts
 
     def _waited_ms(self, session: Session, request: Request) -> int:
         """How much of a blocking request's time is over. It runs from when all before it is answered."""
@@ -240,9 +269,10 @@ class Forwarding:
         self.joint.tick()
         if self.waiting:
             self._find_leader()
-            if self._is_served():
+            is_served = self.is_served()
+            if is_served:
                 self._served_at = self.server.node.now()
-            self._give_up()
+            self._give_up(is_served)
         if self._is_refused:
             self._is_asking_anew = True
         if self.server.router is None:
@@ -259,26 +289,42 @@ class Forwarding:
                 self.send(peer, WhoLeads())
 
     def _ask_all(self) -> None:
+        self._sent_scripts.clear()
         self.joint.spread_all()
         for (session_id, _), (request, _) in list(self.waiting.items()):
             session = self.server.by_id.get(session_id)
             if session is not None:
                 self._ask(session, request)
 
-    def _is_served(self) -> bool:
+    def is_served(self) -> bool:
         """Whether the leader is there and knows of everything: however long it takes, it will answer."""
         node, leader = self.server.node, NodeId(self.leadership()[0])
         return self.is_in_touch() and (leader == node.settings.id or node.is_connected(leader))
 
-    def _give_up(self) -> None:
-        latest = self.server.node.now() - ANSWER_SECONDS_MAX
-        if self._served_at > latest:
-            latest = -inf
+    def _give_up(self, is_served: bool) -> None:
+        now = self.server.node.now()
         for (session_id, sequence), (request, _) in list(self.waiting.items()):
-            if request.unblocked:
+            if not is_served and self._is_over(request, now):
+                self.server.by_id[session_id].note_timeout()
+                is_unknown = not request.is_unsent and self._may_write(request)
+                self._answered(session_id, sequence, request.failed(timeout_error(may_have_effect=is_unknown)), 0)
+            elif request.unblocked:
                 self._unblock(session_id, request)
-            elif request.asked_at <= latest and not request.may_block:
-                self._answered(session_id, sequence, request.failed(NO_LEADER), 0)
+
+    def _is_over(self, request: Request, now: float) -> bool:
+        """Whether a request has waited long enough for a missing leader."""
+        server, argv = self.server, request.commands[0] if request.may_block else []
+        unserved = now - max(request.asked_at, self._served_at)
+        own = blocking_seconds(server.routes.find(argv).row, argv) if argv else None
+        if own is None:
+            return unserved >= server.config.request_timeout_seconds
+        is_due = bool(request.unblocked) or 0 < own <= now - request.asked_at
+        return is_due and unserved >= min(server.failover_seconds(), server.config.request_timeout_seconds)
+
+    def _may_write(self, request: Request) -> bool:
+        if request.kind in (ForwardKind.WATCH, ForwardKind.UNWATCH):
+            return False
+        return any(may_write(self.server.routes.find_any_arity(argv).row) for argv in request.commands)
 
     def _is_ahead(self, session_id: int, sequence: int, index: int) -> bool:
         """Whether an answer tells of functions or indexes that are not here yet, or not on other nodes.

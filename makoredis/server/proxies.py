@@ -244,6 +244,8 @@ class Proxies:
         try:
             session.user = server.acl.user_elsewhere(message.user) if message.user else None
             session.refresh_special()
+            for text in message.scripts:
+                server.scripting.engine.scripts.evaluated(text)
             self._dispatch(session, message)
         except ClientError as error:
             self._fail(session, message, server.error_reply(error))

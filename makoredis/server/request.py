@@ -7,11 +7,8 @@ from makoredis.base.record import Wire
 from resp.encode import encode
 from resp.replies import Error
 
-ANSWER_SECONDS_MAX = 30.0
-"""After this long without an answer from a leader a request is answered with an error."""
 ARGUMENTS_MANY = 1000
 """With more a request may take long, whatever it is about (`Keyspace.begins_long`)."""
-NO_LEADER = Error(b"CLUSTERDOWN no leader answered in time; whether the command took place is not known")
 INTERNAL_ERROR = Error(b"ERR internal error, see the server's log")
 """To a request that ran into a fault of ours."""
 
@@ -56,6 +53,8 @@ class Request(Wire, frozen=False):
     """A `DividedTransaction`, which makes the client's reply of the leader's; None: that is the client's."""
     unblocked: str = ""
     """`TIMEOUT` or `ERROR`, once CLIENT UNBLOCK has said so."""
+    is_unsent: bool = False
+    """Whether no leader can have seen it."""
 
     @property
     def reply_count(self) -> int:

@@ -32,6 +32,7 @@ from makoredis.server.listeners import Listeners
 from makoredis.server.long_requests import LongRequests
 from makoredis.server.memory import MemoryMeter
 from makoredis.server.monitors import Monitors
+from makoredis.server.outage import FAILOVER_ELECTIONS
 from makoredis.server.oversize import Oversize
 from makoredis.server.pause import Pause
 from makoredis.server.pubsub import PubSub
@@ -43,6 +44,7 @@ from makoredis.server.routes import Route, Routes
 from makoredis.server.scripting import NO_REPLICAS, OUT_OF_MEMORY, Scripting
 from makoredis.server.series import SeriesRunner
 from makoredis.server.session import Session
+from makoredis.server.shards.keys import names_of
 from makoredis.server.shards.router import Router
 from makoredis.server.slowlog import SlowLog
 from makoredis.server.stats import Stats
@@ -266,6 +268,18 @@ class Server:
         """Whether fewer replicas are alive than `min-replicas-to-write` asks for; only the leader knows."""
         return self.replicas_min > 0 and not self._is_written_elsewhere() and live_peers(self) < self.replicas_min
 
+    def lacks_leader(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Whether a command would have to wait for a leader that does not answer."""
+        if not route.is_data or route.row.group == "connection":
+            return False
+        if self.router is not None and self.router.takes(route):
+            return self.router.lacks_leader(names_of(route, argv, session.database, self.config.databases))
+        return self.node.is_replicated and not self.forwarding.is_served()
+
+    def failover_seconds(self) -> float:
+        """See `FAILOVER_ELECTIONS`."""
+        return FAILOVER_ELECTIONS * self.node.settings.election_ticks * self.node.settings.tick_seconds
+
     def _writes_here(self) -> bool:
         """Whether what a client of this node writes goes to this node's disk. Of several shards each leader says it."""
         return self.node.shards is None and not self._is_written_elsewhere()
@@ -403,6 +417,8 @@ class Server:
             thresholds_us.append(1000 * self.latency.threshold_ms - 1)  # what takes exactly as long counts
         self.slow_seconds = min([*thresholds_us, LATE_US]) / 1e6
         self.replicas_min = self.config.table.integer("min-replicas-to-write")
+        if self.router is not None:
+            self.router.requests.configure()
         self.eviction.configure()
         self.pubsub.interests.changed.add(OWN_EVENTS)
         self.refresh_notifications()

@@ -99,6 +99,7 @@ class Session:
         "no_touch",
         "out",
         "out_gate",
+        "overdue",
         "own_messages",
         "parser",
         "patterns",
@@ -225,6 +226,8 @@ class Session:
         self.backlog: deque[list[bytes]] = deque()
         self.backlog_bytes = 0
         """About how large that is; counted while the session is blocked."""
+        self.overdue = 0
+        """How many of its next commands do not wait for a missing leader (`makoredis.server.outage`)."""
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
         self.close_after_reply = False
@@ -244,6 +247,11 @@ class Session:
         """To be called after any change of what decides about the fast path."""
         self.is_special = self.is_occupied() or self.has_modes() or self.is_restricted()
 
+    def note_timeout(self) -> None:
+        """A request has waited too long for a leader; so have the commands that were sent behind it."""
+        self.overdue = len(self.backlog)
+        self.refresh_special()
+
     def is_occupied(self) -> bool:
         """Whether its next request is not simply run and answered, whatever its user may do."""
         return (
@@ -253,6 +261,7 @@ class Session:
             or bool(self.reply_mode)
             or self.blocked is not None
             or self.close_after_reply
+            or self.overdue > 0
             or self.subscription_count() > 0
         )
 

@@ -143,7 +143,8 @@ class Workload(Threads):
                 time.sleep(0.05)
             except redis.ResponseError as error:
                 self.count(str(error)[:60], is_error=True)
-                if not str(error).startswith(("CLUSTERDOWN", "STALE", "no leader", "the shards", "this replica")):
+                expected = ("CLUSTERDOWN", "UNKNOWN", "STALE", "no leader", "the shards", "this replica")
+                if not str(error).startswith(expected):
                     with self._lock:
                         self.wrong.append(f"{node}: {error}")
                     return

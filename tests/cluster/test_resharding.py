@@ -99,7 +99,7 @@ class Load(Threads):
             except (redis.ConnectionError, redis.TimeoutError, redis.WatchError):
                 time.sleep(0.05)  # its node was killed
             except redis.ResponseError as error:
-                if not str(error).startswith(("CLUSTERDOWN", "STALE")):
+                if not str(error).startswith(("CLUSTERDOWN", "UNKNOWN", "STALE")):
                     self.wrong.append(str(error))
                     return
             finally:

@@ -156,7 +156,7 @@ class Direct:
                 self.router.requests.coordinate_batch(session, held, shards)
                 return len(batch)
             if participant is None:
-                self.router.requests.ask_batch(session, self._hold(session, batch, shard), shard)
+                self.router.requests.ask_batch(session, self._hold(session, batch, shard), shard, is_unsent=True)
                 return len(batch)
         if participant is None:
             return 0  # the client is to be told where to go

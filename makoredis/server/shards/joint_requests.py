@@ -17,7 +17,8 @@ from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.messages import Circumstances, SeriesSubmitted
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
 from makoredis.server.equal_requests import MESSAGE_COMMANDS_MAX, Series, request_of
-from makoredis.server.request import INTERNAL_ERROR, NO_LEADER, ForwardKind
+from makoredis.server.outage import UNKNOWN_OUTCOME
+from makoredis.server.request import INTERNAL_ERROR, ForwardKind
 from makoredis.server.routes import Route
 from makoredis.server.session import SEVERAL_SHARDS, Held, Session, Work
 from makoredis.server.shards.accounts import NULLS, series_answered
@@ -352,7 +353,7 @@ class JointRequests:
                 transaction.answer(following, result.ts)
         elif result.verdict is Verdict.UNKNOWN:
             for transaction in transactions:
-                transaction.fail(NO_LEADER)
+                transaction.fail(UNKNOWN_OUTCOME)
         else:
             blocked = {lock.key for lock in result.blocked if lock.key is not None}
             self._commands_max = max(self._commands_max // 2, FEWEST_COMMANDS)

@@ -13,7 +13,8 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import wire_encode
 from makoredis.cluster.messages import Submit
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
-from makoredis.server.request import ANSWER_SECONDS_MAX, NO_LEADER, Request
+from makoredis.server.outage import UNKNOWN_OUTCOME, timeout_error
+from makoredis.server.request import Request
 from makoredis.server.session import Held, Session
 from makoredis.server.shards.accounts import Accounts
 from makoredis.server.shards.bundles import Bundle, Bundles
@@ -78,6 +79,8 @@ class Outstanding:
         """How often it was asked. Answers to earlier attempts come too late: this one may already be under way, and
         must not be executed behind the client's next request."""
         self.again: Again | None = None
+        self.is_unsent = False
+        """Whether no leader can have seen it."""
 
 
 class Requests:
@@ -96,6 +99,11 @@ class Requests:
         self._expected: dict[int, list[bytes]] = {}
         """By session, if what it waits for has several answers: see `expect`."""
         self._later: list[tuple[Session, Again]] = []
+        self.configure()
+
+    def configure(self) -> None:
+        """Applies `request-timeout-ms` to transactions over several shards."""
+        self.shards.coordinator.give_up_after_us = int(self.server.config.request_timeout_seconds * 1e6)
 
     def is_asking(self) -> bool:
         """Whether a client waits for an answer."""
@@ -114,13 +122,15 @@ class Requests:
     ) -> None:
         """Has one shard do its part as a transaction of its own."""
         outstanding = self._hold(session, held)
-        outstanding.again = again
+        outstanding.again, outstanding.is_unsent = again, True
         outstanding.shard, outstanding.part, outstanding.on_answer = shard, part, on_answer
         self._send(outstanding)
 
-    def ask_batch(self, session: Session, held: Held, shard: int) -> None:
+    def ask_batch(self, session: Session, held: Held, shard: int, *, is_unsent: bool = False) -> None:
         """Has one shard run the commands of a request that has its place among the session's replies."""
-        self._send(self.await_batch(session, held, shard, self.server.node.now()))
+        outstanding = self.await_batch(session, held, shard, self.server.node.now())
+        outstanding.is_unsent = is_unsent
+        self._send(outstanding)
 
     def await_batch(self, session: Session, held: Held, shard: int, since: float) -> Outstanding:
         """Waits for the answer to such a request, without asking."""
@@ -294,7 +304,7 @@ class Requests:
             self.server.forwarding.forwarded_count += 1
         else:
             return
-        outstanding.asked, outstanding.attempt = (leader, term), attempt
+        outstanding.asked, outstanding.attempt, outstanding.is_unsent = (leader, term), attempt, False
 
     # -- answers
 
@@ -359,7 +369,7 @@ class Requests:
         elif result.verdict is Verdict.MOVED:
             self._send_on(outstanding, result.results.values())
         elif result.verdict is Verdict.UNKNOWN:
-            self._fail(outstanding, NO_LEADER)
+            self._fail(outstanding, UNKNOWN_OUTCOME)
         elif result.verdict is Verdict.NOT_DONE:
             self._fail(outstanding, self._not_done())
         else:
@@ -391,8 +401,20 @@ class Requests:
             reason = "the shards' leaders did not agree in time"
         return Error(f"CLUSTERDOWN {reason}; the command did not take place".encode())
 
+    def give_up(self, session: Session) -> None:
+        """Stops waiting for the request that blocks a session."""
+        outstanding = self.waiting.pop((session.id, session.sequence), None)
+        if outstanding is not None:
+            self._time_out(outstanding)
+
+    def _time_out(self, outstanding: Outstanding) -> None:
+        part = outstanding.part
+        may_write = part is None or part is WAS_IT_EXECUTED or any(lock.is_exclusive for lock in part.locks)
+        self._fail(outstanding, timeout_error(may_have_effect=may_write and not outstanding.is_unsent))
+
     def _fail(self, outstanding: Outstanding, error: Error) -> None:
         session, data = outstanding.session, encode(error, outstanding.session.protocol)
+        session.note_timeout()
         if outstanding.held is not None:
             request = outstanding.held.requests[0]
             assert request is not None
@@ -475,7 +497,7 @@ class Requests:
             if session.closed_reason is None:
                 again()
         now = self.server.node.now()
-        latest = now - ANSWER_SECONDS_MAX
+        latest = now - self.server.config.request_timeout_seconds
         self.joint.tick(latest)
         for key, outstanding in list(self.waiting.items()):
             if outstanding.part is None:
@@ -484,7 +506,7 @@ class Requests:
                 outstanding.since = now  # however long it takes, it will answer
             elif outstanding.since <= latest:
                 del self.waiting[key]
-                self._fail(outstanding, NO_LEADER)
+                self._time_out(outstanding)
             elif outstanding.asked is None:
                 self._send(outstanding)
 

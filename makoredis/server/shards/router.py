@@ -88,6 +88,11 @@ class Router:
         """Whether a command is about keys."""
         return self.reaches[route.name] is not Reach.ELSEWHERE
 
+    def lacks_leader(self, names: list[Name]) -> bool:
+        """Whether a shard of these keys, or without keys any shard, has no leader that answers."""
+        silent = self.shards.leaders.silent()
+        return any(shard in silent for shard in divide(self.slots, names)) if names else bool(silent)
+
     def has_more(self, session: Session) -> bool:
         """Whether something is to be done for a client that has shut down its side, other than to wait for keys."""
         if session.blocked is None and session.held:

@@ -15,6 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from makoredis.data.values import List, SortedSet, Stream
+from makoredis.server.outage import blocking_seconds
 from makoredis.server.routes import Route
 from makoredis.server.shards.borrowing import Values
 from makoredis.server.shards.job import Job
@@ -64,6 +65,7 @@ class Waiter:
     """In its last try."""
     is_trying: bool = False
     is_woken: bool = False
+    began: float = 0.0
     tried_at: float = 0.0
     micros: int = 0
     """That all tries took."""
@@ -91,6 +93,7 @@ class Waiting:
     def start(self, session: "Session", route: Route, argv: list[bytes]) -> None:
         """Tries a request; it waits if it has to."""
         waiter = Waiter(session, route, argv, argv, is_silent=session.reply_mode in ("off", "skip"))
+        waiter.began = self.server.node.now()
         keys = [argv[at] for at, spec in route.row.key_positions(argv) if "INSERT" not in spec.flags]
         waiter.names = [(session.database, key) for key in dict.fromkeys(keys)]
         waiter.is_caching = session.tracking is not None and session.tracking.is_caching
@@ -252,7 +255,9 @@ class Waiting:
     def tick(self) -> None:
         """Ends what has waited long enough, and tries again what may have been missed."""
         for waiter in list(self.waiters.values()):
-            if 0 < waiter.deadline_ms <= self.server.now_ms:
+            if waiter.is_trying and self._has_timed_out(waiter):
+                self.router.requests.give_up(waiter.session)
+            elif 0 < waiter.deadline_ms <= self.server.now_ms:
                 if not waiter.has_looked and not waiter.is_trying:  # there may be enough for all
                     self._try_again(waiter)
                 if waiter.session.id in self.waiters:
@@ -262,6 +267,13 @@ class Waiting:
         for waiter in [waiter for group, line in lines for waiter in self._whose_turn(group, line)]:
             if not waiter.is_trying and waiter.tried_at < long_ago and waiter.session.id in self.waiters:
                 self._try_again(waiter)
+
+    def _has_timed_out(self, waiter: Waiter) -> bool:
+        """Whether a try outlasts the command's own timeout because a leader is missing."""
+        now, own = self.server.node.now(), blocking_seconds(waiter.route.row, waiter.asked)
+        is_due = waiter.ends_with is not None or (own is not None and 0 < own <= now - waiter.began)
+        is_long = now - waiter.tried_at >= self.server.failover_seconds()
+        return is_due and is_long and self.router.lacks_leader(waiter.names)
 
     def next_deadline_ms(self) -> int | None:
         """When somebody's time is over."""

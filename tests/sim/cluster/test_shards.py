@@ -203,7 +203,7 @@ def test_each_script_of_a_pipeline_is_answered_when_nobody_leads() -> None:
     world.run(40_000)
     replies = client.replies.split(b"\r\n")
     assert len(replies) == 5 and replies[3] == b"+PONG"
-    assert all(reply.startswith(b"-CLUSTERDOWN") for reply in replies[:3])
+    assert all(reply.startswith(b"-UNKNOWN") for reply in replies[:3])
 
 
 @pytest.mark.parametrize("tracks", [[b"ON"], [b"ON", b"OPTIN"]])

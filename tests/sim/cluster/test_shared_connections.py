@@ -2,7 +2,6 @@
 
 import pytest
 
-from makoredis.cluster import shards
 from makoredis.cluster.full_disk import DISK_FULL_TEXT
 from makoredis.server.shards import pipelines
 from tests.sim.cluster.spread import SpreadWorld, replies
@@ -89,9 +88,9 @@ def test_a_transaction_that_is_refused_publishes_nothing(world: SpreadWorld, key
     assert [message[2] for message in replies(listener)[1:]] == ["kept"]
 
 
-def test_when_shards_are_down_each_request_has_its_reply(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shards, "GIVE_UP_AFTER_US", 500_000)
+def test_when_shards_are_down_each_request_has_its_reply() -> None:
     world = SpreadWorld()
+    assert world.ask(1, "CONFIG SET request-timeout-ms 500") == "OK"
     world.isolate(world.node(1))
     answers = said(world, *TRANSFER, "MGET a c", "PING", milliseconds=3000)
     assert answers == ["OK", "QUEUED", "QUEUED", "CLUSTERDOWN", "CLUSTERDOWN", "PONG"]

@@ -1,0 +1,57 @@
+"""What a client is told when no leader answers, and after how long.
+
+Client libraries retry `CLUSTERDOWN` and `TRYAGAIN` by themselves, so those prefixes are for commands that certainly had
+no effect. A write that a leader may have executed gets `UNKNOWN`, which no library retries.
+
+A request waits for `request-timeout-ms`. When it gives up, the commands that the client has already sent behind it are
+*overdue*: they are refused at once while their leader is missing, so a pipeline waits once.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from makoredis.base.errors import ClientError
+from makoredis.commands.table import CommandRow
+from resp.numbers import parse_double, parse_integer
+from resp.replies import Error
+
+_NOT_EXECUTED: Final = "CLUSTERDOWN no leader answered in time; the command did not take place"
+NOT_EXECUTED: Final = Error(_NOT_EXECUTED.encode())
+OVERDUE: Final = ClientError(_NOT_EXECUTED)
+UNKNOWN_OUTCOME: Final = Error(b"UNKNOWN no leader answered in time; the command may or may not have taken effect")
+
+FAILOVER_ELECTIONS: Final = 4
+"""A blocking command outlasts its own timeout until its leader has been missing for this many election timeouts, so
+that an ordinary failover causes no error."""
+
+
+def timeout_error(*, may_have_effect: bool) -> Error:
+    """The reply to a request that no leader has answered."""
+    return UNKNOWN_OUTCOME if may_have_effect else NOT_EXECUTED
+
+
+def may_write(row: CommandRow) -> bool:
+    """Whether running a command twice can differ from running it once."""
+    return "readonly" not in row.flags and row.group != "connection"
+
+
+def blocking_seconds(row: CommandRow, argv: Sequence[bytes]) -> float | None:
+    """The timeout of a blocking command; 0 if it waits for ever. None if it does not block, or the timeout is bad."""
+    if "blocking" not in row.flags:
+        return None
+    if row.group == "stream":
+        seconds = _block_option(argv, 4 if row.name == "XREADGROUP" and argv[1].upper() == b"GROUP" else 1)
+    else:
+        seconds = parse_double(argv[1] if row.name in ("BLMPOP", "BZMPOP") else argv[-1])
+    return seconds if seconds is not None and seconds >= 0 else None
+
+
+def _block_option(argv: Sequence[bytes], first: int) -> float | None:
+    for at in range(first, len(argv) - 1):
+        word = argv[at].upper()
+        if word == b"STREAMS":
+            break
+        if word == b"BLOCK":
+            milliseconds = parse_integer(argv[at + 1])
+            return None if milliseconds is None else milliseconds / 1000
+    return None

@@ -1,0 +1,129 @@
+"""Errors and timeouts while no leader answers, with one shard and with three."""
+
+import hashlib
+
+import pytest
+
+from tests.sim.cluster.node import SimulatedNode
+from tests.sim.cluster.shards_node import Client, ShardsProcess, ShardsWorld
+from tests.sim.cluster.spread import replies
+
+
+class OneShardProcess(ShardsProcess):
+    node_class = SimulatedNode
+    own_settings = {}  # noqa: RUF012
+
+
+class OneShardWorld(ShardsWorld):
+    process_class = OneShardProcess
+
+
+@pytest.fixture(params=[OneShardWorld, ShardsWorld], ids=["one shard", "three shards"])
+def world(request):
+    return request.param()
+
+
+def leader_of(world, key):
+    for process in world.processes.values():
+        shards = process.node.shards
+        if (process.node.host if shards is None else shards.replicas[shards.slots.shard_of(key)]).is_leader:
+            return process
+    raise AssertionError("no leader")
+
+
+def follower_of(world, key):
+    return next(each for each in world.processes.values() if each is not leader_of(world, key))
+
+
+def say(client, *commands):
+    client.say(*[[word.encode() for word in (each.split() if isinstance(each, str) else each)] for each in commands])
+
+
+def prefixes(client):
+    return [str(reply).split()[0] for reply in replies(client)]
+
+
+def test_a_write_that_may_have_happened_gets_a_prefix_that_clients_do_not_retry(world):
+    leader = leader_of(world, b"k")
+    followers = [each for each in world.processes.values() if each is not leader]
+    client = Client(leader)
+    for follower in followers:
+        follower.pause()
+    say(client, "INCR k")
+    world.run(33_000)
+    assert prefixes(client) == ["UNKNOWN"]
+    for follower in followers:
+        follower.resume()
+    world.run(5000)
+    say(client, "GET k")
+    world.run(1000)
+    assert replies(client)[1] in ("1", None)
+
+
+@pytest.mark.parametrize("command", ["INCR k", "GET k", "MSET a 1 b 2 c 3", "XREAD STREAMS k 0"])
+def test_what_no_leader_has_seen_gets_clusterdown(world, command):
+    process = follower_of(world, b"k")
+    client = Client(process)
+    say(client, "CONFIG SET request-timeout-ms 2000")
+    world.isolate(process)
+    world.run(4000)
+    say(client, command)
+    world.run(1800)
+    assert prefixes(client) == ["OK"]
+    world.run(500)
+    assert prefixes(client) == ["OK", "CLUSTERDOWN"]
+
+
+def test_a_pipeline_waits_once(world):
+    process = follower_of(world, b"k")
+    client = Client(process)
+    world.isolate(process)
+    world.run(4000)
+    commands = ["INCR k", "DBSIZE", "BLPOP q 1", "PUBLISH c m", "MULTI", "INCR k", "EXEC", *["GET k"] * 300, "PING"]
+    say(client, *commands)
+    world.run(34_000)
+    found = prefixes(client)
+    assert len(found) == len(commands) and found[-1] == "PONG"
+    assert set(found[:4] + found[7:-1]) == {"CLUSTERDOWN"}
+    assert found[6] in ("CLUSTERDOWN", "EXECABORT")
+    world.isolated = None
+    world.run(4000)
+    say(client, "INCR k")
+    world.run(1000)
+    assert replies(client)[-1] == 1
+
+
+@pytest.mark.parametrize("command", ["BLPOP k 1", "BLMPOP 1 1 k LEFT", "XREAD BLOCK 1000 STREAMS k $", "BLPOP a b 1"])
+def test_a_blocking_command_ends_with_its_own_timeout(world, command):
+    process = follower_of(world, b"k")
+    client = Client(process)
+    world.isolate(process)
+    world.run(4000)
+    say(client, command)
+    world.run(2200)
+    assert prefixes(client) in (["CLUSTERDOWN"], ["UNKNOWN"])
+
+
+def test_a_failover_is_no_error_for_a_blocking_command(world):
+    leader = leader_of(world, b"k")
+    client = Client(follower_of(world, b"k"))
+    world.isolate(leader)
+    say(client, "BLPOP k 0.1")
+    world.run(3000)
+    assert replies(client) == [None]
+
+
+@pytest.mark.parametrize("how", ["SCRIPT LOAD", "EVAL"])
+@pytest.mark.parametrize("node", [0, 1])
+def test_a_loaded_script_outlives_the_leader(world, how, node):
+    debit = "return redis.call('DECRBY', KEYS[1], ARGV[1])"
+    sha = hashlib.sha1(debit.encode()).hexdigest()
+    leader = leader_of(world, b"k")
+    client = Client([each for each in world.processes.values() if each is not leader][node])
+    say(client, ["SCRIPT", "LOAD", debit] if how == "SCRIPT LOAD" else ["EVAL", debit, "1", "k", "0"])
+    world.run(500)
+    world.isolate(leader)
+    world.run(4000)
+    say(client, "MULTI", f"EVALSHA {sha} 1 k 5", "INCRBY {k}2 5", "EXEC")
+    world.run(1000)
+    assert replies(client)[-1] == [-5, 5]
