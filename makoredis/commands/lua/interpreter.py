@@ -121,7 +121,7 @@ class _Bridge:
         return {
             b"call": self.call,
             b"call_kept": self.call_kept,
-            b"may_run": self.may_run,
+            b"may_run_kept": self.may_run_kept,
             b"log": self.log,
             b"is_interrupted": self.is_interrupted,
             b"interrupted_at": self.interrupted_at,
@@ -175,7 +175,8 @@ class _Bridge:
         arguments, self.kept = self.kept, []
         return self.call(*arguments)
 
-    def may_run(self, *arguments: Any) -> Any:
+    def may_run_kept(self) -> Any:
+        arguments, self.kept = self.kept, []
         texts = _as_arguments(arguments)
         if texts is None:
             return _NOT_TEXT

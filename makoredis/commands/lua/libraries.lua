@@ -38,14 +38,18 @@ local function check_pattern(...)
   if type(text) ~= "string" or type(pattern) ~= "string" then
     local count = select("#", ...)
     check_string(text, 1, count)
-    check_string(pattern, 2, count)
-  elseif #pattern > REPETITIONS_MAX and select(2, gsub(pattern, "[*+?%-]", "")) > REPETITIONS_MAX then
+    pattern = check_string(pattern, 2, count)
+  end
+  if #pattern > REPETITIONS_MAX and select(2, gsub(pattern, "[*+?%-]", "")) > REPETITIONS_MAX then
     fail("pattern too complex")
   end
 end
 
 function string.find(...)
-  check_pattern(...)
+  local text, pattern, _, is_plain = ...
+  if not (is_plain and type(text) == "string" and type(pattern) == "string") then
+    check_pattern(...)
+  end
   return find(...)
 end
 
@@ -58,6 +62,8 @@ function string.gmatch(...)
   check_pattern(...)
   return gmatch(...)
 end
+
+string.gfind = string.gmatch
 
 function string.gsub(...)
   check_pattern(...)

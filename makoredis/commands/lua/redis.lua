@@ -59,13 +59,17 @@ local api = {
   REDIS_VERSION = core.version, REDIS_VERSION_NUM = core.version_number,
 }
 
--- A command with many arguments gives them in pieces, before it is called.
-local function call_with_many(...)
+-- Gives a command's arguments in pieces: a Python function must not be called with thousands of them.
+local function keep_arguments(...)
   local arguments, count = { ... }, select("#", ...)
   for first = 1, count, GIVEN_TOKENS do
     local last = first + GIVEN_TOKENS - 1
     host.keep(first == 1, unpack(arguments, first, last < count and last or count))
   end
+end
+
+local function call_with_many(...)
+  keep_arguments(...)
   return host.call_kept()
 end
 
@@ -91,7 +95,9 @@ end
 
 function api.acl_check_cmd(...)
   check_memory()
-  local answer, kind = host.may_run(...)
+  host.keep(true)
+  keep_arguments(...)
+  local answer, kind = host.may_run_kept()
   if kind then
     receive_or_raise(answer, kind)
   end

@@ -1,5 +1,6 @@
 """Attempts to get out of the sandbox, or to leave something behind for the next script."""
 
+import re
 import struct
 from collections.abc import Sequence
 
@@ -171,3 +172,82 @@ def test_header_of_compiled_code() -> None:
     """The layout that `tailcalls` reads is the one of this Lua."""
     dumped = lua51.LuaRuntime(encoding=None).eval(b"string.dump(function() end)")
     assert dumped[:12] == b"\x1bLua" + struct.pack("8B", 0x51, 0, 1, 4, 8, 4, 8, 0)
+
+
+@pytest.mark.parametrize("name", ["find", "match", "gmatch", "gfind", "gsub"])
+@pytest.mark.parametrize("call", ["string.{}(('a'):rep(300000), ", "string.{}(1, ", "('a'):{}("])
+def test_no_pattern_overflows_the_c_stack(interpreter: Interpreter, name: str, call: str) -> None:
+    source = f"local found = {call.format(name)}('a*'):rep(300000), 1) return type(found) == 'function' and found()"
+    assert run(interpreter, source) == Error(b"ERR user_script:1: pattern too complex script: sha, on @user_script:1.")
+
+
+def test_gfind_is_gmatch(interpreter: Interpreter) -> None:
+    assert run(interpreter, "return string.gfind('ab 12', '%d+')()") == b"12"
+
+
+def test_a_plain_search_has_no_pattern(interpreter: Interpreter) -> None:
+    assert run(interpreter, "return {string.find('a' .. ('-'):rep(20000), ('-'):rep(20000), 1, true)}") == [2, 20001]
+
+
+UNGUARDED = """
+assert error gcinfo ipairs rawequal select tonumber tostring type coroutine.running coroutine.status coroutine.yield
+string.byte string.char string.dump string.format string.len string.lower string.reverse string.sub string.upper
+table.concat table.foreach table.foreachi table.getn table.maxn table.remove table.setn table.sort
+"""
+"""Beside those of `math`. None recurses in C on its input, except `table.sort` to a logarithmic depth."""
+
+
+def test_every_function_of_c_in_reach_is_known_to_be_safe(interpreter: Interpreter) -> None:
+    """A guarded function must not be in reach under a second name. `string.dump` refuses the functions of C."""
+    source = """
+    local found = {}
+    local function note(name, value)
+      if type(value) == 'function' and not pcall(string.dump, value) then found[#found + 1] = name end
+    end
+    for name, value in pairs(_G) do
+      note(name, value)
+      if type(value) == 'table' and name ~= '_G' and name ~= 'math' then
+        for field, each in pairs(value) do note(name .. '.' .. field, each) end
+      end
+    end
+    return found
+    """
+    assert sorted(run(interpreter, source)) == sorted(UNGUARDED.encode().split())
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "local function f() return (string.gsub('x', 'x', f)) end f()",
+        "local s, p = ('a'):rep(9999), ('a?'):rep(9999) local function f() s:find(p) s:gsub('^a', f) end f()",
+        "local function f() coroutine.wrap(f)() end f()",
+        "local c = {} for i = 1, 999 do c[i] = coroutine.wrap(function() c[i + 1]() end) end c[1]()",
+        "local function f() table.sort({1, 2, 3}, f) end f()",
+        "local function f() table.foreach({1}, f) end f()",
+        "tostring(setmetatable({}, {__tostring = tostring}))",
+        "return setmetatable({}, {__index = function(t, k) return t[k] end}).x",
+        "assert(loadstring('return ' .. ('{'):rep(300000)))",
+        "assert(loadstring(('a,'):rep(300000) .. 'a = 1'))",
+        "string.find('a', ('()'):rep(300000))",
+        "cjson.decode_max_depth(1e9) cjson.decode(('['):rep(300000))",
+        "cmsgpack.unpack(('\\145'):rep(300000))",
+    ],
+)
+def test_deep_recursion_is_an_error_of_the_script(interpreter: Interpreter, source: str) -> None:
+    reply = run(interpreter, source)
+    assert isinstance(reply, Error) and re.search(rb"overflow|too many|more than", reply.text), reply
+
+
+@pytest.mark.parametrize("count", [1, 7999, 9999, 10000, 10001, 10002, 12000])
+def test_any_number_of_arguments_reaches_the_host(interpreter: Interpreter, count: int) -> None:
+    """From 10,000 on, a place on the stack that is counted from its top is one of Lua's pseudo-indices."""
+    source = f"""
+    local function grow(...)
+      local count = select('#', ...)
+      if count + 10 <= {count} then return grow(1, 1, 1, 1, 1, 1, 1, 1, 1, 1, ...) end
+      if count < {count} then return grow(1, ...) end
+      return {{#redis.call(...), redis.acl_check_cmd(...)}}
+    end
+    return grow()
+    """
+    assert run(interpreter, source) == [count, 1]
