@@ -157,6 +157,8 @@ class Executor:
         notices, messages = access.notices, access.messages
         if self.announces or notices or messages:
             turn.announcements.append(self._announcement(access, effects))
+        elif request is not None or joint is not None:
+            notices, messages = [], []  # the record must not share the lists that the next transaction fills
         if not self.is_durable:
             if not self.is_all_dirty:
                 self._mark_dirty(effects)

@@ -60,3 +60,13 @@ def test_a_message_is_heard_once_though_its_leader_is_lost(text: str, *, is_loca
     world.run(4000)
     assert b":1\r\n" in replies(client)
     assert replies(listener).count(b"message") == 1
+
+
+@pytest.mark.parametrize("world_class", [World, ShardsWorld])
+def test_a_message_behind_transactions_is_heard_once(world_class: type[World]) -> None:
+    world = world_class()
+    listeners = [Waiter(world, process, requests("SUBSCRIBE a")) for process in world.processes.values()]
+    world.run(500)
+    ask(world, world.leader(), "MULTI / INCR k / EXEC / " * 5 + "PUBLISH a x")
+    world.run(500)
+    assert [replies(listener).count(b"message") for listener in listeners] == [1, 1, 1]
