@@ -56,11 +56,11 @@ class PubSub:
 
     def subscribe_pattern(self, session: Session, pattern: bytes) -> None:
         """Adds a session to all channels whose name matches."""
-        session.patterns[pattern] = None
-        self.interests.changed.add((PATTERN, pattern))
         entry = self.patterns.get(pattern)
         if entry is None:
-            entry = self.patterns[pattern] = Pattern(pattern)
+            entry = self.patterns[pattern] = Pattern(pattern)  # first: if it fails, no table has changed
+        session.patterns[pattern] = None
+        self.interests.changed.add((PATTERN, pattern))
         entry.subscribers[session.id] = session
 
     def unsubscribe(self, session: Session, channel: bytes, is_sharded: bool = False) -> None:

@@ -234,10 +234,19 @@ class Reactor:
 
     def _other_event(self, fd: int, event: int) -> None:
         on_event = self._watched.get(fd)
-        if on_event is not None:
+        if on_event is None:
+            if fd == self.server.node.disk_fd:
+                self.server.node.disk_written()
+        elif fd not in self.doors:
             on_event(event)
-        elif fd == self.server.node.disk_fd:
-            self.server.node.disk_written()
+        else:
+            try:
+                on_event(event)
+            except Fatal:
+                raise
+            except Exception:  # noqa: BLE001 - the connection has no session yet, and is closed with its last reference
+                self.server.log("error", f"accepting a client failed:\n{traceback.format_exc()}")
+                self.doors.greetings.forget(fd)
 
     # -- reading
 
@@ -457,15 +466,23 @@ class Reactor:
                     if session.closed_reason is None:
                         self.server.forwarding.proxies.resume(session)
                     continue
-                if session.closed_reason or session.is_full:
+                if session.closed_reason is not None or session.is_full:
                     continue  # it goes on, if at all, when that is over
-                if session.backlog and session.blocked is None:
-                    requests = list(session.backlog)
-                    session.backlog.clear()
-                    session.backlog_bytes = 0
-                    self._run(session, requests)
-                if session.has_ended and not session.close_after_reply:
-                    self._input_ended(session)
+                try:
+                    self._run_backlog(session)
+                except Fatal:
+                    raise
+                except Exception:  # noqa: BLE001 - as in `_execute`
+                    self._broken(session)
+
+    def _run_backlog(self, session: Session) -> None:
+        if session.backlog and session.blocked is None:
+            requests = list(session.backlog)
+            session.backlog.clear()
+            session.backlog_bytes = 0
+            self._run(session, requests)
+        if session.has_ended and not session.close_after_reply:
+            self._input_ended(session)
 
     # -- writing
 
@@ -502,32 +519,38 @@ class Reactor:
             if session.proxy is not None:
                 self.server.forwarding.proxies.flush(session)
                 continue
-            if gate is not None:
-                session.check_gate()
-            is_small = session.held_bytes < HELD_BYTES_LOOK and not session.unsent and not session.is_full
-            if is_small and not session.out and (session.joint is not None or session.held):
-                continue  # all it has waits for the log
             try:
-                done = session.flush(bytes_free)
-            except OSError as error:
-                self.close(session, error.strerror or "error")
-                continue
+                self._send(session, bytes_free)
+            except Fatal:
+                raise
+            except Exception:  # noqa: BLE001 - sending touches nothing but this connection
+                self.abort(session)
             sent_bytes += session.sent_bytes
             session.sent_bytes = 0
-            if done:
-                if session.writable_wanted:
-                    self._want_writable(session, False)
-                if session.close_after_reply and not session.held:
-                    self.close(session, None)
-            else:
-                self._want_writable(session, True)
-                self.server.check_output_limit(session)
-            if session.held_bytes:
-                self.server.check_output_limit(session)
-            if session.is_full and not session.closed_reason:
-                self._go_on(session)
         self.server.stats.output_bytes += sent_bytes
         self.server.forwarding.proxies.send_answers()
+
+    def _send(self, session: Session, bytes_free: int) -> None:
+        """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
+        if session.out_gate is not None:
+            session.check_gate()
+        is_small = session.held_bytes < HELD_BYTES_LOOK and not session.unsent and not session.is_full
+        if is_small and not session.out and (session.joint is not None or session.held):
+            return  # all it has waits for the log
+        try:
+            done = session.flush(bytes_free)
+        except OSError as error:
+            self.close(session, error.strerror or "error")
+            return
+        if done and session.close_after_reply and not session.held:
+            self.close(session, None)
+            return
+        if session.writable_wanted == done:
+            self._want_writable(session, not done)
+        if not done or session.held_bytes:
+            self.server.check_output_limit(session)
+        if session.is_full and session.closed_reason is None:
+            self._go_on(session)
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""
@@ -542,6 +565,8 @@ class Reactor:
 
     def _update_events(self, session: Session) -> None:
         """Tells the inner epoll what this session waits for."""
+        if session.closed_reason is not None:
+            return  # its descriptor may be another connection's by now
         reading = 0 if session.close_after_reply or session.is_full or session.has_ended else select.EPOLLIN
         self.epoll.modify(session.fd, reading | (select.EPOLLOUT if session.writable_wanted else 0))
 
@@ -578,6 +603,11 @@ class Reactor:
             session.sock.close()
         self.server.session_closed(session)
         session.let_go()
+
+    def abort(self, session: Session) -> None:
+        """Logs the exception being handled and closes the connection at once, because its output may be incomplete."""
+        self.server.log("error", f"serving client {session.address} failed:\n{traceback.format_exc()}")
+        self.close(session, "internal error")
 
     def close_all(self) -> None:
         """Ends everything that concerns clients, listeners first."""

@@ -127,6 +127,20 @@ def test_a_subscriber_that_does_not_read_is_closed(new_server: ServerFactory) ->
     assert is_closed(subscriber)
 
 
+def test_a_subscriber_that_does_not_read_its_replies_is_closed(new_server: ServerFactory) -> None:
+    """It is closed while its requests are held up, which the compiled build must survive."""
+    server = new_server().start()
+    client = server.client()
+    client.setrange("k", 1_000_000, "x")
+    with server.connect() as greedy:
+        greedy.sendall(b"HELLO 3\r\nSUBSCRIBE c\r\n")
+        wait_for(lambda: client.pubsub_numsub("c") == [(b"c", 1)], "it does not subscribe")
+        greedy.sendall(b"GET k\r\n" * 500)
+        wait_for(lambda: others(client) == 0, "it is never closed")
+        assert is_closed(greedy)
+    assert client.ping()
+
+
 def test_a_reply_above_the_hard_limit_is_not_sent(new_server: ServerFactory) -> None:
     """Not even to a client that would take it at once."""
     client = new_server(parameters={"client-output-buffer-limit": "normal 2mb 0 0"}).start().client()

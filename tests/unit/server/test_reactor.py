@@ -152,3 +152,52 @@ def test_what_comes_and_goes_is_counted(server: Server) -> None:
     server.reactor.turn()
     reply = client.recv(100)
     assert (server.stats.input_bytes, server.stats.output_bytes) == (19, len(reply))
+
+
+def fail(*arguments: object) -> None:
+    raise Defect
+
+
+def test_a_defect_while_sending_ends_one_session(server: Server) -> None:
+    unlucky, session = connect(server)
+    other, _ = connect(server)
+    session.out.append(None)  # cannot be sent
+    unlucky.sendall(b"PING\r\n")
+    other.sendall(b"PING\r\n")
+    assert server.reactor.turn()
+    assert (unlucky.recv(100), other.recv(100)) == (b"", b"+PONG\r\n")
+    assert session.closed_reason == "internal error"
+
+
+def test_a_defect_in_a_backlog_ends_one_session(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    unlucky, session = connect(server)
+    session.backlog.append([b"PING"])
+    server.long_requests.sessions[session] = None
+    monkeypatch.setattr(server.long_requests, "hold_back", fail)
+    monkeypatch.setattr(server.long_requests, "end_turn", lambda: None)
+    server.reactor.resume(session)
+    assert server.reactor.turn()
+    assert unlucky.recv(100).startswith(b"-ERR internal error")
+    assert unlucky.recv(100) == b""
+
+
+def test_a_pattern_that_fails_leaves_no_subscription_behind(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    unlucky, _ = connect(server)
+    monkeypatch.setattr("makoredis.server.pubsub.matcher", fail)
+    unlucky.sendall(b"PSUBSCRIBE a*\r\n")
+    assert server.reactor.turn()
+    assert unlucky.recv(100).startswith(b"-ERR internal error")
+    assert unlucky.recv(100) == b"" and not server.pubsub.patterns
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_defect_while_accepting_ends_one_connection(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    listener = socket.create_server(("127.0.0.1", 0))
+    server.reactor.doors.add(listener, has_tls=False)
+    with monkeypatch.context() as patch, socket.create_connection(listener.getsockname(), 30) as unlucky:
+        patch.setattr("makoredis.server.doors.refuse_connection", fail)
+        assert server.reactor.turn(30)
+        assert unlucky.recv(100) == b""
+    with socket.create_connection(listener.getsockname(), 30):
+        assert server.reactor.turn(30)
+        assert len(server.by_id) == 1
