@@ -19,21 +19,26 @@ nodes:
     # Metrics for Prometheus, health, and a page that shows the cluster; 0: none.
     http_port: 9380
     # Where this node's logs are. The members of the file count when a directory is empty.
-    dir: ./makoredis-data/n1
+    dir: ./makoredis-data-3shard/n1
+    # Used instead while `dir` has no data and this has several shards of this node. It is also the directory of
+    # 3replica.yml, whose data is left alone.
+    previous_dir: ./makoredis-data/n1
   n2:
     id: 2
     host: 127.0.0.1
     port: 6381
     peer_port: 16381
     http_port: 9381
-    dir: ./makoredis-data/n2
+    dir: ./makoredis-data-3shard/n2
+    previous_dir: ./makoredis-data/n2
   n3:
     id: 3
     host: 127.0.0.1
     port: 6382
     peer_port: 16382
     http_port: 9382
-    dir: ./makoredis-data/n3
+    dir: ./makoredis-data-3shard/n3
+    previous_dir: ./makoredis-data/n3
 
 # Into how many shards the 16384 hash slots are divided. Later there can be more, never fewer: say `first_shards` then.
 shards: 3

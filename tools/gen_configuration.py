@@ -48,6 +48,8 @@ NODE_KEYS = {
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
     "http_port": "Port for [metrics, health and a page](operations.md#metrics-and-health) about the cluster; 0: none.",
     "dir": "Where log and checkpoints are.",
+    "previous_dir": "Used instead of `dir` while that has no data and this has the node's, with the same kind of "
+    "sharding (one shard or several). For a file whose `dir` has changed.",
     "witness": "Votes, but keeps no data.",
     "join": "Begins empty, without a vote, and waits until `MAKO ADD` makes it a member. For nodes that come later.",
 }
@@ -183,21 +185,17 @@ PARAMETERS_HEAD = """\
 
 They stand under `parameters:` in the file, except for `bind`, `port`, `dir` and `durability`, which have keys of their
 own above. `CONFIG SET` changes those that are mutable, `CONFIG REWRITE` writes them back to the file. Every name that
-Redis 7.2 shows is known, and those of Redis 8 on filters: {count} with two of makoredis's own. Of these {meaningful} do
-something here:
-Redis 7.2 shows is known: {count} with two of makoredis's own, and seven for time
-series. Of these {meaningful} do something here:
+Redis 7.2 shows is known. These do something here:
 """
 
 
 def page() -> str:
     """The whole page."""
-    meaningful = sum(name in MEANINGS for name in PARAMETERS)
     parts = [
         HEAD,
         _keys("The file's keys", FileConfig, FILE_KEYS),
         _keys("Keys of a node (`nodes.NAME`)", NodeConfig, NODE_KEYS),
-        PARAMETERS_HEAD.format(count=len(PARAMETERS), meaningful=meaningful),
+        PARAMETERS_HEAD,
         _meanings(),
         _rest(),
     ]

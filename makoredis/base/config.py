@@ -40,6 +40,8 @@ class NodeConfig:
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
     dir: str = f"./{DEFAULT_DIRECTORY}"
+    previous_dir: str = ""
+    """Where the node's data was before `dir` was changed; used for as long as the data is there and not in `dir`."""
     witness: bool = False
     """Votes, but keeps no data."""
     join: bool = False
@@ -122,7 +124,7 @@ _RANGES = {
     "http_port": (0, 65_535),
 }
 _BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "witness", "join")
-_TEXTS = ("cluster", "host", "dir")
+_TEXTS = ("cluster", "host", "dir", "previous_dir")
 OWN_KEYS = {"bind": "nodes.NAME.host", "port": "nodes.NAME.port", "dir": "nodes.NAME.dir", "durability": "durability"}
 """Parameters that the file says elsewhere: under `parameters` they would have no effect."""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}\Z")

@@ -31,6 +31,10 @@ PROCESSES_MAX = 16
 """So many of the latest are known."""
 
 
+class OtherNode(DirectoryRefused):
+    """The directory belongs to another node or cluster."""
+
+
 @record
 class Identity:
     """Whose directory it is."""
@@ -156,7 +160,7 @@ class DataDirectory:
 def check_identity(path: Path, found: Identity, cluster: str, node_id: NodeId) -> None:
     """Raises DirectoryRefused unless the directory belongs to this node of this cluster."""
     if (found.cluster, found.node_id) != (cluster, node_id):
-        raise DirectoryRefused(
+        raise OtherNode(
             f"{path}: belongs to node {found.node_id} of cluster {found.cluster!r}, "
             f"this is node {node_id} of {cluster!r}; set another data directory"
         )

@@ -58,7 +58,8 @@ def test_every_key_is_in_the_files_that_we_give() -> None:
     of_shards = {"first_shards", "execution", "prefer_spread_leaders"}
     assert replicas.keys() == set(FileConfig.__slots__) - {"path"} - of_shards
     assert of_shards <= shards.keys()
-    assert replicas["nodes"]["n1"].keys() == set(NodeConfig.__slots__) - {"name"}
+    assert replicas["nodes"]["n1"].keys() == set(NodeConfig.__slots__) - {"name", "previous_dir"}
+    assert "previous_dir" in shards["nodes"]["n1"]
     default = FileConfig()
     for key in replicas.keys() - {"nodes", "parameters"}:
         assert replicas[key] == getattr(default, key), key

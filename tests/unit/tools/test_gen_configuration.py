@@ -1,6 +1,7 @@
 """docs/configuration.md says what the configuration does."""
 
 import ast
+from collections import Counter
 from dataclasses import fields
 from pathlib import Path
 
@@ -33,6 +34,15 @@ def _looked_at() -> set[str]:
 
 def test_the_page_is_current() -> None:
     assert gen_configuration.PAGE.read_text(encoding="utf-8") == gen_configuration.page(), "run `make docs`"
+
+
+def test_the_prose_repeats_no_passage() -> None:
+    """As it does when both sides of a merge conflict are kept in a template."""
+    lines = [line for line in gen_configuration.page().splitlines() if not line.startswith("|")]
+    for section in "\n".join(lines).split("\n#"):
+        words = section.split()
+        passages = Counter(" ".join(words[at : at + 7]) for at in range(len(words) - 6))
+        assert [passage for passage, count in passages.items() if count > 1] == []
 
 
 def test_every_parameter_that_the_code_looks_at_is_explained_and_no_other() -> None:

@@ -1,0 +1,43 @@
+"""Which directory a node starts on, when its data may be elsewhere than `dir` says: it never starts empty beside it."""
+
+from pathlib import Path
+
+from makoredis.base import console
+from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base.errors import StorageError
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.storage.directory import IDENTITY_FILE, OtherNode
+from makoredis.storage.state import StateTable
+from makoredis.storage.store import open_store
+
+
+def directory_in_use(file: FileConfig, node: NodeConfig) -> str:
+    """`previous_dir` if the node's data is there and `dir` has none; else `dir`."""
+    if node.previous_dir and _has_data(node.previous_dir) and not _has_data(node.dir) and _may_be_own(file, node):
+        console.log("info", f"using {node.previous_dir}, which has this node's data, instead of {node.dir}")
+        return node.previous_dir
+    return node.dir
+
+
+def _has_data(directory: str) -> bool:
+    return Path(directory, IDENTITY_FILE).exists()
+
+
+def _may_be_own(file: FileConfig, node: NodeConfig) -> bool:
+    """False only if `previous_dir` certainly belongs to another deployment."""
+    try:
+        store = open_store(
+            Path(node.previous_dir),
+            cluster=file.cluster,
+            node_id=NodeId(node.id),
+            now_ms=0,
+            disk_free_bytes_min=file.disk_free_bytes_min,
+            ballast_bytes=file.disk_ballast_bytes,
+        )
+        try:
+            has_several_shards = StateTable(store.engine, ShardId(2)).checkpoint.metadata is not None
+            return has_several_shards == (file.shards > 1)
+        finally:
+            store.close()
+    except StorageError as error:
+        return not isinstance(error, OtherNode)  # damaged or in use: the start on it reports that
