@@ -9,13 +9,16 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
 
 from makoredis.admin import follow, rdb_tool
+from makoredis.admin.data_path import directory_in_use
 from makoredis.admin.launcher import launch
+from makoredis.admin.loading import Loading
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd
 from makoredis.admin.repair import Repair, advice
@@ -27,15 +30,18 @@ from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import BadTls
 from makoredis.cluster.messages import PROTOCOL_VERSION
+from makoredis.cluster.names import wait_for_own_name
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import ElectionRule
 from makoredis.server.admission import room_for_clients
 from makoredis.server.config import Config
+from makoredis.server.listeners import Listeners
 from makoredis.server.memory import MemoryMeter
 from makoredis.server.parameters import BadValue, ParameterTable
 from makoredis.server.redis_conf import RedisConf, is_redis_conf, split_command_line
 from makoredis.server.server import Server
+from makoredis.storage.directory import DataDirectory
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.version import VERSION
@@ -66,6 +72,8 @@ def main(arguments: list[str] | None = None) -> int:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
         node = _pick_node(file, options.node)
+        if options.dir is None and not options.check_config:
+            node.dir = directory_in_use(file, node)
         config = configure(options, file, node)
         settings = with_security(node_settings(file, node, options.durability), file, config)
         if options.check_config:
@@ -277,31 +285,27 @@ def _repair(repair: Repair, config: Config, settings: NodeSettings) -> int:
     return serve(config, replace(settings, members=(), witnesses=()), repair.add)
 
 
-def _listen(config: Config, settings: NodeSettings, server: Server) -> None:
-    """For the other nodes and for clients. Raises: ConfigError."""
+def _listen(config: Config, loading: Loading) -> Listeners:
+    """Opens the ports for clients and for HTTP. Raises: ConfigError."""
+    places = config.places
+    for host in places.hosts:
+        wait_for_own_name(host, partial(console.log, "warning"))
+    listeners = Listeners(loading, config.table.integer("tcp-backlog"))
     try:
-        server.node.connect(server.reactor)
+        listeners.move(places)
     except OSError as error:
-        assert settings.listen is not None
-        host, port = settings.listen
-        raise ConfigError(f"cannot listen for other nodes on {host} port {port}: {error.strerror}") from None
-    try:
-        server.listeners.move(config.places)
-    except OSError as error:
-        places = config.places
         ports = " and ".join(str(port) for port in (places.port, places.tls_port) if port)
         raise ConfigError(f"cannot listen on {' '.join(places.hosts)} port {ports}: {error.strerror}") from None
+    loading.web = _listen_for_web(config)
     if unix_path := config.table["unixsocket"]:
         try:
-            server.listeners.open_unix(unix_path, int(config.table["unixsocketperm"], 8))
+            listeners.open_unix(unix_path, int(config.table["unixsocketperm"], 8))
         except OSError as error:
             raise ConfigError(f"cannot listen on {unix_path}: {error.strerror}") from None
-    if path := os.environ.get(ADDRESS_FILE):
-        host, port, has_tls = server.listeners.bound_address()
-        tell_others(path, f"{host} {port} {'tls' if has_tls else 'plain'}\n")
+    return listeners
 
 
-def _listen_for_web(config: Config, server: Server) -> "Web | None":
+def _listen_for_web(config: Config) -> "Web | None":
     """What serves metrics and health, if it is wanted. Raises: ConfigError."""
     port = config.table.integer("http-port")
     if not port:
@@ -309,9 +313,51 @@ def _listen_for_web(config: Config, server: Server) -> "Web | None":
     from makoredis.admin.web import Web  # loading it takes a tenth of a second
 
     try:
-        return Web(server, config.table["bind"].split(), port)
+        return Web(config.table["bind"].split(), port)
     except OSError as error:
         raise ConfigError(f"cannot listen on {config.table['bind']} port {port}: {error.strerror}") from None
+
+
+def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
+    """Raises: ConfigError."""
+    if server.node.settings.listen is None:
+        return
+    host, port = server.node.settings.listen
+    wait_for_own_name(host, progress)
+    try:
+        server.node.connect(server.reactor)
+    except OSError as error:
+        raise ConfigError(f"cannot listen for other nodes on {host} port {port}: {error.strerror}") from None
+
+
+def _start(
+    config: Config, settings: NodeSettings, before_clients: Callable[[], None] | None
+) -> tuple[Server, "Web | None"]:
+    """Listens, then loads the data while `Loading` answers. Raises: ConfigError, Fatal."""
+    directory = Path(config.directory)
+    DataDirectory(directory).close()  # a second process is refused before it can replace the first one's Unix socket
+    if address_file := os.environ.get(ADDRESS_FILE):
+        tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
+    loading = Loading(config)
+    listeners = _listen(config, loading)
+    try:
+        with loading:
+            memory = MemoryMeter()
+            node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings)
+            server = Server(config, node, memory)
+            _listen_for_peers(server, loading.report)
+            if before_clients is not None:
+                before_clients()
+            _tame_collector()
+    except BaseException:
+        listeners.close_unix()
+        raise
+    server.listeners.take_over(listeners)
+    loading.hand_over(server.reactor.doors)
+    if address_file:
+        host, port, has_tls = server.listeners.bound_address()
+        tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")
+    return server, loading.web
 
 
 def serve(
@@ -332,13 +378,8 @@ def serve(
     is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else _nothing
     begin_log(config)
     _raise_open_files(config)
-    memory = MemoryMeter()
-    node = open_node(Path(config.directory), config.durability, config.databases, config.data, _progress, settings)
-    server = Server(config, node, memory)
-    _listen(config, settings, server)
-    web = _listen_for_web(config, server)
-    if before_clients is not None:
-        before_clients()
+    server, web = _start(config, settings, before_clients)
+    node = server.node
     keys = sum(database.size for space in node.spaces() for database in space.by_id)
     addresses = ", ".join(_addresses(config, server))
     banner = (
@@ -351,7 +392,6 @@ def serve(
     if node.is_replicated and log_bytes:
         size = f"{log_bytes:,} bytes" if log_bytes < 100_000 else f"{log_bytes / 1e6:.1f} MB"
         banner += f"; {size} of log wait for a leader to confirm them"
-    _tame_collector()
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy's, once it is loaded: other processors are for others
     stay_on(config.table["server_cpulist"])
 
@@ -428,7 +468,7 @@ async def _run(server: Server, announce: Callable[[], None], web: "Web | None", 
             nursery.start_soon(server.timer.run)
             nursery.start_soon(_stop_on_signal, server, signals)
             if web is not None:
-                nursery.start_soon(web.run)
+                nursery.start_soon(web.run, server)
             if stops_with_stdin:
                 nursery.start_soon(_stop_with_stdin, server)
             await server.stop_event.wait()

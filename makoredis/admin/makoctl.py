@@ -158,6 +158,8 @@ class Client:
         reply = self._exchange(hello)
         if isinstance(reply, Error):
             text = reply.text.decode(errors="replace")
+            if text.startswith("LOADING"):
+                raise ConnectionError("the node is loading its data")
             raise Failure(f"NOAUTH {NO_PASSWORD}" if text.startswith("NOAUTH") else text)
 
     def _exchange(self, words: tuple[str, ...]) -> Any:

@@ -19,7 +19,10 @@ def main() -> int:
         return _fail(f"{ADDRESS_FILE} is not set")
     try:
         with open(path, encoding="utf-8") as file:
-            host, port, kind = file.read().split()
+            words = file.read().split()
+        if not words:
+            return _fail("it is loading its data")
+        host, port, kind = words
         with socket.create_connection((host, int(port)), SECONDS) as sock:
             if kind == "tls":
                 # Whoever hangs up on a client that says nothing is there; a handshake would take certificates.

@@ -6,12 +6,14 @@
     /status    MAKO STATUS and INFO as JSON
     /          a page that shows `/status` as it changes
 
-A connection is closed behind its answer.
+While the node loads its data, `/live` answers 200 and every other path 503 with the progress. A connection is closed
+behind its answer.
 """
 
 import json
 import traceback
 from collections.abc import Callable, Sequence
+from functools import partial
 from importlib.resources import files
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -33,7 +35,11 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 CONNECTIONS_MAX = 32
-"""At a time; more are closed at once, so that they cannot use up the descriptors of the node."""
+"""At a time, so that they cannot use up the descriptors of the node. A new connection displaces the oldest one: idle
+connections must not lock a health check out."""
+BACKLOG = 512
+DRAIN_SECONDS = 0.1
+"""For requests that are under way when loading ends or the node stops."""
 SECONDS_MAX = 5.0
 """For a request and its answer."""
 READ_BYTES = 4096
@@ -46,6 +52,10 @@ class Answer(NamedTuple):
     status: int
     kind: str
     body: bytes
+
+
+Responder = Callable[[str, str, str], Answer]
+"""From method, target and accepted formats to the answer."""
 
 
 class Pages:
@@ -106,39 +116,59 @@ def _text(status: int, text: str) -> Answer:
 class Web:
     """The listening sockets, and who is connected."""
 
-    def __init__(self, server: "Server", hosts: Sequence[str], port: int) -> None:
+    def __init__(self, hosts: Sequence[str], port: int) -> None:
         """Listens. Raises: OSError."""
-        self._pages = Pages(server)
-        self._listeners = open_listeners(hosts, port, CONNECTIONS_MAX)
-        self._open: set[trio.SocketStream] = set()
+        self._listeners = open_listeners(hosts, port, BACKLOG)
+        self._open: list[trio.CancelScope] = []
+        """One for each connection, the oldest first."""
 
     @property
     def address(self) -> str:
         """One of them, as a browser takes it."""
         return address_text(*self._listeners[0].getsockname()[:2])
 
-    async def run(self) -> None:
+    async def run(self, server: "Server") -> None:
         """Answers until cancelled."""
-        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in self._listeners]
-        await trio.serve_listeners(self._handle, listeners)
+        await self._run(Pages(server).answer)
 
-    async def _handle(self, stream: trio.SocketStream) -> None:
+    async def run_loading(self, progress: Callable[[], str]) -> None:
+        """Answers for a node that is loading its data, until cancelled. The port stays open for `run`."""
+
+        def respond(method: str, target: str, accept: str) -> Answer:
+            return _text(200, "live") if target.partition("?")[0] == "/live" else _text(503, f"loading: {progress()}")
+
+        await self._run(respond)
+
+    async def _run(self, respond: Responder) -> None:
+        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(each.dup())) for each in self._listeners]
+        async with trio.open_nursery() as handlers:
+            try:
+                await trio.serve_listeners(partial(self._handle, respond), listeners, handler_nursery=handlers)
+            finally:
+                with trio.CancelScope(shield=True):
+                    await trio.lowlevel.checkpoint()  # the handler of the last connection has yet to begin
+                for scope in self._open:
+                    scope.deadline = min(scope.deadline, trio.current_time() + DRAIN_SECONDS)
+
+    async def _handle(self, respond: Responder, stream: trio.SocketStream) -> None:
         if len(self._open) >= CONNECTIONS_MAX:
-            return await trio.aclose_forcefully(stream)
-        self._open.add(stream)
+            self._open.pop(0).cancel()
+        scope = trio.CancelScope(deadline=trio.current_time() + SECONDS_MAX, shield=True)
+        self._open.append(scope)
         try:
-            with trio.move_on_after(SECONDS_MAX):
-                await _serve(self._pages, stream)
+            with scope:
+                await _serve(respond, stream)
         except (trio.BrokenResourceError, h11.RemoteProtocolError):
             pass  # the client has hung up, or does not speak HTTP
         except Exception:  # noqa: BLE001 - a fault in what is shown must not end the node
             console.log("error", f"internal error on the port for HTTP:\n{traceback.format_exc()}")
         finally:
-            self._open.discard(stream)
+            if scope in self._open:
+                self._open.remove(scope)
             await trio.aclose_forcefully(stream)
 
 
-async def _serve(pages: Pages, stream: trio.SocketStream) -> None:
+async def _serve(respond: Responder, stream: trio.SocketStream) -> None:
     """One request."""
     connection = h11.Connection(h11.SERVER)
     request: h11.Request | None = None
@@ -151,7 +181,7 @@ async def _serve(pages: Pages, stream: trio.SocketStream) -> None:
             return
     assert request is not None
     accept = b",".join(value for name, value in request.headers if name == b"accept")
-    answer = pages.answer(request.method.decode(), request.target.decode("latin-1"), accept.decode("latin-1"))
+    answer = respond(request.method.decode(), request.target.decode("latin-1"), accept.decode("latin-1"))
     headers = [("Content-Type", answer.kind), ("Content-Length", str(len(answer.body))), ("Connection", "close")]
     data = connection.send(h11.Response(status_code=answer.status, headers=headers)) or b""
     if request.method != b"HEAD":

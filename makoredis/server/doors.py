@@ -71,9 +71,7 @@ class Doors:
                     self._say("warning", "cannot accept a connection: too many open files")
                 return
             sock.setblocking(False)
-            if sock.family != socket.AF_UNIX:
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                _keep_alive(sock, self._server.config.keepalive_seconds)
+            tune(sock, self._server.config.keepalive_seconds)
             if listener.fileno() in self._with_tls:
                 self._greet(sock, address)
             else:
@@ -119,6 +117,13 @@ class Doors:
             sock.close()
             return
         self._reactor.begin(server.new_session(sock, _address_text(sock.family, address) if address else own, own))
+
+
+def tune(sock: socket.socket, keepalive_seconds: int) -> None:
+    """Sets the TCP options of a client's connection."""
+    if sock.family != socket.AF_UNIX:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _keep_alive(sock, keepalive_seconds)
 
 
 def _keep_alive(sock: socket.socket, seconds: int) -> None:

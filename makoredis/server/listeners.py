@@ -4,13 +4,18 @@ import os
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from makoredis.base.addresses import family_of, locate
 from makoredis.base.record import record
 
-if TYPE_CHECKING:
-    from makoredis.server.doors import Doors
+
+class Acceptor(Protocol):
+    """Takes the connections that arrive at listeners."""
+
+    def add(self, listener: socket.socket, *, has_tls: bool) -> None: ...
+
+    def remove(self, listener: socket.socket) -> None: ...
 
 
 @record
@@ -32,7 +37,7 @@ Endpoint = tuple[str, int, bool]
 class Listeners:
     """The open listeners."""
 
-    def __init__(self, doors: "Doors", backlog: int) -> None:
+    def __init__(self, doors: Acceptor, backlog: int) -> None:
         """
         Args:
             backlog: how many clients may wait to be let in.
@@ -72,6 +77,14 @@ class Listeners:
             self._doors.add(listener, has_tls=endpoint[2])
             self._open[endpoint] = listener
         self.places = places
+
+    def take_over(self, other: "Listeners") -> None:
+        """Goes on with the listeners that were opened before the data was loaded."""
+        self._open, self._unix, self.places = other._open, other._unix, other.places
+        for (_, _, has_tls), listener in self._open.items():
+            self._doors.add(listener, has_tls=has_tls)
+        if self._unix is not None:
+            self._doors.add(self._unix, has_tls=False)
 
     def open_unix(self, path: str, mode: int) -> None:
         """Listens at a path too, in the place of what is there. Raises: OSError.

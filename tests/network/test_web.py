@@ -4,7 +4,7 @@ import json
 import socket
 import urllib.error
 import urllib.request
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
@@ -94,6 +94,13 @@ def test_what_is_no_good_request(watched: Watched) -> None:
             assert sock.recv(100) == b""
     assert watched.get("/ready") == (200, "ready\n")
     assert "internal error" not in watched.server.read_output()
+
+
+def test_idle_connections_do_not_lock_out_a_health_check(watched: Watched) -> None:
+    with ExitStack() as stack:
+        for _ in range(100):
+            stack.enter_context(socket.create_connection(("127.0.0.1", watched.http_port), 20))
+        assert watched.get("/live") == (200, "live\n")
 
 
 def test_a_port_that_is_taken(new_server: ServerFactory) -> None:
