@@ -11,14 +11,20 @@ What LevelDB and plyvel need to be trusted (each point is held by a test):
   hit a bad last block looks complete. `scan` therefore asks once more, at its end, for what follows the last row.
 * After one failed write every later write on the same handle fails, also when there is space again. `DiskFull` says
   so; the handle has to be closed and opened anew.
+* A synced write does not cover the previous log file or a new file's directory entry; `wal.py` syncs those.
+* LevelDB up to 1.23 can resurrect a deleted row if a compaction ran while one of its snapshots was held. None is ever
+  taken: a frozen view is an iterator (docs/adr/0076).
 
 Left out: merge operators, column families, per-range options. Nobody here needs them.
 """
 
 import errno
 import os
+import re
+import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Protocol, cast
 
@@ -26,6 +32,7 @@ import plyvel
 
 from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
+from makoredis.storage.wal import WriteAheadLog
 
 Op = tuple[bytes, bytes | None]
 """One change: key and value, or key and None to delete it."""
@@ -44,6 +51,12 @@ OPEN_FILES_MAX = 256
 BLOOM_BITS_PER_KEY = 10
 OP_OVERHEAD_BYTES = 16
 """What an operation counts for in limits beside its key and value."""
+COMPACTION_STEP_BYTES = 64 << 20
+"""One step of `compact` covers about this much of the tables. It bounds how long `close` waits."""
+_BOUND_BYTES = 32
+"""The steps of a compaction are bounded by keys of this length."""
+_LAST_KEY = b"\xff" * _BOUND_BYTES
+"""Above every row, as the empty key is below every row."""
 
 
 class Batch(Protocol):
@@ -64,7 +77,7 @@ class Reader(Protocol):
 
 
 class Snapshot(Reader, Protocol):
-    """The engine as it was at one moment. Holds disk space until closed."""
+    """The engine as it was at one moment. Holds disk space and the write buffers of that moment until closed."""
 
     def close(self) -> None:
         """Lets the engine forget this moment."""
@@ -97,6 +110,12 @@ class Engine(Reader, Protocol):
 
     def memory_bytes(self) -> int:
         """How much memory it takes beyond an empty one: what is not in a table yet, and blocks it has read."""
+
+    def flush(self) -> None:
+        """Turns the write buffer into a table, which frees its memory. Blocks; does nothing once closed."""
+
+    def compact(self) -> Iterator[None]:
+        """Rewrites the tables without deleted and overwritten rows. Each step blocks; `close` ends the steps."""
 
     def close(self) -> None:
         """Releases the files. Further calls fail; only sizes can still be asked for, and are 0: INFO does so while
@@ -147,50 +166,60 @@ EMPTY_BYTES = 4104
 """What LevelDB says it takes when nothing was written."""
 
 
-class _LevelDbReader:
-    """`get` and `scan` over a plyvel database or snapshot."""
+class _LevelDbView:
+    """A frozen view: one LevelDB iterator, which pins the tables and write buffers of the moment it was made.
 
-    def __init__(self, source: "plyvel.DB | plyvel.Snapshot", place: str) -> None:
-        self._source = source
+    All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread.
+    """
+
+    def __init__(self, db: plyvel.DB, place: str, logs: list[Path]) -> None:
         self.place = place
+        self.is_open = True
         self._errors = _MappedErrors(place)
+        self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
+        self._seeks = 0
+        self._logs: list[int] = []
+        """Descriptors of the log files of the pinned write buffers, to measure them by."""
+        for log in logs:
+            with suppress(OSError):
+                self._logs.append(os.open(log, os.O_RDONLY))
 
     def get(self, key: bytes) -> bytes | None:
+        cursor = self._cursor
         with self._errors:
-            return self._source.get(key, verify_checksums=True)
+            self._seek(key)
+            return cursor.value() if cursor.valid() and cursor.key() == key else None
 
     def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
-        row: tuple[bytes, bytes] | None = None
+        cursor = self._cursor
         with self._errors:
-            rows = self._source.iterator(start=start, stop=stop, verify_checksums=True, fill_cache=False)
-            try:
-                for row in rows:
-                    yield row
-            finally:
-                rows.close()
-            self._check_end(start if row is None else row[0])
-
-    def _check_end(self, last_key: bytes) -> None:
-        """Raises if a scan ended at `last_key` because of damage and not because nothing more was there."""
-        cursor = self._source.raw_iterator(verify_checksums=True, fill_cache=False)
-        try:
-            cursor.seek(last_key)
-            if cursor.valid() and cursor.key() == last_key:
+            seeks = self._seek(start)
+            while cursor.valid():
+                key = cursor.key()
+                if key >= stop:
+                    return
+                yield key, cursor.value()
+                if seeks != self._seeks:
+                    seeks = self._seek(key)
                 cursor.next()
-        finally:
-            cursor.close()
 
+    def _seek(self, key: bytes) -> int:
+        self._seeks += 1
+        self._cursor.seek(key)
+        return self._seeks
 
-class _LevelDbSnapshot(_LevelDbReader):
-    def __init__(self, source: "plyvel.Snapshot", place: str) -> None:
-        super().__init__(source, place)
-        self._snapshot = source
+    def pinned_buffers(self) -> dict[int, int]:
+        """By inode of its log file, the size of each write buffer that only views keep in memory."""
+        return {status.st_ino: status.st_size for status in map(os.fstat, self._logs) if status.st_nlink == 0}
 
     def close(self) -> None:
-        self._snapshot.close()
+        self.is_open = False
+        self._cursor.close()
+        while self._logs:
+            os.close(self._logs.pop())
 
 
-class LevelDbEngine(_LevelDbReader):
+class LevelDbEngine:
     """LevelDB with the options that make it admit damage."""
 
     def __init__(self, path: Path, *, create: bool, write_buffer_bytes: int = WRITE_BUFFER_BYTES) -> None:
@@ -199,8 +228,14 @@ class LevelDbEngine(_LevelDbReader):
         Args:
             create: the database must not exist and is created; otherwise it must exist.
         """
-        self._path = path
-        place = str(path)
+        self.place = place = str(path)
+        self._errors = _MappedErrors(place)
+        self._wal = WriteAheadLog(path)
+        self._views: list[_LevelDbView] = []
+        self._writing = threading.Lock()
+        self._compacting = threading.Lock()
+        """Held during a compaction step: closing the database under it would crash the process."""
+        self._is_closing = False
         if not create and not (path / "CURRENT").exists():
             # LevelDB would say so too, but leave an empty directory behind.
             raise Damaged(place, "the database is missing (no CURRENT file)")
@@ -216,7 +251,46 @@ class LevelDbEngine(_LevelDbReader):
                 bloom_filter_bits=BLOOM_BITS_PER_KEY,
                 compression=None,
             )
-        super().__init__(self._db, place)
+        try:
+            self._protect_split_deletions()
+        except StorageError:
+            self._db.close()
+            raise
+
+    def _protect_split_deletions(self) -> None:
+        """Deletes again each deleted row whose versions lie in two neighbouring tables.
+
+        Releases that took LevelDB snapshots may have left such rows. The new deletion shadows both tables.
+        """
+        keys = _split_keys(self._db.get_property(b"leveldb.sstables") or b"")
+        deletions: Ops = [(key, None) for key in keys if self.get(key) is None]
+        if deletions:
+            self._write(self._batch(deletions, sync=True), sync=True)
+
+    def get(self, key: bytes) -> bytes | None:
+        with self._errors:
+            return self._db.get(key, verify_checksums=True)
+
+    def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        row: tuple[bytes, bytes] | None = None
+        with self._errors:
+            rows = self._db.iterator(start=start, stop=stop, verify_checksums=True, fill_cache=False)
+            try:
+                for row in rows:
+                    yield row
+            finally:
+                rows.close()
+            self._check_end(start if row is None else row[0])
+
+    def _check_end(self, last_key: bytes) -> None:
+        """Raises if a scan ended at `last_key` because of damage and not because nothing more was there."""
+        cursor = self._db.raw_iterator(verify_checksums=True, fill_cache=False)
+        try:
+            cursor.seek(last_key)
+            if cursor.valid() and cursor.key() == last_key:
+                cursor.next()
+        finally:
+            cursor.close()
 
     def batch(self, ops: Iterable[Op]) -> "plyvel.WriteBatch":
         with self._errors:
@@ -237,27 +311,28 @@ class LevelDbEngine(_LevelDbReader):
             whole = self._db.write_batch(sync=sync)
             for batch in batches:
                 whole.append(cast("plyvel.WriteBatch", batch))
-            whole.write()
+            self._write(whole, sync=sync)
 
     def write_ops(self, ops: Iterable[Op], *, sync: bool) -> None:
         with self._errors:
-            self._batch(ops, sync=sync).write()
+            self._write(self._batch(ops, sync=sync), sync=sync)
+
+    def _write(self, batch: "plyvel.WriteBatch", *, sync: bool) -> None:
+        with self._writing, self._errors:
+            batch.write()
+            self._wal.written(is_synced=sync)
 
     def sync(self) -> None:
-        """Brings everything written so far to the disk.
+        """LevelDB hands every record to the kernel before a write returns, so syncing its files is enough."""
+        if self._is_closing:
+            raise StorageError(f"{self.place}: it was closed, probably after an earlier failure")
+        self._wal.sync()
 
-        LevelDB syncs only the log file it writes to now, and does not sync the one before when it changes files: until
-        that one's memtable is a table, a power cut could keep the newer half and lose the older. So the older log
-        files are synced first, in order.
-        """
+    def snapshot(self) -> _LevelDbView:
         with self._errors:
-            for log in sorted(self._path.glob("*.log"), key=lambda file: int(file.stem))[:-1]:
-                _sync_file(log)
-            self._db.write_batch(sync=True).write()
-
-    def snapshot(self) -> _LevelDbSnapshot:
-        with self._errors:
-            return _LevelDbSnapshot(self._db.snapshot(), self.place)
+            view = _LevelDbView(self._db, self.place, self._wal.files())
+        self._views = [*(each for each in self._views if each.is_open), view]
+        return view
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
         try:
@@ -267,12 +342,70 @@ class LevelDbEngine(_LevelDbReader):
 
     def memory_bytes(self) -> int:
         try:
-            return max(int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) - EMPTY_BYTES, 0)
+            own = max(int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) - EMPTY_BYTES, 0)
         except RuntimeError:
             return 0  # closed
+        pinned: dict[int, int] = {}
+        for view in self._views:
+            pinned.update(view.pinned_buffers())
+        return own + sum(pinned.values())
+
+    def flush(self) -> None:
+        self._compact_range(_LAST_KEY + b"0", _LAST_KEY + b"1")  # no table is in this range
+
+    def compact(self) -> Iterator[None]:
+        # LevelDB rewrites a table of the last level only if a newer table overlaps it. These deletions make one.
+        self.flush()
+        with self._compacting:
+            if self._is_closing:
+                return
+            self.write_ops([(b"", None), (_LAST_KEY, None)], sync=False)
+        start = b""
+        while start != _LAST_KEY and not self._is_closing:
+            stop = self._step_end(start)
+            self._compact_range(start, stop)
+            start = stop
+            yield
+
+    def _step_end(self, start: bytes) -> bytes:
+        """A key above `start` with about COMPACTION_STEP_BYTES of tables in between, found by bisection."""
+        low, high = int.from_bytes(start.ljust(_BOUND_BYTES, b"\0"), "big"), int.from_bytes(_LAST_KEY, "big")
+        with self._compacting:
+            while high - low > 1:
+                middle = (low + high) // 2
+                if self.approximate_size(start, middle.to_bytes(_BOUND_BYTES, "big")) > COMPACTION_STEP_BYTES:
+                    high = middle
+                else:
+                    low = middle
+        return high.to_bytes(_BOUND_BYTES, "big")
+
+    def _compact_range(self, start: bytes, stop: bytes) -> None:
+        """Flushes the write buffer first. A failure shows at the next write."""
+        with self._compacting:
+            if not self._is_closing:
+                self._db.compact_range(start=start, stop=stop)
 
     def close(self) -> None:
-        self._db.close()
+        self._is_closing = True
+        with self._compacting:
+            self._db.close()
+
+
+_TABLE_LINE = re.compile(rb"^ \d+:\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$")
+_ESCAPE = re.compile(rb"\\x([0189a-f][0-9a-f]|7f)")
+
+
+def _split_keys(listing: bytes) -> list[bytes]:
+    """The keys that end one table and begin the next, in LevelDB's listing of its tables."""
+    keys: list[bytes] = []
+    for first, second in pairwise([_TABLE_LINE.match(line) for line in listing.split(b"\n")]):
+        if first is not None and second is not None and first[2] == second[1]:
+            keys.append(_ESCAPE.sub(_unescaped, first[2]))
+    return keys
+
+
+def _unescaped(escape: re.Match[bytes]) -> bytes:
+    return bytes([int(escape[1], 16)])
 
 
 @contextmanager
@@ -284,17 +417,3 @@ def _refused_if_locked(place: str) -> Iterator[None]:
         if "lock" not in _text(error).lower():
             raise
         raise DirectoryRefused(f"{place}: another process has this database open; stop it first") from error
-
-
-def _sync_file(path: Path) -> None:
-    """Syncs a file that LevelDB has written and may be about to delete, which is as good."""
-    try:
-        descriptor = os.open(path, os.O_RDONLY)
-    except FileNotFoundError:
-        return
-    try:
-        os.fdatasync(descriptor)
-    except OSError as error:
-        raise StorageError(f"{path}: cannot sync: {error.strerror}; check the disk") from error
-    finally:
-        os.close(descriptor)

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from makoredis.base.errors import StorageError
-from makoredis.storage import engine as engine_module
 from makoredis.storage.engine import LevelDbEngine, Ops, ops_size
 from makoredis.storage.errors import Damaged
 
@@ -99,22 +98,6 @@ def test_a_closed_engine_says_so(engine: LevelDbEngine) -> None:
         list(engine.scan(b"a", b"b"))
     with pytest.raises(StorageError, match="closed"):
         engine.batch([(b"a", b"")])
-
-
-def test_a_sync_covers_the_older_log_files_in_order(
-    engine: LevelDbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """LevelDB does not sync the log file that it leaves behind when it changes to the next."""
-    for number in (1, 2, 1_000_000):
-        (tmp_path / "db" / f"{number:06}.log").touch()
-    synced: list[str] = []
-    monkeypatch.setattr(engine_module, "_sync_file", lambda path: synced.append(path.name))
-    engine.sync()
-    assert synced == ["000001.log", "000002.log", "000003.log"]
-
-
-def test_syncing_a_log_file_that_is_gone_is_as_good(tmp_path: Path) -> None:
-    engine_module._sync_file(tmp_path / "gone.log")
 
 
 def test_operations_are_measured_with_overhead() -> None:

@@ -1,0 +1,90 @@
+"""LevelDB's write-ahead log files, and the syncs of them that LevelDB leaves out.
+
+A synced write syncs the log file that it went into, and nothing else. LevelDB starts a new file whenever the write
+buffer is full, without syncing the previous file or the new file's directory entry. A power cut could then lose earlier
+writes, or the whole new file.
+"""
+
+import errno
+import os
+from pathlib import Path
+
+from makoredis.base.errors import StorageError
+from makoredis.base.files import sync_directory
+from makoredis.storage.errors import DiskFull
+
+
+class WriteAheadLog:
+    """The log files of one open database. The caller serialises its writes and the calls that report them."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._durable_name = ""
+        """The newest file whose directory entry is synced."""
+        self._tail = ""
+        """The newest file, while the last write was a synced one; otherwise empty."""
+        self._tail_bytes = 0
+
+    def files(self) -> list[Path]:
+        """Oldest first: one for each write buffer that is not a table yet."""
+        names = [name for name in os.listdir(self._directory) if name.endswith(".log") and name[:-4].isdigit()]
+        return [self._directory / name for name in sorted(names, key=lambda name: int(name[:-4]))]
+
+    def sync(self) -> None:
+        """Makes every write durable that has returned. Another thread may go on writing.
+
+        Raises: StorageError.
+        """
+        self._sync(includes_newest=True)
+
+    def written(self, *, is_synced: bool) -> None:
+        """Reports a write. After a synced one, everything up to it is durable when this returns.
+
+        The usual case costs one `stat`: the file of the previous synced write has grown, so this write is in it too.
+
+        Raises: StorageError.
+        """
+        tail, self._tail = self._tail, ""
+        if not is_synced:
+            return
+        size = _size(tail) if tail else 0
+        if size <= self._tail_bytes:
+            tail = self._sync(includes_newest=False)
+            size = _size(tail)
+        self._tail, self._tail_bytes = tail, size
+
+    def _sync(self, *, includes_newest: bool) -> str:
+        """Returns the path of the newest file."""
+        try:
+            files = self.files()
+            if not files:
+                raise StorageError(f"{self._directory}: the write-ahead log has been deleted; restore the directory")
+            for file in files if includes_newest else files[:-1]:
+                _sync_file(file)
+            if files[-1].name != self._durable_name:
+                sync_directory(self._directory)
+                self._durable_name = files[-1].name
+        except OSError as error:
+            kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageError
+            raise kind(f"{self._directory}: cannot sync: {error.strerror}; check the disk") from error
+        return str(files[-1])
+
+
+def _size(path: str) -> int:
+    """0 for a file that is gone."""
+    try:
+        return os.stat(path).st_size
+    except OSError:
+        return 0
+
+
+def _sync_file(path: Path) -> None:
+    """LevelDB deletes a log file only after its table is synced, so a file that is gone needs nothing."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY)
+    except FileNotFoundError:
+        return
+    try:
+        os.fdatasync(descriptor)
+    finally:
+        os.close(descriptor)
