@@ -132,7 +132,7 @@ class Timer:
         at = self._next_tick
         if server.node.transport is not None:
             due = server.node.transport.next_due()
-            at = at if due is None else min(at, now + max(0.0, due - time.monotonic()))
+            at = at if due is None else min(at, now + max(0.0, due - server.node.now()))
         deadline = min((each for each in deadlines if each is not None), default=None)
         return at if deadline is None else min(at, now + max(0, deadline - time.time() * 1000) / 1000)
 
