@@ -1,4 +1,13 @@
 """makobench: TPC-C and other standard workloads for any server that speaks the Redis protocol.
 
 It reaches servers only as a client, starts them only as processes, and imports nothing from makoredis.
+In reading order:
+
+* `request`, `target`, `connections`: a prepared request, where it goes, and many of them in flight with retries.
+* `database`: bulk commands on top of that, for loading and checking.
+* `workloads/`: what to load, what to send, and what must hold afterwards.
+* `driver`: closed and open loops in worker processes. `servers`: the servers that makobench starts itself.
+* `run`: load, measure, check. `results`: what a run records. `report`, `plots`: tables and pictures of results.
+* `suite`: the runs behind docs/performance.md.
+* `compare`, `costs`: single commands beside redis-server. `options`, `cli`: the command.
 """

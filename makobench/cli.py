@@ -1,0 +1,175 @@
+"""The command `makobench`. Exit status: 0 if every run passed, 1 if one failed, 2 for a wrong command line."""
+
+import re
+import resource
+import shlex
+import signal
+import sys
+from argparse import Namespace
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import fields, replace
+from itertools import product
+
+import msgspec
+import redis
+
+from makobench import costs, options, report, results
+from makobench.compare import Comparison
+from makobench.console import BenchError, log
+from makobench.database import Database
+from makobench.driver import Load
+from makobench.run import fitted, run
+from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
+from makobench.suite import Suite
+from makobench.target import from_urls
+from makobench.workloads import WORKLOADS
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    words = sys.argv[1:] if arguments is None else arguments
+    parser = options.parser()
+    given = parser.parse_args(words)
+    if given.action == "run" and (mistake := _mistake(given)):
+        parser.error(mistake)
+    given.command = shlex.join(["makobench", *map(_without_password, words)])
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with suppress(ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # a socket per client and leader
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)  # so that the servers are stopped
+    actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare}
+    try:
+        return 0 if actions[given.action](given) else 1
+    except (BenchError, OSError, redis.RedisError) as error:
+        hint = " (use --cluster)" if isinstance(error, redis.exceptions.MovedError) else ""
+        log(f"makobench: {error}{hint}")
+        return 1
+    except KeyboardInterrupt:
+        return 130
+
+
+def _without_password(word: str) -> str:
+    word = re.sub(r"(://[^:/]*:).*@", r"\1***@", word)
+    return re.sub(r"(password=|requirepass\W+)[^&,}]*", r"\1***", word)
+
+
+def _mistake(given: Namespace) -> str:
+    if not (given.url or given.topology or given.redis):
+        return "name the server with --url, --topology or --redis"
+    if not given.topology and (given.set or given.kill_leader_at is not None):
+        return "--set and --kill-leader-at need --topology: they apply to servers that makobench starts"
+    if given.kill_leader_at is not None and given.kill_leader_at >= given.seconds:
+        return "--kill-leader-at must be less than --seconds"
+    if given.kill_leader_at is not None and len(given.clients) * len(given.in_flight) * len(given.rate) > 1:
+        return "--kill-leader-at takes one value each of --clients, --in-flight and --rate"
+    return ""
+
+
+@contextmanager
+def _running_server(given: Namespace) -> Iterator[Deployment]:
+    target = from_urls(given.url, is_cluster=given.cluster)
+    shards = len(target.slot_ranges()) or 1
+    Database(target).clear(allows_other_data=given.allow_other_data)
+    host, port = target.addresses[0]
+    yield Deployment(f"{host}:{port}" if port else host, target, shards=shards)
+
+
+def _servers(given: Namespace) -> list[tuple[AbstractContextManager[Deployment], float | None]]:
+    """What to measure, one after the other, and when to kill its leader."""
+    servers: list[tuple[AbstractContextManager[Deployment], float | None]] = []
+    durability = "sync"
+    if given.url:
+        servers.append((_running_server(given), None))
+    if given.topology:
+        topology = read_topology(given.topology) | dict(given.set)
+        durability = topology.get("durability", durability)
+        voters = [node for node in topology["nodes"].values() if not (node or {}).get("join")]
+        if given.kill_leader_at is not None and len(voters) < 3:
+            raise BenchError(f"--kill-leader-at: {given.topology} has fewer than three nodes, so none could take over")
+        # The overrides that results have no field for are part of the name, which keeps them apart in reports.
+        recorded = ("shards", "execution", "peer_delay_ms")
+        overrides = [_without_password(f"{key}={value}") for key, value in given.set if key not in recorded]
+        name = " ".join([given.topology.stem, *overrides])
+        servers.append((start_makoredis(name, topology, given.makoredis), given.kill_leader_at))
+    if given.redis:
+        servers.append((start_redis(durability), None))
+    return servers
+
+
+def _run(given: Namespace) -> bool:
+    workload = WORKLOADS[given.workload]
+    workload = replace(workload, **{field.name: getattr(given, field.name) for field in fields(workload)})
+    loads = [
+        Load(clients, in_flight, rate, given.seconds, given.warmup, given.processes, given.prepared)
+        for clients, in_flight, rate in product(given.clients, given.in_flight, given.rate)
+    ]
+    if given.out:
+        given.out.mkdir(parents=True, exist_ok=True)
+        results.append(given.out, [])  # fails now rather than after the run
+    measured: list[results.Result] = []
+    try:
+        for server, kill_at in _servers(given):
+            with server as deployment:
+                workload = fitted(workload, deployment)
+                found = run(deployment.routed(is_cluster=given.cluster), workload, loads, given.command, kill_at)
+            measured += found
+            if given.out:
+                results.append(given.out, found)
+    finally:
+        _print(measured, as_json=given.json)
+    return all(result.has_passed for result in measured)
+
+
+def _print(measured: list[results.Result], *, as_json: bool) -> None:
+    if as_json:
+        print(msgspec.json.Encoder().encode_lines(measured).decode(), end="")
+    elif measured:
+        print(f"{measured[0].workload} {report.options_text(measured[0])}\n\n{report.results_table(measured)}")
+    for line in report.problems(measured):
+        log(line)
+    if any(result.client_cpu_share >= report.CLIENT_BOUND for result in measured):
+        log("A client process used a whole core, so it may have been the limit. Try more --processes.")
+
+
+def _report(given: Namespace) -> bool:
+    measured, folder = results.read(given.folder), given.folder
+    try:
+        from makobench.plots import plot_all
+    except ModuleNotFoundError as error:
+        log(f"No plots, because {error.name} is missing: pip install 'makoredis[plots]'")
+        pictures = {}
+    else:
+        pictures = {name: plot_all(group, folder) for name, group in report.by_workload(measured).items()}
+    report.write_csv(measured, folder / "results.csv")
+    (folder / "report.md").write_text(report.markdown(measured, pictures), encoding="utf-8")
+    for path in (folder / "results.csv", folder / "report.md", *(path for each in pictures.values() for path in each)):
+        print(path)
+    return True
+
+
+def _suite(given: Namespace) -> bool:
+    given.out.mkdir(parents=True, exist_ok=True)
+    if any(given.out.iterdir()):
+        raise BenchError(f"{given.out} is not empty; a suite's results must come from one run")
+    return Suite(given.out, given.makoredis, given.command, given.quick, given.minutes).run()
+
+
+def _compare(given: Namespace) -> bool:
+    comparison = Comparison(given.makoredis, given.rounds, given.requests, given.clients, given.row)
+    if given.memory:
+        sizes = costs.bytes_per_key(given.keys, given.makoredis)
+        head = (f"{given.keys:,} keys of 16 bytes, values of 3", "resident bytes per key")
+        print(report.table(head, [(name, f"{size:.0f}") for name, size in sizes.items()]), end="\n\n", flush=True)
+    for table in costs.collection_tables(given.makoredis) if given.big else ():
+        print(table, end="\n\n", flush=True)
+    if given.cluster:
+        print(comparison.replicas(given.processor), flush=True)
+    if given.shards:
+        print(comparison.shards(), flush=True)
+    if not (given.memory or given.big or given.cluster or given.shards):
+        depths = [given.pipeline] if given.pipeline else [1, 16]
+        for durability in [given.only] if given.only else REDIS_DURABILITY:
+            for table in comparison.single_node(durability, given.rows, depths):
+                print(table, flush=True)
+    return True

@@ -1,0 +1,132 @@
+"""The command line of makobench."""
+
+import argparse
+import re
+import shlex
+from collections.abc import Callable
+from dataclasses import fields
+from math import inf, isfinite
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from makobench.driver import Load
+from makobench.servers import REDIS_DURABILITY, installed_makoredis
+from makobench.workloads import WORKLOADS
+from makobench.workloads.base import Workload
+
+_DEFAULT = " (default: %(default)s)"
+
+
+def parser() -> argparse.ArgumentParser:
+    top = argparse.ArgumentParser(prog="makobench", description="Benchmarks for servers that speak the Redis protocol.")
+    commands = top.add_subparsers(dest="action", required=True)
+
+    run = commands.add_parser("run", help="load a workload, measure it and check the result")
+    workloads = run.add_subparsers(dest="workload", required=True, metavar="WORKLOAD")
+    for name, workload in WORKLOADS.items():
+        text = " ".join((workload.__doc__ or "").split())
+        summary = f"ycsb --mix {name[-1]}" if name.startswith("ycsb-") else text.replace("%", "%%")
+        each = workloads.add_parser(name, help=summary, description=text)
+        _add_workload(each, workload)
+        _add_servers(each)
+        _add_load(each)
+        each.add_argument("--out", type=Path, metavar="DIR", help="append the results to DIR/results.jsonl")
+        each.add_argument("--json", action="store_true", help="print a line of JSON per measurement, not a table")
+
+    report = commands.add_parser("report", help="turn results into CSV, Markdown tables and plots")
+    report.add_argument("folder", type=Path, metavar="DIR", help="what `run --out` was given")
+
+    suite = commands.add_parser("suite", help="measure everything that docs/performance.md reports")
+    suite.add_argument("--out", type=Path, metavar="DIR", required=True, help="a new or empty directory")
+    suite.add_argument("--quick", action="store_true", help="tiny runs, which only show that everything works")
+    suite.add_argument("--minutes", type=_number(float, 0), default=9.8, help="skip what is left after" + _DEFAULT)
+    _add_program(suite)
+
+    _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
+    return top
+
+
+def _number(kind: Callable[[str], float], low: float = 1, high: float = inf) -> Callable[[str], float]:
+    def convert(text: str) -> float:
+        try:
+            if low <= (value := kind(text)) <= high and isfinite(value):
+                return value
+        except (ValueError, OverflowError):
+            pass
+        limits = f"of at least {low:g}" if high == inf else f"from {low:g} to {high:g}"
+        raise argparse.ArgumentTypeError(f"'{text}' is not {'an integer' if kind is int else 'a number'} {limits}")
+
+    return convert
+
+
+def _setting(text: str) -> tuple[str, Any]:
+    try:
+        if match := re.fullmatch(r"(?!nodes=)(\w+)=(.+)", text):
+            return match[1], yaml.safe_load(match[2])
+    except yaml.YAMLError:
+        pass
+    raise argparse.ArgumentTypeError(f"'{text}' is not KEY=VALUE for a top-level key other than nodes")
+
+
+def _add_workload(parser: argparse.ArgumentParser, workload: Workload) -> None:
+    group = parser.add_argument_group("data")
+    for field in fields(workload):
+        default, facts = getattr(workload, field.name), field.metadata
+        flag, text = f"--{field.name.replace('_', '-')}", facts["help"] + _DEFAULT
+        if facts["choices"]:
+            group.add_argument(flag, default=default, help=text, type=str.lower, choices=list(facts["choices"]))
+        else:
+            number = _number(type(default), facts["low"], facts["high"])
+            group.add_argument(flag, default=default, help=text, type=number)
+
+
+def _add_program(parser: "argparse._ActionsContainer") -> None:
+    text = "the command that starts makoredis (default: the one installed with makobench)"
+    parser.add_argument("--makoredis", type=shlex.split, default=installed_makoredis(), metavar="COMMAND", help=text)
+
+
+def _add_servers(parser: argparse.ArgumentParser) -> None:
+    add = (group := parser.add_argument_group("servers (at least one of --url, --topology and --redis)")).add_argument
+    either = group.add_mutually_exclusive_group().add_argument
+    either("--url", action="append", help="redis://, rediss:// or unix://; repeat it to spread clients over nodes")
+    either("--topology", type=Path, metavar="FILE", help="start the nodes of a makoredis configuration file")
+    add("--redis", action="store_true", help="also start a redis-server, with the topology's durability or else `sync`")
+    add("--set", type=_setting, action="append", default=[], metavar="KEY=VALUE", help="override a key of the topology")
+    add("--cluster", action="store_true", help="send each request to the leader of its key's slot")
+    add("--kill-leader-at", type=_number(float, 0), metavar="S", help="kill -9 a leader of the topology at second S")
+    add("--allow-other-data", action="store_true", help="run even if the server has keys that are not makobench's")
+    _add_program(group)
+
+
+def _add_load(parser: argparse.ArgumentParser) -> None:
+    add, load, count = (group := parser.add_argument_group("load")).add_argument, Load(), _number(int)
+    either = group.add_mutually_exclusive_group().add_argument
+    several: dict[str, Any] = {"nargs": "+", "metavar": "N"}
+    add("--clients", type=count, default=[load.clients], help="a measurement for each value" + _DEFAULT, **several)
+    either("--in-flight", type=count, default=[1], help="closed loop: requests per client" + _DEFAULT, **several)
+    either("--rate", type=_number(float, 0.01), default=[0.0], help="open loop: transactions per second", **several)
+    add("--seconds", type=_number(float, 0.1), default=load.seconds, help="of each measurement" + _DEFAULT)
+    add("--warmup", type=_number(float, 0), default=load.warmup, help="seconds before each measurement" + _DEFAULT)
+    add("--processes", type=_number(int, 1, 256), default=1, help="that the clients are divided among" + _DEFAULT)
+    text = "requests drawn in advance and sent in a cycle; 0 draws them during the run"
+    add("--prepared", type=_number(int, 0), default=load.prepared, help=text + _DEFAULT)
+
+
+def _add_compare(parser: argparse.ArgumentParser) -> None:
+    add, count = parser.add_argument, _number(int)
+    add("--only", choices=tuple(REDIS_DURABILITY), help="this durability, instead of all three")
+    add("--rows", default="", help="redis-benchmark's tests, with commas between them")
+    add("--rounds", type=count, default=3)
+    add("--requests", type=count, default=100_000)
+    add("--clients", type=count, default=50)
+    add("--pipeline", type=count, help="only this depth, instead of 1 and 16")
+    add("--memory", action="store_true", help="bytes per small key")
+    add("--keys", type=count, default=1_000_000, help="for --memory")
+    add("--big", action="store_true", help="CPU time per command at 10, 10,000 and 1,000,000 elements")
+    add("--cluster", action="store_true", help="three replicas beside redis-server, without and with WAIT")
+    add("--shards", action="store_true", help="three nodes with three shards beside three with one")
+    add("--row", default="", help="for --cluster and --shards: a row's title, or a part of several")
+    add("--processor", type=_number(int, 0), help="for --cluster: the core that the leader is kept on")
+    _add_program(parser)

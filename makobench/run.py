@@ -1,0 +1,156 @@
+"""One run: load a workload's data, measure it under one or more loads, and check what the server holds afterwards."""
+
+import time
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, replace
+from datetime import UTC, datetime
+
+from makobench import machine
+from makobench.console import Progress, log
+from makobench.database import Database
+from makobench.driver import TIMELINE_SECONDS, Load, Tally, drive
+from makobench.histogram import percentile_ms
+from makobench.results import PERCENTILES, Result
+from makobench.servers import Deployment, require_running
+from makobench.workloads.base import Outcomes, Workload
+from makobench.workloads.key_value import Micro
+
+
+def run(
+    deployment: Deployment, workload: Workload, loads: Sequence[Load], command: str, kill_at: float | None = None
+) -> list[Result]:
+    """Runs on a server without keys of an earlier run. The one check at the end counts for all loads.
+
+    Args:
+        command: the command line, for the record.
+        kill_at: seconds after the warm-up at which a leader is killed.
+    Raises: BenchError.
+    """
+    workload = fitted(workload, deployment)
+    log(f"{workload.name} on {deployment.name}: loading")
+    _database(deployment).write("loading", workload.rows())
+    for address in {*deployment.target.addresses, *deployment.target.leaders()}:
+        with deployment.target.client(address) as client:
+            for source in workload.scripts:
+                client.script_load(source)
+    outcomes, results = Outcomes(), []
+    for number, load in enumerate(loads):
+        log(f"{workload.name} on {deployment.name}: {load.clients} clients for {load.seconds:g} s")
+        result, tally = _measure(deployment, workload, load, number, command, kill_at)
+        outcomes.acknowledged += tally.acknowledged
+        outcomes.in_doubt += tally.in_doubt
+        results.append(result)
+    log(f"{workload.name} on {deployment.name}: checking")
+    try:
+        checks = workload.check(_database(deployment), outcomes)
+    except ValueError as error:
+        checks = {"the rows are well-formed": str(error)}
+    for result in results:
+        result.checks, result.consistent = checks, not any(checks.values())
+    return results
+
+
+def fitted(workload: Workload, deployment: Deployment) -> Workload:
+    """The workload with the options filled in that depend on the server."""
+    if isinstance(workload, Micro) and not workload.partitions:
+        return replace(workload, partitions=deployment.shards)
+    return workload
+
+
+def _database(deployment: Deployment) -> Database:
+    """Nodes that makobench started are reached directly, which spares them the forwarding."""
+    return Database(deployment.routed(is_cluster=deployment.target.is_cluster or bool(deployment.nodes)).target)
+
+
+@dataclass
+class _Usage:
+    """Counters that only grow, at one moment."""
+
+    at: float
+    cpu_seconds: dict[int, float]
+    """By process."""
+    commits: dict[str, dict[str, int]]
+    """By node, its `INFO mako`."""
+
+    def cpu_share(self, earlier: "_Usage", pid: int) -> float:
+        return round((self.cpu_seconds[pid] - earlier.cpu_seconds[pid]) / (self.at - earlier.at), 4)
+
+    def growth(self, earlier: "_Usage", name: str) -> int:
+        return sum(info.get(name, 0) - earlier.commits[node].get(name, 0) for node, info in self.commits.items())
+
+
+def _usage(deployment: Deployment, client_pids: list[int]) -> _Usage:
+    require_running(deployment.nodes)
+    pids = [*client_pids, *(node.process.pid for node in deployment.nodes)]
+    usage = _Usage(time.monotonic(), {pid: machine.cpu_seconds(pid) for pid in pids}, {})
+    for node in deployment.nodes if deployment.shards > 1 else ():
+        with deployment.target.client(node.address) as client:
+            usage.commits[node.name] = client.info("mako")
+    return usage
+
+
+def _sleep_until(starts_at: float, seconds: float, load: Load) -> None:
+    progress = Progress("running")
+    while (elapsed := time.monotonic() - starts_at) < seconds:
+        progress.show(f"{elapsed:.0f} of {load.seconds:g} s" if elapsed >= 0 else "warming up")
+        time.sleep(min(seconds - elapsed, 0.5))
+
+
+def _measure(
+    deployment: Deployment, workload: Workload, load: Load, number: int, command: str, kill_at: float | None
+) -> tuple[Result, Tally]:
+    killed_at, version = None, _version(deployment)
+    with drive(deployment.target, workload, load, number) as workers:
+        _sleep_until(workers.starts_at, 0, load)
+        before = _usage(deployment, workers.pids)
+        if kill_at is not None:
+            _sleep_until(workers.starts_at, kill_at, load)
+            log(f"  killed {deployment.kill_leader().name}")
+            killed_at = round(time.monotonic() - workers.starts_at, 3)
+        _sleep_until(workers.starts_at, load.seconds, load)
+        after = _usage(deployment, workers.pids)
+        tally = workers.tally()
+    require_running(deployment.nodes)
+    steps = range(max(1, round(load.seconds / TIMELINE_SECONDS)))
+    result = Result(
+        workload=workload.name,
+        options=asdict(workload),
+        server=deployment.name,
+        server_version=version,
+        shards=deployment.shards,
+        execution=deployment.execution,
+        round_trip_ms=deployment.round_trip_ms,
+        cluster_routing=deployment.target.is_cluster,
+        clients=load.clients,
+        in_flight=load.in_flight,
+        rate=load.rate,
+        processes=len(workers.pids),
+        seconds=load.seconds,
+        transactions_per_second=round(tally.finished.total() / load.seconds, 1),
+        transactions=dict(tally.finished),
+        latency_ms={name: percentile_ms(tally.histogram, percent) for name, percent in PERCENTILES.items()},
+        retries=tally.retries,
+        errors=tally.errors.total(),
+        first_error=next(iter(tally.errors), ""),
+        client_cpu_share=max(after.cpu_share(before, pid) for pid in workers.pids),
+        server_cpu_shares={node.name: after.cpu_share(before, node.process.pid) for node in deployment.nodes},
+        commit_attempts=after.growth(before, "coordinated_attempts"),
+        commit_conflicts=after.growth(before, "coordinated_conflicts"),
+        killed_at=killed_at,
+        histogram=dict(sorted(tally.histogram.items())),
+        timeline=[round(tally.timeline[step] / TIMELINE_SECONDS) for step in steps],
+        command=command,
+        commit=machine.commit(),
+        hardware=machine.hardware(),
+        cores=machine.cores(),
+        date=datetime.now(UTC).isoformat(timespec="seconds"),
+    )
+    return result, tally
+
+
+def _version(deployment: Deployment) -> str:
+    with deployment.target.client() as client:
+        info = client.info("server")
+    if "makoredis_version" in info:
+        return f"makoredis {info['makoredis_version']}"
+    return f"redis-server {info.get('redis_version', 'unknown')}"

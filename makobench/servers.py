@@ -1,0 +1,199 @@
+"""Servers that makobench starts itself: the nodes of a topology file, and redis-server.
+
+They listen on free loopback ports and keep their data in a temporary directory (`TMPDIR`), whatever the file says.
+"""
+
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import redis
+import yaml
+
+from makobench.console import BenchError, Progress
+from makobench.request import PREFIX
+from makobench.target import Address, Target
+
+HOST = "127.0.0.1"
+START_SECONDS = 90.0
+REDIS_DURABILITY = {
+    "memory": ("--appendonly", "no"),
+    "sync": ("--appendonly", "yes", "--appendfsync", "always"),
+    "interval": ("--appendonly", "yes", "--appendfsync", "everysec"),
+}
+"""By makoredis's durability, the options that give redis-server the same."""
+
+Topology = dict[str, Any]
+"""The contents of a makoredis configuration file."""
+
+
+@dataclass
+class Node:
+    name: str
+    address: Address
+    process: subprocess.Popen[bytes]
+    log: Path
+
+
+@dataclass
+class Deployment:
+    """What a run measures."""
+
+    name: str
+    target: Target
+    nodes: list[Node] = field(default_factory=list)
+    """Those that makobench started and has not killed; leaders first."""
+    shards: int = 1
+    execution: str = ""
+    round_trip_ms: int = 0
+
+    def routed(self, *, is_cluster: bool) -> "Deployment":
+        return replace(self, target=replace(self.target, is_cluster=is_cluster))
+
+    def shards_led(self, node: Node) -> int:
+        with self.target.client(node.address) as client:
+            return int(client.info("mako").get("shards_led", client.info("replication")["role"] == "master"))
+
+    def kill_leader(self) -> Node:
+        """Kills, with SIGKILL, the node that leads the most shards."""
+        victim = max(self.nodes, key=self.shards_led)
+        victim.process.kill()
+        victim.process.wait()
+        self.nodes.remove(victim)
+        self.target = replace(self.target, addresses=tuple(node.address for node in self.nodes), fallbacks=())
+        return victim
+
+
+def topology_of(nodes: int, shards: int = 1, **settings: object) -> Topology:
+    return {"nodes": {f"n{number}": {} for number in range(1, nodes + 1)}, "shards": shards, **settings}
+
+
+def read_topology(path: Path) -> Topology:
+    """Reads what makobench needs of the file. The nodes check the rest when they start."""
+    try:
+        topology = yaml.safe_load(path.read_text(encoding="utf-8"))
+    except (OSError, ValueError, yaml.YAMLError) as error:
+        raise BenchError(f"{path}: {' '.join(str(error).split())}") from None
+    nodes = topology.get("nodes") if isinstance(topology, dict) else None
+    if not nodes or not isinstance(nodes, dict) or not all(isinstance(each, dict | None) for each in nodes.values()):
+        raise BenchError(f"{path}: not a makoredis configuration file with a mapping 'nodes'")
+    return dict(topology)
+
+
+def installed_makoredis() -> list[str]:
+    """The command that starts the makoredis of this Python environment, not sources in the working directory."""
+    return [sys.executable, "-P", "-m", "makoredis"]
+
+
+@contextmanager
+def start_makoredis(name: str, topology: Topology, program: Sequence[str]) -> Iterator[Deployment]:
+    """Runs the nodes until the end of the block. Clients connect to those that lead a shard."""
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")))
+        members = {}
+        for number, (node_name, given) in enumerate(topology["nodes"].items()):
+            if not (given or {}).get("join"):
+                ports = {"port": _reserve_port(stack), "peer_port": _reserve_port(stack), "http_port": 0, "tls_port": 0}
+                members[str(node_name)] = {**(given or {}), **ports, "host": HOST, "dir": str(folder / str(number))}
+        file = folder / "topology.yml"
+        # Without `shows_cluster` nobody could tell the leaders.
+        file.write_text(yaml.safe_dump({**topology, "nodes": members, "shows_cluster": True}, sort_keys=False))
+        nodes = []
+        for node_name, member in members.items():
+            words = [*program, "--config", str(file), "--node", node_name, "--stop-with-stdin"]
+            nodes.append(_spawn(stack, node_name, member["port"], words, Path(f"{member['dir']}.log")))
+        serving = [node for node in nodes if not members[node.name].get("witness")]
+        parameters = topology.get("parameters")
+        password = parameters.get("requirepass") if isinstance(parameters, dict) else None
+        target = Target(tuple(node.address for node in serving), options={"password": password and str(password)})
+        deployment = Deployment(name, target, nodes, topology.get("shards", 1))
+        is_spread = topology.get("prefer_spread_leaders", True)
+        _wait(nodes, "the leaders are in place", lambda: _are_leaders_placed(deployment, serving, is_spread))
+        leaders = [node for node in serving if deployment.shards_led(node)] or serving
+        deployment.nodes = [*leaders, *(node for node in nodes if node not in leaders)]
+        deployment.target = replace(
+            target,
+            addresses=tuple(node.address for node in leaders),
+            fallbacks=tuple(node.address for node in serving if node not in leaders),
+        )
+        deployment.execution = topology.get("execution", "speculative")
+        deployment.round_trip_ms = 2 * topology.get("peer_delay_ms", 0)
+        yield deployment
+
+
+def _are_leaders_placed(deployment: Deployment, nodes: list[Node], is_spread: bool) -> bool:
+    led = [deployment.shards_led(node) for node in nodes]
+    if sum(led) != deployment.shards:
+        return False
+    if deployment.shards > 1 and (max(led) - min(led) > 1 if is_spread else max(led) < deployment.shards):
+        return False
+    for node in nodes:
+        with deployment.target.client(node.address) as client, suppress(redis.exceptions.MovedError):
+            client.get(PREFIX)
+    return True
+
+
+@contextmanager
+def start_redis(durability: str = "sync", replicas: int = 0) -> Iterator[Deployment]:
+    """Runs a redis-server, and replicas of it, until the end of the block."""
+    if shutil.which("redis-server") is None:
+        raise BenchError("there is no redis-server on the PATH (Debian: redis-server)")
+    with ExitStack() as stack:
+        nodes: list[Node] = []
+        for number in range(1 + replicas):
+            folder, port = stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")), _reserve_port(stack)
+            words = ["redis-server", "--bind", HOST, "--port", str(port), "--dir", folder, "--save", ""]
+            words += REDIS_DURABILITY[durability]
+            if nodes:
+                words += ["--replicaof", HOST, str(nodes[0].address[1])]
+            nodes.append(_spawn(stack, f"replica{number}" if nodes else "redis", port, words, Path(folder, "log")))
+        target = Target((nodes[0].address,))
+        with target.client() as client:
+            _wait(nodes, "redis-server is ready", lambda: bool(client.wait(replicas, 100) >= replicas))
+        yield Deployment("redis-server", target, nodes)
+
+
+def _reserve_port(stack: ExitStack) -> int:
+    """A port that stays bound, so that nobody else is given it. The server can bind it too, with SO_REUSEADDR."""
+    holder = stack.enter_context(socket.socket())
+    holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    holder.bind((HOST, 0))
+    return int(holder.getsockname()[1])
+
+
+def _spawn(stack: ExitStack, name: str, port: int, words: list[str], log: Path) -> Node:
+    with log.open("wb") as output:
+        process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True)
+    stack.enter_context(process)
+    stack.callback(process.kill)
+    return Node(name, (HOST, port), process, log)
+
+
+def require_running(nodes: list[Node]) -> None:
+    """Raises: BenchError with the last output of a node that has ended."""
+    for node in nodes:
+        if (status := node.process.poll()) is not None:
+            output = "\n".join(node.log.read_text(errors="replace").splitlines()[-15:])
+            raise BenchError(f"{node.name} ended with status {status}:\n{output}")
+
+
+def _wait(nodes: list[Node], what: str, condition: Callable[[], bool]) -> None:
+    deadline, progress, last = time.monotonic() + START_SECONDS, Progress("starting"), ""
+    while time.monotonic() < deadline:
+        require_running(nodes)
+        try:
+            if condition():
+                return
+        except redis.RedisError as error:
+            last = f" ({error})"
+        progress.show(f"waiting until {what}")
+        time.sleep(0.05)
+    raise BenchError(f"gave up after {START_SECONDS:.0f} s of waiting until {what}{last}")

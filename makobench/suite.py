@@ -1,0 +1,168 @@
+"""The runs behind docs/performance.md: `makobench suite`.
+
+Each experiment starts its own servers and writes a directory of results that `makobench report` reads. A step that
+fails or takes too long is recorded in `suite.json`, and the suite goes on with the next one.
+The most important steps come first.
+"""
+
+import signal
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from makobench import results
+from makobench.console import BenchError, log
+from makobench.costs import bytes_per_key
+from makobench.driver import Load
+from makobench.report import problems, results_table
+from makobench.run import run
+from makobench.servers import Deployment, start_makoredis, start_redis, topology_of
+from makobench.workloads.app import App
+from makobench.workloads.bank import Script, Transfer
+from makobench.workloads.base import Workload
+from makobench.workloads.key_value import Micro
+from makobench.workloads.tpcc.workload import Tpcc
+
+SUMMARY_FILE = "suite.json"
+STEP_SECONDS_MAX = 120
+REDIS = "redis-server"
+LAYOUTS = {"one node": (1, 1), "three replicas": (3, 1), "three shards": (3, 3)}
+"""Nodes and shards."""
+GEO_ROUND_TRIP_MS = 50
+GEO_SETTINGS = {"prefer_spread_leaders": False, "heartbeat_ms": 100, "election_ms": 2000}
+"""All leaders on one node, and enough patience that overload causes no election."""
+
+Start = Callable[[], AbstractContextManager[Deployment]]
+
+
+class Summary(msgspec.Struct):
+    command: str
+    seconds: float = 0.0
+    failures: list[str] = []
+    memory_keys: int = 0
+    bytes_per_key: dict[str, float] = {}
+
+
+@dataclass
+class Step:
+    """Runs on one deployment."""
+
+    experiment: str
+    name: str
+    start: Start
+    runs: list[tuple[Workload, list[Load]]]
+    is_cluster: bool = True
+    kill_at: float | None = None
+
+
+@dataclass
+class Suite:
+    folder: Path
+    program: Sequence[str]
+    command: str
+    is_quick: bool
+    """With little data and short measurements: shows that everything works, and nothing else."""
+    minutes: float
+    summary: Summary = field(init=False)
+
+    def run(self) -> bool:
+        """Returns whether every step passed."""
+        started = time.monotonic()
+        self.summary = Summary(self.command)
+        actions: dict[str, Callable[[], None]] = {"memory": self._measure_memory}
+        actions |= {f"{step.experiment}, {step.name}": partial(self._take, step) for step in self._steps()}
+        for name, action in actions.items():
+            began = time.monotonic()
+            try:
+                with _time_limit(min(STEP_SECONDS_MAX, started + 60 * self.minutes - began)):
+                    action()
+            except Exception as error:  # noqa: BLE001 (whatever ends one step, the others are still worth running)
+                self.summary.failures.append(f"{name}: {error}")
+                log(f"FAILED {name}: {error}")
+            self.summary.seconds = round(time.monotonic() - started)
+            log(f"{name} took {time.monotonic() - began:.0f} s; {self.summary.seconds} s so far")
+            (self.folder / SUMMARY_FILE).write_bytes(msgspec.json.format(msgspec.json.encode(self.summary)))
+        return not self.summary.failures
+
+    def _measure_memory(self) -> None:
+        self.summary.memory_keys = self._size(200_000)
+        self.summary.bytes_per_key = bytes_per_key(self.summary.memory_keys, self.program)
+
+    def _take(self, step: Step) -> None:
+        folder = self.folder / step.experiment
+        folder.mkdir(exist_ok=True)
+        with step.start() as started:
+            deployment = started.routed(is_cluster=step.is_cluster)
+            for workload, loads in step.runs:
+                with deployment.target.client() as client:
+                    client.flushall()
+                found = run(deployment, workload, loads, self.command, step.kill_at)
+                results.append(folder, found)
+                print(results_table(found), flush=True)
+                self.summary.failures += [f"{step.experiment}, {line}" for line in problems(found)]
+
+    def _size(self, keys: int) -> int:
+        return keys // 20 if self.is_quick else keys
+
+    def _loads(self, seconds: float, *clients: int, warmup: float = 0.5, prepared: int = 30_000) -> list[Load]:
+        if self.is_quick:
+            seconds, warmup = seconds / 8, warmup / 4
+        return [Load(count, seconds=seconds, warmup=warmup, prepared=self._size(prepared)) for count in clients]
+
+    def _start(self, name: str, nodes: int, shards: int, **settings: object) -> Start:
+        return partial(start_makoredis, name, topology_of(nodes, shards, **settings), self.program)
+
+    def _steps(self) -> Iterator[Step]:
+        tpcc = Tpcc(warehouses=3, scale=0.005 if self.is_quick else 0.1)
+        starts: dict[str, Start] = {REDIS: start_redis}
+        starts |= {name: self._start(name, *layout) for name, layout in LAYOUTS.items()}
+        for name, start in starts.items():
+            yield Step("tpcc", name, start, [(tpcc, self._loads(3, 10, 50, 200))])
+        yield from self._geo_steps(tpcc, (GEO_ROUND_TRIP_MS, 0))
+        keys, plain = self._size(100_000), self._loads(2.5, 50, prepared=100_000)
+        pipelined = [replace(load, in_flight=16) for load in plain]
+        for name, start in starts.items():
+            runs: list[tuple[Workload, list[Load]]] = [(Transfer(keys), plain), (Script(keys), plain)]
+            yield Step("applications", name, start, [*runs, (App(keys), plain + pipelined)], is_cluster=False)
+        [failover] = self._loads(8, 50)
+        failover = replace(failover, seconds=max(failover.seconds, 4))
+        kill_at = failover.seconds / 4
+        yield Step("failover", "three shards", starts["three shards"], [(tpcc, [failover])], kill_at=kill_at)
+        loads = self._loads(2, 200)
+        micros = [Micro(self._size(10_000), share) for share in (0.0, 0.05, 0.25, 1.0)]
+        yield Step("micro", "three shards", self._start("three nodes", 3, 3), [(micro, loads) for micro in micros])
+        for shards in (1, 6):
+            yield Step("micro", f"{shards} shards", self._start("three nodes", 3, shards), [(micros[1], loads)])
+        yield from self._geo_steps(tpcc, (10,))
+
+    def _geo_steps(self, tpcc: Tpcc, round_trips_ms: Sequence[int]) -> Iterator[Step]:
+        for round_trip_ms in round_trips_ms:
+            clients = (10, 100, 400, 1600) if round_trip_ms == GEO_ROUND_TRIP_MS else (25, 100, 400)
+            loads = self._loads(4 if round_trip_ms == GEO_ROUND_TRIP_MS else 3, *clients, warmup=1 + round_trip_ms / 50)
+            for execution in ("speculative", "synchronous"):
+                settings = {**GEO_SETTINGS, "execution": execution, "peer_delay_ms": round_trip_ms // 2}
+                start = self._start(execution, 3, 3, **settings)
+                yield Step("geo", f"{execution}, {round_trip_ms} ms", start, [(tpcc, loads)])
+
+
+@contextmanager
+def _time_limit(seconds: float) -> Iterator[None]:
+    """Raises: BenchError, wherever the block is when the time is up."""
+
+    def expire(*_: object) -> None:
+        raise BenchError(f"stopped after {seconds:.0f} s")
+
+    if seconds <= 0:
+        raise BenchError("skipped, because the suite's time is up")
+    previous = signal.signal(signal.SIGALRM, expire)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
