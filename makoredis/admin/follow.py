@@ -1,32 +1,26 @@
 """`makoredis follow HOST:PORT`: takes over a running Redis while its clients go on.
 
 All keys are imported, then every write is repeated as the Redis sends it to its replicas, until the clients have moved.
+The exit status is 0 only if the Redis has confirmed how far it had written, and all of that was applied.
 """
 
 import argparse
 import os
-import re
 import signal
 import sys
 import tempfile
-from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from types import FrameType
 
 from makoredis.admin.key_tools import add_server_options, address_of, carry_out
 from makoredis.admin.progress import Progress
-from makoredis.admin.rdb_tool import import_file
-from makoredis.admin.replica_feed import ReplicaFeed
+from makoredis.admin.replay import Replay, history_parser
+from makoredis.admin.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.tls_options import add_options, tls_of
-from makoredis.admin.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, Refused, Wire, error_text
+from makoredis.admin.verify import verify
+from makoredis.admin.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
 from makoredis.base.addresses import address_text, read_address
-from resp.parser import Request, RequestParser
-from resp.replies import Error, Reply
-
-_OF_REPLICATION = (b"PING", b"REPLCONF")
-"""What a Redis says to replicas about themselves."""
-_OF_INDEXES = re.compile(rb"_?(FT\.(?!SUG).*)").fullmatch
-"""Names of commands about indexes and dictionaries. Newer Redis put an underscore in front."""
 
 
 def main(arguments: list[str]) -> int:
@@ -38,7 +32,8 @@ def main(arguments: list[str]) -> int:
         password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
         source = Address(host, port, options.source_user, password, tls)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
-            return Follower(source, address_of(options), Path(folder)).run(replaces=options.replace)
+            follower = Follower(source, address_of(options), Path(folder))
+            return follower.run(replaces=options.replace, verifies=options.verify)
 
     return carry_out(run, address_text(host, port))
 
@@ -52,6 +47,7 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--source-user", default="default", help="to log in there as; the password: REDISCLI_AUTH")
     parser.add_argument("--folder", help="for a file of all keys meanwhile (the system's for temporary files)")
     parser.add_argument("--replace", action="store_true", help="overwrite keys that exist")
+    parser.add_argument("--verify", action="store_true", help="at the end, compare all values with the Redis's")
     add_options(parser, "source-")
     add_server_options(parser)
     return parser
@@ -76,106 +72,111 @@ class Follower:
         self._name = source.place
         self._source = source
         self._target = target
+        self._keys = folder / "keys.rdb"
         self._feed = ReplicaFeed(source, folder)
-        self._parser = RequestParser()
-        self._writes = 0
-        self._is_in_transaction = False
-        self._postponed: list[Request] = []
-        self._is_told_to_stop = False
+        self._replay = Replay(target, self._name)
+        self._parser = history_parser()
+        self._progress = Progress(sys.stderr, 0)
+        self._is_following = False
+        """While true, a signal asks for an orderly end; at any other time it interrupts."""
 
-    def run(self, *, replaces: bool) -> str:
+    def run(self, *, replaces: bool, verifies: bool) -> str:
         """Returns what was done, when it was told to stop. Raises: Failed, Refused, OSError."""
-        self._feed.fetch_keys(Progress(sys.stderr, 0))
-        import_file(self._target, self._feed.keys, replaces=replaces)
-        self._feed.keys.unlink()
         for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, self._stop)
-        wire = Wire(self._target)
+            signal.signal(number, self._on_signal)
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+            signal.signal(signal.SIGHUP, self._on_signal)
         try:
-            print(f"the keys of {self._name} are here; its writes follow, until Ctrl-C", flush=True)
-            self._repeat_writes(wire)
+            return self._take_over(replaces=replaces, verifies=verifies)
+        except KeyboardInterrupt:
+            raise Failed(f"interrupted; the data of {self._name} is not known to be complete here") from None
         finally:
-            wire.close()
-        return f"{self._writes:,} writes of {self._name} followed; all that it had acknowledged is here"
+            self._progress.end()
+            self._finish()
 
-    def _stop(self, number: int, frame: FrameType | None) -> None:
-        self._is_told_to_stop = True
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        if not self._is_following:
+            raise KeyboardInterrupt
+        self._is_following = False
 
-    def _repeat_writes(self, wire: Wire) -> None:
-        """Until it is told to stop, and has everything that the Redis had written by then."""
-        feed, progress = self._feed, Progress(sys.stderr, 0)
-        goal: int | None = None
-        while goal is None or feed.applied < goal:
-            data = feed.take()
-            for batch in _batches(self._to_repeat(self._parser.parse(data))):
-                self._repeat(wire, batch)
-            feed.applied += len(data)
-            progress.show(0, f"{self._writes:,} writes, {feed.received - feed.applied:,} bytes behind")
-            if self._parser.broken:
-                raise Failed(f"{self._name} has sent what is no command")
-            if self._is_told_to_stop and goal is None:
-                goal = self._position()
-            elif feed.end and not data:
-                raise Failed(f"{feed.end}; its first {self._writes:,} writes are here")
-        progress.end()
+    def _take_over(self, *, replaces: bool, verifies: bool) -> str:
+        evicted = self._evicted()
+        with closing(Wire(self._target)) as wire:
+            had_keys = verifies and bool(database_sizes(wire))
+        self._feed.start(self._keys, self._progress)
+        contents = self._replay.load(self._keys, replaces=replaces)
+        self._keys.unlink()
+        # A replica passes its master's stream on as it is, so no SELECT comes first.
+        self._replay.select(max(0, int(contents.facts.aux.get(b"repl-stream-db", b"0"))))
+        self._is_following = True
+        print(f"the keys of {self._name} are here; its writes follow, until Ctrl-C", flush=True)
+        while self._is_following:
+            self._apply_some(READ_BYTES)
+        info = self._catch_up()
+        verified = self._verify(allows_other_keys=had_keys or info.get("cluster_enabled") == "1") if verifies else ""
+        if contents.left_out:
+            raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
+        if (lost := self._evicted() - evicted) > 0:
+            raise Failed(f"{self._target.place} has evicted {lost:,} keys meanwhile; raise its maxmemory")
+        writes = self._replay.writes
+        return f"{writes:,} writes of {self._name} followed; all that it had acknowledged is here{verified}"
 
-    def _to_repeat(self, requests: list[Request]) -> Iterator[Request]:
-        """Those that are writes. What is about indexes comes behind its transaction, since several shards want that."""
-        for request in requests:
-            name = request[0].upper()
-            if name in _OF_REPLICATION:
-                continue
-            if found := _OF_INDEXES(name):
-                request[0] = found[1]
-                if self._is_in_transaction:
-                    self._postponed.append(request)
-                    continue
-            yield request
-            if name == b"MULTI":
-                self._is_in_transaction = True
-            elif name == b"EXEC":
-                self._is_in_transaction = False
-                yield from self._postponed
-                self._postponed = []
+    def _evicted(self) -> int:
+        return int(info_of(self._target, TIMEOUT_SECONDS)["evicted_keys"])
 
-    def _repeat(self, wire: Wire, requests: list[Request]) -> None:
-        for request, reply in zip(requests, wire.ask_all(requests)):
-            error = _error_in(reply)
-            if error is not None:
-                command = request[0].decode(errors="replace")
-                raise Failed(f"{command}, which {self._name} has executed, fails here: {error_text(error)}")
-        self._writes += len(requests)
+    def _apply_some(self, bytes_max: int) -> None:
+        feed = self._feed
+        end = feed.end  # read first: what came before the end is still to be applied
+        data = feed.take(bytes_max)
+        self._replay.apply(self._parser.parse(data))
+        feed.applied += len(data)
+        self._progress.show(0, f"{self._replay.writes:,} writes, {feed.received - feed.applied:,} bytes behind")
+        if self._parser.broken:
+            raise Failed(f"{self._name} has sent what is no command")
+        if end and not data:
+            raise self._incomplete(end)
 
-    def _position(self) -> int:
-        """How far the Redis has written; if it is gone, how much of that has come."""
+    def _apply_up_to(self, offset: int) -> None:
+        while self._feed.applied < offset:
+            self._apply_some(min(READ_BYTES, offset - self._feed.applied))
+
+    def _incomplete(self, reason: str) -> Failed:
+        return Failed(f"{reason}; its first {self._replay.writes:,} writes are here, later ones may be missing")
+
+    def _catch_up(self) -> dict[str, str]:
+        """Applies everything that the Redis has written by now. Returns its INFO."""
         try:
-            source = Wire(self._source)
-            try:
-                text = source.ask(b"INFO", b"replication")
-            finally:
-                source.close()
-        except Refused:
-            return self._feed.received
-        assert isinstance(text, bytes)
-        return int(text.partition(b"master_repl_offset:")[2].split()[0])
+            info = info_of(self._source)
+        except Refused as error:
+            self._apply_up_to(self._feed.received)
+            raise self._incomplete(f"{self._name} does not say how far it has written ({error})") from None
+        # An offset means nothing in another history. The feed either continues in that one or ends.
+        while (history := info.get("master_replid", self._feed.history)) != self._feed.history:
+            self._apply_some(READ_BYTES)
+            if self._feed.history != history:
+                info = info_of(self._source)
+        self._apply_up_to(int(info["master_repl_offset"]))
+        if info.get("master_link_status") == "down":
+            raise self._incomplete(f"{self._name} is a replica that has lost its master")
+        return info
 
+    def _verify(self, *, allows_other_keys: bool) -> str:
+        """Fetches a second snapshot, applies the writes up to exactly its offset, and compares."""
+        offset = -1
+        while offset < self._feed.applied:  # the Redis may share a snapshot that it began earlier for another replica
+            with closing(ReplicaLink(self._source)) as link:
+                _, offset = link.fetch_snapshot(self._keys, self._progress)
+        self._apply_up_to(offset)
+        is_exact = self._replay.held.are_exact
+        with closing(Wire(self._target)) as wire:
+            count = verify(wire, self._keys, has_exact_deadlines=is_exact, allows_other_keys=allows_other_keys)
+        return f"; {count:,} keys verified"
 
-def _batches(requests: Iterator[Request]) -> Iterator[list[Request]]:
-    """Commands for the server, as many as may go together by number and size."""
-    batch: list[Request] = []
-    size = 0
-    for request in requests:
-        batch.append(request)
-        size += sum(map(len, request))
-        if len(batch) >= BATCH_KEYS or size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
-
-
-def _error_in(reply: Reply) -> Error | None:
-    """An error, also one inside of what EXEC answers."""
-    if isinstance(reply, list):
-        return next(filter(None, map(_error_in, reply)), None)
-    return reply if isinstance(reply, Error) else None
+    def _finish(self) -> None:
+        try:
+            self._replay.finish()
+        except (Refused, KeyboardInterrupt) as error:
+            raise Failed(
+                f"{str(error) or 'interrupted'}; the keys here have not got their deadlines back and would never "
+                "expire: FLUSHALL here, and follow again"
+            ) from None

@@ -18,6 +18,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from makoredis.admin.definitions import catalog_of, define, taken_entries, usable_entries
+from makoredis.admin.held_deadlines import HeldDeadlines
 from makoredis.admin.key_tools import add_server_options, address_of, carry_out
 from makoredis.admin.new_file import written_beside
 from makoredis.admin.progress import Progress
@@ -36,7 +37,7 @@ from makoredis.admin.wire import (
 from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
-from makoredis.data.rdb.file import Entry, FileWriter, Library, Section, read_file
+from makoredis.data.rdb.file import Entry, FileFacts, FileWriter, Library, Section, read_file
 from makoredis.data.rdb.payload import dump, restore
 from makoredis.data.values import Value
 from makoredis.search.catalog import definitions, dictionaries
@@ -96,7 +97,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 @record
-class _Checked:
+class Contents:
     """What the first reading of a file has found."""
 
     keys: int
@@ -104,6 +105,9 @@ class _Checked:
     libraries: int
     catalog: dict[bytes, bytes]
     """Indexes and dictionaries of search."""
+    left_out: int
+    """Indexes and dictionaries that cannot be made here. Each is named on stderr."""
+    facts: FileFacts
 
 
 def import_file(address: Address, path: Path, *, replaces: bool) -> str:
@@ -111,14 +115,26 @@ def import_file(address: Address, path: Path, *, replaces: bool) -> str:
 
     Raises: Failed, Refused, OSError.
     """
+    imported = import_contents(address, path, replaces=replaces)
+    expired = f"; {imported.expired:,} had expired" if imported.expired else ""
+    return f"{_counts(imported.keys, imported.libraries, imported.catalog)} imported from {path}{expired}"
+
+
+def import_contents(address: Address, path: Path, *, replaces: bool, held: HeldDeadlines | None = None) -> Contents:
+    """The same, but returns what the file held.
+
+    Args:
+        held: for a file that is followed by later writes. No key expires then until `held` is released.
+    Raises: Failed, Refused, OSError.
+    """
     wire = Wire(address)
     try:
-        checked = _check(wire, path, replaces=replaces)
-        written = _write_all(wire, path, checked, replaces=replaces)
+        now_ms = int(time.time() * 1000) if held is None else 0
+        checked = _check(wire, path, now_ms, replaces=replaces)
+        _write_all(wire, path, checked, now_ms, held, replaces=replaces)
     finally:
         wire.close()
-    expired = f"; {checked.expired:,} had expired" if checked.expired else ""
-    return f"{_counts(written, checked.libraries, checked.catalog)} imported from {path}{expired}"
+    return checked
 
 
 def _counts(keys: int, libraries: int, catalog: Mapping[bytes, bytes]) -> str:
@@ -132,23 +148,25 @@ def _counts(keys: int, libraries: int, catalog: Mapping[bytes, bytes]) -> str:
     return " and ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
 
 
-def _check(wire: Wire, path: Path, *, replaces: bool) -> _Checked:
+def _check(wire: Wire, path: Path, now_ms: int, *, replaces: bool) -> Contents:
     """Reads the file to its checksum, and asks for its databases and for keys that exist already."""
-    keys = expired = libraries = 0
+    keys = expired = libraries = left_out = 0
+    facts = FileFacts()
     catalog: dict[bytes, bytes] = {}
     databases: set[int] = set()
     taken: list[tuple[int, bytes]] = []
-    now_ms = int(time.time() * 1000)
     progress = Progress(sys.stderr, path.stat().st_size)
     try:
-        for batch in _batches(_items(path)):
+        for batch in batches_of(path, facts):
             entries = [item for item in batch if isinstance(item, Entry)]
             alive = [entry for entry in entries if not _is_expired(entry, now_ms)]
             keys, expired = keys + len(alive), expired + len(entries) - len(alive)
             libraries += sum(isinstance(item, Library) for item in batch)
             for item in batch:
                 if isinstance(item, Section):
-                    catalog.update(usable_entries(item.content))
+                    usable = usable_entries(item.content)
+                    catalog.update(usable)
+                    left_out += len(item.content.left_out) + len(item.content.entries) - len(usable)
             databases.update(entry.db for entry in alive)
             if not replaces:
                 taken += _existing(wire, alive)
@@ -165,15 +183,15 @@ def _check(wire: Wire, path: Path, *, replaces: bool) -> _Checked:
     if taken:
         db, key = taken[0]
         raise Failed(
-            f"{len(taken):,} of the keys exist already, the first is {_shown(key)} in database {db}; "
+            f"{len(taken):,} of the keys exist already, the first is {shown(key)} in database {db}; "
             "nothing was imported (--replace overwrites them)"
         )
     if defined:
         raise Failed(
             f"{len(defined):,} indexes or dictionaries exist already and are different, the first is "
-            f"{_shown(defined[0])}; nothing was imported (--replace overwrites them)"
+            f"{shown(defined[0])}; nothing was imported (--replace overwrites them)"
         )
-    return _Checked(keys, expired, libraries, catalog)
+    return Contents(keys, expired, libraries, catalog, left_out, facts)
 
 
 def _existing(wire: Wire, entries: list[Entry]) -> list[tuple[int, bytes]]:
@@ -181,24 +199,27 @@ def _existing(wire: Wire, entries: list[Entry]) -> list[tuple[int, bytes]]:
     return [(entry.db, entry.key) for entry, reply in zip(entries, replies) if reply]
 
 
-def _write_all(wire: Wire, path: Path, checked: _Checked, *, replaces: bool) -> int:
+def _write_all(
+    wire: Wire, path: Path, checked: Contents, now_ms: int, held: HeldDeadlines | None, *, replaces: bool
+) -> None:
     written = 0
-    now_ms = int(time.time() * 1000)
     options: Words = (b"ABSTTL", b"REPLACE") if replaces else (b"ABSTTL",)
     config = DataConfig()
     progress = Progress(sys.stderr, checked.keys)
     try:
         define(wire, checked.catalog)
-        for batch in _batches(_items(path)):
+        for batch in batches_of(path):
             _load_libraries(wire, batch, replaces=replaces)
             entries = [item for item in batch if isinstance(item, Entry) and not _is_expired(item, now_ms)]
+            if held is not None:
+                entries = [held.hold_entry(entry) for entry in entries]
             requests = [
                 (each.db, (b"RESTORE", each.key, b"%d" % each.deadline_ms, dump(each.value, config), *options))
                 for each in entries
             ]
             for entry, reply in zip(entries, ask_in_databases(wire, requests)):
                 if isinstance(reply, Error):
-                    raise Refused(f"{_shown(entry.key)} in database {entry.db}: {error_text(reply)}")
+                    raise Refused(f"{shown(entry.key)} in database {entry.db}: {error_text(reply)}")
                 written += 1
             progress.show(written, f"{written:,} keys imported")
     except (Refused, BadFormat, KeyboardInterrupt) as error:
@@ -208,7 +229,6 @@ def _write_all(wire: Wire, path: Path, checked: _Checked, *, replaces: bool) -> 
         ) from None
     finally:
         progress.end()
-    return written
 
 
 def _load_libraries(wire: Wire, batch: list[_Item], *, replaces: bool) -> None:
@@ -218,20 +238,16 @@ def _load_libraries(wire: Wire, batch: list[_Item], *, replaces: bool) -> None:
             wire.ask(*words, item.source)
 
 
-def _items(path: Path) -> Iterator[_Item]:
-    with path.open("rb") as file:
-        yield from read_file(file, read_section)
-
-
-def _batches(items: Iterator[_Item]) -> Iterator[list[_Item]]:
-    """Items together, as many as fit into a batch by number and by their bytes in the file."""
+def batches_of(path: Path, facts: FileFacts | None = None) -> Iterator[list[_Item]]:
+    """The items of a file, as many together as fit into a batch by number and by their bytes in the file."""
     batch: list[_Item] = []
     began_at = 0
-    for item in items:
-        batch.append(item)
-        if len(batch) >= BATCH_KEYS or item.position - began_at >= BATCH_BYTES:
-            yield batch
-            batch, began_at = [], item.position
+    with path.open("rb") as file:
+        for item in read_file(file, read_section, facts):
+            batch.append(item)
+            if len(batch) >= BATCH_KEYS or item.position - began_at >= BATCH_BYTES:
+                yield batch
+                batch, began_at = [], item.position
     if batch:
         yield batch
 
@@ -315,7 +331,7 @@ def _renew(wire: Wire, held_at: float, is_over: Event, has_lapsed: Event) -> Non
 
 def _export(wire: Wire, path: Path, *, has_field_deadlines: bool) -> str:
     """Returns what was exported."""
-    catalog, libraries, sizes = catalog_of(wire), list(_libraries(wire)), database_sizes(wire)
+    catalog, libraries, sizes = catalog_of(wire), list(libraries_of(wire)), database_sizes(wire)
     progress = Progress(sys.stderr, sum(sizes.values()))
     count = 0
     with path.open("wb") as file:
@@ -342,7 +358,7 @@ def _export(wire: Wire, path: Path, *, has_field_deadlines: bool) -> str:
     return _counts(count, len(libraries), catalog)
 
 
-def _libraries(wire: Wire) -> Iterator[bytes]:
+def libraries_of(wire: Wire) -> Iterator[bytes]:
     rows = wire.ask(b"FUNCTION", b"LIST", b"WITHCODE")
     assert isinstance(rows, list)
     for row in rows:
@@ -359,7 +375,7 @@ def _entries(wire: Wire, db: int) -> Iterator[tuple[bytes, Value, int]]:
     for keys in _scan(wire):
         for key, payload, deadline in dumps(wire.ask_all, keys):
             if isinstance(payload, Error):
-                raise Refused(f"{_shown(key)} in database {db}: {error_text(payload)}")
+                raise Refused(f"{shown(key)} in database {db}: {error_text(payload)}")
             if isinstance(payload, bytes) and isinstance(deadline, int):
                 yield key, restore(payload), max(0, deadline)
 
@@ -385,5 +401,5 @@ def _slices(keys: Iterable[bytes]) -> Iterator[list[bytes]]:
         yield batch
 
 
-def _shown(key: bytes) -> str:
+def shown(key: bytes) -> str:
     return repr(key.decode("utf-8", "backslashreplace")[:200])

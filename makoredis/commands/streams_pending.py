@@ -15,6 +15,7 @@ from makoredis.commands.stream_arguments import (
     strict_id,
     strict_ids,
 )
+from makoredis.commands.streams_read import entries_read_after
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamDeletePending, StreamPutConsumer, StreamPutGroup, StreamPutPending
@@ -166,6 +167,9 @@ class _ClaimOptions:
     force: bool = False
     just_ids: bool = False
     last_id: StreamId = 0
+    counts_read: bool = False
+    """COUNTREAD, which Redis does not have: a LASTID that advances the group counts as one entry read. Redis 7.0
+    replicates XREADGROUP as XCLAIM alone, which would lose `entries-read`."""
 
 
 @command("XCLAIM", "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered "
@@ -181,7 +185,8 @@ def xclaim(access: Access, key: bytes, name: bytes, consumer: bytes, idle_min: b
         ids.append(id)
     options = _claim_options(access, rest[len(ids) :])
     if options.last_id > group.last_id:
-        access.apply(StreamPutGroup(access.database.id, key, name, pack_id(options.last_id), group.entries_read))
+        read = entries_read_after(stream, group, [options.last_id] if options.counts_read else [])
+        access.apply(StreamPutGroup(access.database.id, key, name, pack_id(options.last_id), read))
     delivered_ms = access.now_ms
     if options.delivered_ms is not None and 0 <= options.delivered_ms <= access.now_ms:
         delivered_ms = options.delivered_ms
@@ -209,6 +214,8 @@ def _claim_options(access: Access, words: tuple[bytes, ...]) -> _ClaimOptions:
             options.force = True
         elif option == b"JUSTID":
             options.just_ids = True
+        elif option == b"COUNTREAD":
+            options.counts_read = True
         elif option in (b"IDLE", b"TIME", b"RETRYCOUNT", b"LASTID") and has_value:
             at += 1
             _claim_value(access, options, option.decode(), words[at])

@@ -17,7 +17,7 @@ from makoredis.data.access import Access
 from makoredis.data.effects import StreamPutConsumer, StreamPutGroup, StreamPutPending
 from makoredis.data.effects.streams import pack_id
 from makoredis.data.values import Stream
-from makoredis.data.values.stream import ID_MAX, Entry, StreamId, id_text
+from makoredis.data.values.stream import ID_MAX, StreamId, id_text
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group
 from resp.replies import NULL_ARRAY, Map, Reply
 
@@ -187,7 +187,7 @@ def _deliver(access: Access, key: bytes, stream: Stream, group: Group, request: 
     """Hands out entries that nobody in the group has seen, at most `count` unless that is 0; there is one."""
     entries = stream.range(group.last_id + 1, ID_MAX, count)
     access.space.begins_long(len(entries))
-    read = _entries_read(stream, group, entries)
+    read = entries_read_after(stream, group, [id for id, _ in entries])
     db = access.database.id
     access.apply(StreamPutGroup(db, key, request.group, pack_id(entries[-1][0]), read))
     if not request.needs_no_ack:
@@ -198,10 +198,10 @@ def _deliver(access: Access, key: bytes, stream: Stream, group: Group, request: 
     return entries_reply(access, entries)
 
 
-def _entries_read(stream: Stream, group: Group, entries: list[Entry]) -> int:
+def entries_read_after(stream: Stream, group: Group, ids: list[StreamId]) -> int:
     """How far the group is in the stream after these entries, counted as Redis does."""
     read = group.entries_read
-    for id, _ in entries:
+    for id in ids:
         if read != UNKNOWN_READ and not stream.has_tombstone_from(id):
             read += 1
         elif stream.entries_added:

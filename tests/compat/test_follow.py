@@ -5,7 +5,7 @@ import signal
 import socketserver
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from threading import Thread
@@ -66,7 +66,7 @@ def test_a_running_redis_is_taken_over(makoredis_server: ServerProcess, client: 
     with real_server(tmp_path) as pool:
         real = pool.client()
         fill(real)
-        with following(real, makoredis_server, log) as process:
+        with following(real, makoredis_server, log, "--verify") as process:
             for number in range(60):
                 write(real, number)
                 if number % 20 == 10:
@@ -74,6 +74,7 @@ def test_a_running_redis_is_taken_over(makoredis_server: ServerProcess, client: 
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 0, log.read_text()
         assert re.search(r"\n[\d,]+ writes of 127\.0\.0\.1:\d+ followed; all that it had acknowledged", log.read_text())
+        assert re.search(r"; [\d,]+ keys verified", log.read_text())
         time.sleep(0.01)
         assert contents(client.client()) == contents(real)
     assert [path.name for path in tmp_path.iterdir() if path.is_dir()] == [], "nothing is left behind"
@@ -116,9 +117,9 @@ HSET book:3 title zug pages 7
 
 
 @contextmanager
-def told(file: Path, writes: str) -> Iterator[int]:
-    """One that tells its replicas this. Yields its port."""
-    data = file.read_bytes()
+def told(file: Path, writes: str, refusals: Sequence[bytes] = ()) -> Iterator[int]:
+    """One that tells its replicas this, after it has refused PSYNC with these errors. Yields its port."""
+    data, errors = file.read_bytes(), list(refusals)
     stream = b"".join(encode_command(line.encode().split()) for line in filter(None, writes.splitlines()))
 
     class Connection(socketserver.BaseRequestHandler):
@@ -126,7 +127,9 @@ def told(file: Path, writes: str) -> Iterator[int]:
             parser = RequestParser()
             while received := self.request.recv(1 << 16):
                 for name, *_ in parser.parse(received):
-                    if name == b"PSYNC":
+                    if name == b"PSYNC" and errors:
+                        self.request.sendall(b"-%b\r\n" % errors.pop(0))
+                    elif name == b"PSYNC":
                         self.request.sendall(b"+FULLRESYNC history 0\r\n$%d\r\n%b%b" % (len(data), data, stream))
                     elif name == b"INFO":
                         text = b"master_repl_offset:%d\r\n" % len(stream)

@@ -1,4 +1,4 @@
-"""RDB → values: every form in which Redis up to 8.8 wrote one, and those of the modules that makoredis stands in for.
+"""RDB → values: every form in which Redis up to 8.8 or Valkey 9 wrote one, and those of Redis 8's modules.
 
 Nothing is believed: what does not add up, repeats a member, or is empty where nothing may be, is refused.
 """
@@ -16,12 +16,12 @@ from makoredis.data.rdb.reader import Reader
 from makoredis.data.values import Hash, List, Set, SortedSet, Value
 
 
-def read_value(reader: Reader, type: int) -> Value:
-    """The value of a type, whose number has been read.
+def read_value(reader: Reader, type: int, version: int) -> Value:
+    """The value of a type, whose number has been read, in a file or payload of that version.
 
     Raises: BadFormat; EmptyCollection when that is all that is wrong.
     """
-    read = _READERS.get(type)
+    read = (_VALKEY_READERS if version == types.VERSION_VALKEY else _READERS).get(type)
     if read is None:
         kind = "a module's in an old form" if type == types.MODULE_OLD else "of an unknown type"
         raise reader.fail(f"a value that is {kind} ({type})")
@@ -181,6 +181,17 @@ def _read_hash_listpack_deadlines(reader: Reader) -> Value:
     return _with_deadlines(_texts(elements), [int(deadline) for deadline in deadlines])
 
 
+def _read_valkey_hash_deadlines(reader: Reader) -> Value:
+    """Each field is followed by its value and its deadline, which is -1 for none."""
+    words: list[bytes] = []
+    deadlines: list[int] = []
+    for _ in range(reader.length()):
+        words += (reader.string(), reader.string())
+        deadline_ms = reader.integer(8, signed=True)
+        deadlines.append(0 if deadline_ms == -1 else max(1, deadline_ms))
+    return _with_deadlines(words, deadlines)
+
+
 def _with_deadlines(words: list[bytes], deadlines: list[int]) -> Hash:
     value = _hash(words)
     if deadlines and max(deadlines) > FIELD_DEADLINE_MAX:
@@ -216,4 +227,8 @@ _READERS: dict[int, Callable[[Reader], Value]] = {
     types.HASH_LISTPACK_DEADLINES: _read_hash_listpack_deadlines,
     types.STREAM_4: lambda reader: read_stream(reader, 4),
     types.STREAM_5: lambda reader: read_stream(reader, 5),
+}
+_VALKEY_READERS = {
+    **{type: read for type, read in _READERS.items() if type <= types.STREAM_3},
+    types.VALKEY_HASH_DEADLINES: _read_valkey_hash_deadlines,
 }

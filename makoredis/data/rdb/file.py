@@ -22,6 +22,10 @@ from makoredis.data.rdb.writer import Writer
 from makoredis.data.values import Value
 
 _MAGIC = b"REDIS"
+_VALKEY_MAGIC = b"VALKEY"
+MAGICS = (_MAGIC, _VALKEY_MAGIC)
+HEAD_BYTES = 9
+"""The magic and the digits of the version."""
 _CHECKSUM_SINCE = 5
 _FLUSH_BYTES = 1 << 20
 _NO_COMPRESSION = 0
@@ -57,6 +61,16 @@ class Section:
     position: int
 
 
+class FileFacts:
+    """What `read_file` learns about the file itself."""
+
+    def __init__(self) -> None:
+        self.aux: dict[bytes, bytes] = {}
+        """Auxiliary fields, such as `redis-ver` and `repl-stream-db`."""
+        self.end = 0
+        """The position after the checksum, where an append-only file continues with commands."""
+
+
 class BinarySink(Protocol):
     """A file opened for writing, or `io.BytesIO`."""
 
@@ -68,15 +82,18 @@ def _nothing(name: bytes, version: int, content: ModuleReader) -> None:
 
 
 def read_file(
-    source: BinarySource, read_section: Callable[[bytes, int, ModuleReader], Any] = _nothing
+    source: BinarySource,
+    read_section: Callable[[bytes, int, ModuleReader], Any] = _nothing,
+    facts: FileFacts | None = None,
 ) -> Iterator[Entry | Library | Section]:
     """The keys and function libraries of a file, in its order. Empty collections are passed over, as Redis does.
 
     Args:
         read_section: reads what a module keeps beside the keys, given its type and version, or returns None.
+        facts: filled in while reading.
     Raises: BadFormat with the position, when it is not a whole RDB file of a version that we read.
     """
-    reader = Reader(source)
+    reader, facts = Reader(source), facts or FileFacts()
     version = _read_version(reader)
     db = deadline_ms = 0
     while True:
@@ -96,22 +113,33 @@ def read_file(
             skip_content(reader)
             if content is not None:
                 yield Section(content, reader.position)
+        elif opcode == types.OPCODE_AUX:
+            name = reader.string()
+            facts.aux[name] = reader.string()
+        elif opcode == types.VALKEY_OPCODE_SLOT_IMPORT and version == types.VERSION_VALKEY:
+            raise reader.fail("an unfinished slot migration (finish or cancel it in Valkey, and save again)")
         elif opcode >= types.OPCODE_KEY_NOTES:
             _skip(reader, opcode)
         else:
             key = reader.string()
             try:
-                value = read_value(reader, opcode)
+                value = read_value(reader, opcode, version)
             except EmptyCollection:
                 deadline_ms = 0
                 continue
             yield Entry(db, key, value, deadline_ms, reader.position)
             deadline_ms = 0
     _check_end(reader, version)
+    facts.end = reader.position
 
 
 def _read_version(reader: Reader) -> int:
-    head = reader.take(len(_MAGIC) + 4)
+    head = reader.take(HEAD_BYTES)
+    if head.startswith(_VALKEY_MAGIC) and head[len(_VALKEY_MAGIC) :].isdigit():
+        version = int(head[len(_VALKEY_MAGIC) :])
+        if version != types.VERSION_VALKEY:
+            raise reader.fail(f"Valkey's RDB version {version}, where only {types.VERSION_VALKEY} can be read")
+        return version
     if not head.startswith(_MAGIC) or not head[len(_MAGIC) :].isdigit():
         raise reader.fail("not an RDB file")
     version = int(head[len(_MAGIC) :])
@@ -121,11 +149,8 @@ def _read_version(reader: Reader) -> int:
 
 
 def _skip(reader: Reader, opcode: int) -> None:
-    """Passes over what means nothing here: hints on sizes, eviction, origin."""
-    if opcode == types.OPCODE_AUX:
-        reader.string()
-        reader.string()
-    elif opcode == types.OPCODE_RESIZE:
+    """Passes over what means nothing here: hints on sizes and eviction."""
+    if opcode == types.OPCODE_RESIZE:
         reader.length()
         reader.length()
     elif opcode == types.OPCODE_SLOT_INFO:

@@ -39,9 +39,14 @@ def is_intact(payload: bytes) -> bool:
     """Whether the version is one that we read, and the checksum right."""
     if len(payload) < FOOTER_BYTES:
         return False
-    version = int.from_bytes(payload[-FOOTER_BYTES:-_CHECKSUM_BYTES], "little")
+    version = _version(payload)
     checksum = int.from_bytes(payload[-_CHECKSUM_BYTES:], "little")
-    return version <= types.VERSION_MAX and crc64(payload[:-_CHECKSUM_BYTES]) == checksum
+    is_known = version <= types.VERSION_MAX or version == types.VERSION_VALKEY
+    return is_known and crc64(payload[:-_CHECKSUM_BYTES]) == checksum
+
+
+def _version(payload: bytes) -> int:
+    return int.from_bytes(payload[-FOOTER_BYTES:-_CHECKSUM_BYTES], "little")
 
 
 def restore(payload: bytes) -> Value:
@@ -51,7 +56,7 @@ def restore(payload: bytes) -> Value:
     """
     body = payload[:-FOOTER_BYTES]
     reader = Reader(BytesIO(), body)
-    value = read_value(reader, reader.byte())
+    value = read_value(reader, reader.byte(), _version(payload))
     if reader.position != len(body):
         raise BadFormat("something behind the value", reader.position)
     return value

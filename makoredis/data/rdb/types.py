@@ -6,6 +6,8 @@ VERSION_WITH_FIELD_DEADLINES = 12
 """Redis 7.4: the only form that has deadlines of a hash's fields."""
 VERSION_MAX = 14
 """The highest version that is read: Redis 8.8."""
+VERSION_VALKEY = 80
+"""Valkey 9. It shares the types up to `STREAM_3` with Redis and numbers later ones independently."""
 
 STRING = 0
 LIST = 1
@@ -28,6 +30,7 @@ LIST_QUICKLIST_2 = 18
 STREAM_2 = 19
 SET_LISTPACK = 20
 STREAM_3 = 21
+VALKEY_HASH_DEADLINES = 22
 HASH_DEADLINES = 24
 HASH_LISTPACK_DEADLINES = 25
 STREAM_4 = 26
@@ -40,6 +43,7 @@ QUICKLIST_PACKED = 2
 
 OPCODE_KEY_NOTES = 243
 """What modules have to say of the next key."""
+VALKEY_OPCODE_SLOT_IMPORT = 243
 OPCODE_SLOT_INFO = 244
 OPCODE_FUNCTION = 245
 OPCODE_FUNCTION_OLD = 246
