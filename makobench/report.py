@@ -30,6 +30,8 @@ def escaped(text: str) -> str:
 
 
 def milliseconds(value: float) -> str:
+    if not value:  # no transaction started and finished
+        return "–"
     return f"{value:,.0f}" if value >= 100 else f"{value:.1f}" if value >= 1 else f"{value:.2f}"
 
 

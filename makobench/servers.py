@@ -30,6 +30,8 @@ REDIS_DURABILITY = {
     "interval": ("--appendonly", "yes", "--appendfsync", "everysec"),
 }
 """By makoredis's durability, the options that give redis-server the same."""
+_NODE_KEYS_KEPT = ("id", "witness")
+_PARAMETERS_DROPPED = ("daemonize", "logfile", "pidfile", "unixsocket", "tls-port")
 
 Topology = dict[str, Any]
 """The contents of a makoredis configuration file."""
@@ -98,21 +100,15 @@ def start_makoredis(name: str, topology: Topology, program: Sequence[str]) -> It
     """Runs the nodes until the end of the block. Clients connect to those that lead a shard."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")))
-        members = {}
-        for number, (node_name, given) in enumerate(topology["nodes"].items()):
-            if not (given or {}).get("join"):
-                ports = {"port": _reserve_port(stack), "peer_port": _reserve_port(stack), "http_port": 0, "tls_port": 0}
-                members[str(node_name)] = {**(given or {}), **ports, "host": HOST, "dir": str(folder / str(number))}
-        file = folder / "topology.yml"
-        # Without `shows_cluster` nobody could tell the leaders.
-        file.write_text(yaml.safe_dump({**topology, "nodes": members, "shows_cluster": True}, sort_keys=False))
+        topology, file = _relocated(topology, folder, stack), folder / "topology.yml"
+        file.write_text(yaml.safe_dump(topology, sort_keys=False), encoding="utf-8")
+        members = topology["nodes"]
         nodes = []
         for node_name, member in members.items():
             words = [*program, "--config", str(file), "--node", node_name, "--stop-with-stdin"]
             nodes.append(_spawn(stack, node_name, member["port"], words, Path(f"{member['dir']}.log")))
         serving = [node for node in nodes if not members[node.name].get("witness")]
-        parameters = topology.get("parameters")
-        password = parameters.get("requirepass") if isinstance(parameters, dict) else None
+        password = topology["parameters"].get("requirepass")
         target = Target(tuple(node.address for node in serving), options={"password": password and str(password)})
         deployment = Deployment(name, target, nodes, topology.get("shards", 1))
         is_spread = topology.get("prefer_spread_leaders", True)
@@ -127,6 +123,22 @@ def start_makoredis(name: str, topology: Topology, program: Sequence[str]) -> It
         deployment.execution = topology.get("execution", "speculative")
         deployment.round_trip_ms = 2 * topology.get("peer_delay_ms", 0)
         yield deployment
+
+
+def _relocated(topology: Topology, folder: Path, stack: ExitStack) -> Topology:
+    """The first members of the topology, without anything that leads to the files or ports of a real deployment."""
+    members = {}
+    for number, (name, given) in enumerate(topology["nodes"].items()):
+        if not (given or {}).get("join"):
+            kept = {key: value for key, value in (given or {}).items() if key in _NODE_KEYS_KEPT}
+            ports = {"port": _reserve_port(stack), "peer_port": _reserve_port(stack)}
+            members[str(name)] = {**kept, **ports, "host": HOST, "dir": str(folder / str(number))}
+    parameters = topology.get("parameters") or {}
+    if not isinstance(parameters, dict):
+        raise BenchError("parameters: must map names to values")
+    parameters = {name: value for name, value in parameters.items() if str(name).lower() not in _PARAMETERS_DROPPED}
+    # Without `shows_cluster` a client cannot tell the leaders.
+    return {**topology, "nodes": members, "parameters": parameters, "shows_cluster": True}
 
 
 def _are_leaders_placed(deployment: Deployment, nodes: list[Node], is_spread: bool) -> bool:

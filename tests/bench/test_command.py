@@ -98,6 +98,18 @@ def test_a_failed_check_fails_the_run(main, node, client, monkeypatch):
     assert "check failed: the balances add up to 0: they add up to 7" in errors
 
 
+def test_a_topology_leaves_the_files_that_it_names_alone(main, new_server, tmp_path):
+    server = new_server().start()
+    server.client().set("precious", "1")
+    server.stop()
+    before = {path: path.stat().st_mtime_ns for path in server.data.rglob("*")}
+    nodes = {"n1": {"dir": str(server.data), "previous_dir": str(server.data)}}
+    parameters = {name: str(server.data / name) for name in ("logfile", "pidfile")}
+    (tmp_path / "mine.yml").write_text(json.dumps({"nodes": nodes, "parameters": {**parameters, "requirepass": "x"}}))
+    assert main("run", "rw", "--keys", 10, "--topology", tmp_path / "mine.yml", *SHORT, *PROGRAM)[0] == 0
+    assert {path: path.stat().st_mtime_ns for path in server.data.rglob("*")} == before
+
+
 def test_passwords_are_not_recorded(main, new_server):
     port = new_server(parameters={"requirepass": "s3cret"}, durability="memory").start().port
     status, output, _ = main("run", "rw", "--keys", 10, "--url", f"redis://:s3cret@127.0.0.1:{port}", *SHORT, "--json")
