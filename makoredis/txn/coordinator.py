@@ -119,6 +119,7 @@ class _Transaction:
     is_ordered: bool = False
     replaces: TransactionId | None = None
     may_lack: bool = False
+    on_end: Callable[[], None] | None = None
     asked_first: frozenset[int] = frozenset()
     """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
     phase: _Phase = _Phase.PAUSING
@@ -194,12 +195,16 @@ class Coordinator:
         may_lack: bool = False,
         result_bytes: int = 0,
         combine_us: int = 0,
+        since_us: int = 0,
+        on_end: Callable[[], None] | None = None,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
         Args:
             result_bytes: how long the results will be, if that is known and much.
             combine_us: how long it will take to combine them, if that is known.
+            since_us: when its time limit began, if it has waited elsewhere; 0: now.
+            on_end: called when it has a verdict, whichever that is. It must not call the coordinator.
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             is_ordered: whether the first attempt waits for locks already, because a conflict is likely.
@@ -210,10 +215,11 @@ class Coordinator:
         size = sum(len(part.operation) for part in parts.values()) + result_bytes
         patience_us = PATIENCE_PER_KEY_US * max(0, key_count - FEW_KEYS) + sending_us(size) + 2 * combine_us
         patience_us = min(patience_us, PATIENCE_MAX_US)
-        give_up_us = self.now_us + self.give_up_after_us + patience_us
+        give_up_us = (since_us or self.now_us) + self.give_up_after_us + patience_us
         transaction = _Transaction(ticket, parts, is_read_only, combine, give_up_us, patience_us, is_tentative)
         assert replaces is None or not is_ordered, "who keeps locks must not wait for more"
         transaction.is_ordered, transaction.replaces, transaction.may_lack = is_ordered, replaces, may_lack
+        transaction.on_end = on_end
         self.begun += 1
         self._attempt(transaction)
 
@@ -304,7 +310,7 @@ class Coordinator:
             blocked: the locks in its way, as far as known.
         """
         if self._by_id.pop(transaction.id, None) is not None and transaction.is_tentative:
-            self._finished.append(Finished(transaction.ticket, Verdict.DECLINED, {}, blocked=blocked))
+            self._report(transaction, Finished(transaction.ticket, Verdict.DECLINED, {}, blocked=blocked))
             return
         self.attempts += 1
         transaction.id = (self.incarnation, self.attempts)
@@ -389,7 +395,7 @@ class Coordinator:
             self._finish(transaction, Verdict.WATCH_FAILED)
         elif refusal.reason == Refusal.MOVED:
             del self._by_id[transaction.id]
-            self._finished.append(Finished(transaction.ticket, Verdict.MOVED, {refusal.shard: refusal.moved}))
+            self._report(transaction, Finished(transaction.ticket, Verdict.MOVED, {refusal.shard: refusal.moved}))
         elif refusal.reason == Refusal.CONFLICT:
             self.conflicts += 1
             transaction.is_ordered = True
@@ -487,7 +493,12 @@ class Coordinator:
     def _finish(self, transaction: _Transaction, verdict: Verdict) -> None:
         del self._by_id[transaction.id]
         results = {shard: vote.results for shard, vote in transaction.votes.items()}
-        self._finished.append(Finished(transaction.ticket, verdict, results, transaction.ts))
+        self._report(transaction, Finished(transaction.ticket, verdict, results, transaction.ts))
+
+    def _report(self, transaction: _Transaction, finished: Finished) -> None:
+        self._finished.append(finished)
+        if transaction.on_end is not None:
+            transaction.on_end()
 
     # -- time
 

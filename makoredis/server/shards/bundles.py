@@ -10,8 +10,8 @@ So they share messages and records, and a hot key changes hands once for all of 
 * If jobs touch keys that they have not named, the run counts for nothing and the bundle *grows*: one with these keys,
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
 * A bundle has a single attempt. If it is refused for locks, as one that has a single job or grows may be, its jobs go
-  again, and those that want these wait for them. If for anything else, nothing has happened, and each goes on by itself
-  (`combining`), where failures are dealt with.
+  again, and those that want these wait for them. If for anything else, nothing has happened: one job for each key goes
+  on by itself, and the others are bundled again when that one is through (`solo`).
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,6 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from makoredis.base.record import wire_encode
-from makoredis.cluster.shards import Ticket
 from makoredis.data.effects import Effect
 from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, locks_on
@@ -29,7 +28,9 @@ from makoredis.server.shards.operations import Fetch, decode_fetched
 from makoredis.server.shards.parts import Missing
 from makoredis.server.shards.performing import refusal_among
 from makoredis.server.shards.scratch import Scratch
+from makoredis.server.shards.solo import Member, Solo, is_abandoned
 from makoredis.txn.coordinator import Finished, Verdict
+from makoredis.txn.handover import decode_moved
 from makoredis.txn.messages import Part, TransactionId
 
 if TYPE_CHECKING:
@@ -54,20 +55,6 @@ GROWTHS_MAX = 3
 """So often in a row a bundle passes its locks on, while others wait for them."""
 
 
-class Member:
-    """A job on its way through bundles."""
-
-    def __init__(self, job: Job, ticket: Ticket, divided: dict[int, list[Name]]) -> None:
-        self.job = job
-        self.ticket = ticket
-        self.divided = divided
-        self.size = sum([sum(map(len, argv)) for _, argv in job.run.commands])
-        self.missing = Missing()
-        """What its runs have lacked; needed if its bundle cannot grow."""
-        self.setbacks = 0
-        """How many of its bundles came to nothing."""
-
-
 class Bundle:
     """One transaction; also its ticket at the coordinator."""
 
@@ -82,6 +69,8 @@ class Bundle:
         """How many have passed their locks on to this one."""
         self.is_locking = True
         """Until it runs, or is refused."""
+        self.could_not_borrow = False
+        """Whether it was given up because a large value has to be fetched whole."""
 
     def has_room(self, member: Member) -> bool:
         return self.name_count + len(member.job.names) <= NAMES_MAX and self.size + member.size <= BYTES_MAX
@@ -97,7 +86,7 @@ class Bundle:
 
 def may_join(job: Job) -> bool:
     """Whether the shards need to know nothing of a job but its keys, and nobody who it was that changed them."""
-    is_plain = job.walks is None and not job.watches and job.refusal is None and job.may_borrow
+    is_plain = job.walks is None and not job.watches and job.refusal is None
     return is_plain and not job.run.no_touch and job.session.tracking is None and job.runs <= SETBACKS_MAX
 
 
@@ -112,6 +101,7 @@ class Bundles:
         """Bundles."""
         self.committed_jobs = 0
         """In all of them."""
+        self.solo = Solo(self.shards.coordinator, combining.coordinate, self.add)
         self._ready: list[Member] = []
         self._readers: dict[Name, int] = {}
         self._writers: dict[Name, int] = {}
@@ -127,21 +117,27 @@ class Bundles:
 
     def has_work(self) -> bool:
         """Whether `begin` has something to do."""
-        return bool(self._ready or (self._next_wave and not self._wave))
+        return bool(self._ready or (self._next_wave and not self._wave)) or self.solo.has_work()
 
     def tick(self) -> None:
         """A heartbeat has passed."""
         waited_us = 1e6 * (self.server.node.now() - self._wave_began)
         if waited_us > WAVE_PATIENCE * self.shards.coordinator.prepare_timeout_us:
             self._wave.clear()
+        for member in self.solo.take_overdue():
+            self._answer(member, Verdict.NOT_DONE, 0)
 
     # -- who goes with whom
 
     def begin(self) -> None:
         """Makes bundles of the jobs that need not wait."""
+        self.solo.advance()
+        # A node that is lost may have left locks in any shard, and nobody is to wait for them on another's account.
+        is_outage = not self.shards.coordinator.hears(self.shards.slots.shards)
         if self._next_wave and not self._wave:
             wave, self._next_wave = self._next_wave, []
-            self._wave, self._wave_began = set(self._begin(wave, is_ordered=True)), self.server.node.now()
+            self._wave = set(self._begin(wave, is_ordered=True, are_apart=is_outage))
+            self._wave_began = self.server.node.now()
         ready, self._ready = self._ready, []
         is_far = any(replica.knows_early for replica in self.shards.replicas.values())
         free: list[Member] = []
@@ -150,7 +146,7 @@ class Bundles:
             rivals = self.rivals(member.job.names, is_read_only=member.job.run.is_read_only)
             if not rivals and not member.job.has_met_locks:
                 free.append(member)
-            elif is_far and rivals < HOT_JOBS:
+            elif (is_far or is_outage) and rivals < HOT_JOBS:
                 contended.append(member)
             else:
                 self._next_wave.append(member)
@@ -175,19 +171,18 @@ class Bundles:
 
     def _begin(self, members: list[Member], *, is_ordered: bool, are_apart: bool = False) -> list[Bundle]:
         """Begins jobs. For `is_ordered` see `Coordinator.begin`, for `are_apart` `_pack`."""
-        readers: list[list[Member]] = []
+        readers: list[Member] = []
         writers: list[Member] = []
         for member in members:
-            if member.job.run.may_block and member.job.session.closed_reason is not None:
-                continue  # nobody would get what it takes
-            # A node that is lost may have left locks in any shard, and nobody is to wait for them on another's account.
-            if not self.shards.coordinator.hears(self.shards.slots.shards if is_ordered else member.divided):
-                self._go_alone(member)
+            if is_abandoned(member.job):
+                continue
+            if not self.shards.coordinator.hears(member.divided):
+                self.solo.add(member)
             elif member.job.run.is_read_only:
-                readers.append([member])
+                readers.append(member)
             else:
                 writers.append(member)
-        kinds = (readers, _conflicting(writers))
+        kinds = (_conflicting(readers) if are_apart else [[each] for each in readers], _conflicting(writers))
         bundles = [bundle for sets in kinds if sets for bundle in self._pack(sets, are_apart=are_apart)]
         for bundle in bundles:
             self._prepare(bundle, is_ordered=is_ordered)
@@ -221,8 +216,10 @@ class Bundles:
             divided.setdefault(shard, []).append(name)
         writes, after_ts = not bundle.is_read_only, max([each.job.session.seen_ts for each in bundle.members])
         parts: dict[int, Part] = {}
+        may_borrow = all(each.job.may_borrow for each in bundle.members)
         for shard, names in divided.items():
-            fetch = Fetch(names, to_write=writes, known_ts=self.combining.borrowing.known_ts(shard))
+            known_ts = self.combining.borrowing.known_ts(shard) if may_borrow else 0
+            fetch = Fetch(names, to_write=writes, known_ts=known_ts)
             parts[shard] = Part(wire_encode(fetch), locks_on(names, is_exclusive=writes), after_ts=after_ts)
         self.shards.coordinator.begin(
             bundle,
@@ -240,6 +237,7 @@ class Bundles:
         is_in_wave = bundle in self._wave
         self._make_way(bundle)
         if b"" in results.values():
+            _dissolve(bundle)
             return None
         fetched = {shard: decode_fetched(encoded) for shard, encoded in results.items()}
         blocked = {(lock.db, lock.key) for lock in self.shards.coordinator.lacking(self.shards.coordinator.combined)}
@@ -249,8 +247,12 @@ class Bundles:
                 fetched[shard] = [row for row in rows if (row.database, row.key) not in blocked]
         if not bundle.members:
             return None
+        if refusal_among(fetched.values()) is not None:
+            _dissolve(bundle)
+            return None
         values = self.combining.borrowing.values(fetched)
-        if values is None or refusal_among(fetched.values()) is not None:
+        if values is None:
+            bundle.could_not_borrow = True
             return None
         scratch = Scratch(self.server, bundle.owners, values, guess=self.combining.router.snapshot.guess)
         commands = [command for member in bundle.members for command in member.job.run.commands]
@@ -260,6 +262,7 @@ class Bundles:
             self._grow(bundle, scratch.missing, is_in_wave=is_in_wave)
             return None
         if not self.server.oversize.takes(scratch.effects):
+            _dissolve(bundle)
             return None
         owners = {key: shard for (_, key), shard in bundle.owners.items()}
         return scratch.effects_by_shard(owners.__getitem__, ())
@@ -320,26 +323,37 @@ class Bundles:
             for member in members:
                 self._answer(member, result.verdict, result.ts)
             return
+        if result.verdict is Verdict.MOVED:
+            for moved in result.results.values():
+                self.shards.slots.learn(decode_moved(moved))
+            for member in members:
+                self._answer(member, Verdict.MOVED, 0)
+            return
         blocked = {(lock.db, lock.key) for lock in result.blocked}
-        may_repeat = bool(blocked) or any(bool(member.missing) for member in members)
+        may_repeat = bool(blocked) or bundle.could_not_borrow or any(bool(member.missing) for member in members)
         for member in members:
             job = member.job
             member.setbacks += 1
+            if bundle.could_not_borrow:
+                job.may_borrow = False
             if blocked and (member.setbacks >= CONFLICTS_MAX or not blocked.isdisjoint(job.names)):
                 job.has_met_locks = True
             if member.missing:
                 job.missing = member.missing
                 self._answer(member, Verdict.DECLINED, 0)  # it begins anew, with these keys
-            elif may_repeat and member.setbacks < SETBACKS_MAX:
+            elif may_repeat and member.may_join and member.setbacks < SETBACKS_MAX:
                 self._ready.append(member)
             else:
-                self._go_alone(member)
+                self.solo.add(member)
 
     def _answer(self, member: Member, verdict: Verdict, ts: int) -> None:
         self.combining.requests.answered(Finished(member.ticket, verdict, {}, ts))
 
-    def _go_alone(self, member: Member) -> None:
-        self.combining.coordinate(member.job, member.ticket, member.divided)
+
+def _dissolve(bundle: Bundle) -> None:
+    """Another bundle of these jobs would fail in the same way: each has to run alone."""
+    for member in bundle.members:
+        member.may_join = False
 
 
 def _conflicting(members: list[Member]) -> list[list[Member]]:

@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import Fatal
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.shards import Ticket
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.oversize import TOO_LARGE
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.borrowing import Borrowing, Values
-from makoredis.server.shards.bundles import Bundles, Member, may_join
+from makoredis.server.shards.bundles import Bundles, may_join
 from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, lock_on_all, locks_on
 from makoredis.server.shards.operations import Fetch, Survey, Surveyed, decode_fetched, decode_surveyed
 from makoredis.server.shards.performing import refusal_among
 from makoredis.server.shards.scratch import Scratch
+from makoredis.server.shards.solo import Member
 from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.messages import Part
 
@@ -46,19 +46,27 @@ class Combining:
         """Begins a job over the shards of these keys, with others if that may be."""
         finished, again = partial(self._finished, job), partial(self.router.again, job)
         ticket = self.requests.await_outcome(job.session, finished, again, job.held)
-        if may_join(job):
-            self.bundles.add(Member(job, ticket, divided))
+        member = Member(job, ticket, divided, may_join=may_join(job))
+        if member.may_join:
+            self.bundles.add(member)
         else:
-            self.coordinate(job, ticket, divided)
+            self.bundles.solo.add(member)
 
-    def coordinate(self, job: Job, ticket: Ticket, divided: dict[int, list[Name]]) -> None:
+    def coordinate(self, member: Member, on_end: Callable[[], None]) -> None:
         """Makes it a transaction by itself."""
+        job, divided = member.job, member.divided
         is_read_only = job.run.is_read_only
         shards = {key: shard for shard, names in divided.items() for _, key in names}
         parts = {shard: self._part(job, shard, names) for shard, names in divided.items()}
         combine = None if is_read_only else partial(self._combine, job, shards=shards)
         self.router.shards.coordinator.begin(
-            ticket, parts, is_read_only=is_read_only, combine=combine, combine_us=int(job.seconds * 1e6)
+            member.ticket,
+            parts,
+            is_read_only=is_read_only,
+            combine=combine,
+            combine_us=int(job.seconds * 1e6),
+            since_us=member.since_us,
+            on_end=on_end,
         )
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
