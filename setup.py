@@ -2,6 +2,7 @@
 
 What is installed is the same Python either way: without a compiler, with one that fails (a newer mypy or gcc may find
 something), or with MAKOREDIS_PLAIN=1, all modules run as they are, and requests cost a fifth more. Why: docs/adr/0052.
+With MAKOREDIS_REQUIRE_COMPILED=1, as in CI and the Dockerfile, the build fails instead.
 """
 
 import os
@@ -47,6 +48,13 @@ NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"
 """That warning, part of -Wall, takes gcc a third of its time in files of several megabytes."""
 
 
+def fall_back(reason: str) -> None:
+    """Says why the package is not compiled. Raises: SystemExit if it has to be."""
+    if os.environ.get("MAKOREDIS_REQUIRE_COMPILED"):
+        raise SystemExit(f"{reason}, and MAKOREDIS_REQUIRE_COMPILED is set")
+    print(f"{reason}: the hot modules are installed uncompiled", file=sys.stderr)
+
+
 def can_compile() -> bool:
     """Whether there is a C compiler, and this Python's headers."""
     compiler = shlex.split(sysconfig.get_config_var("CC") or "cc")
@@ -62,10 +70,13 @@ def can_compile() -> bool:
 
 def extensions() -> list[Extension]:
     """One per folder, so that they compile side by side, and after a change only what it concerns."""
-    if os.environ.get("MAKOREDIS_PLAIN") or "bdist_wheel" not in sys.argv:
+    if "bdist_wheel" not in sys.argv:
         return []  # metadata alone is asked for, or an editable installation, which runs the sources
+    if os.environ.get("MAKOREDIS_PLAIN"):
+        fall_back("MAKOREDIS_PLAIN is set")
+        return []
     if not can_compile():
-        print("no C compiler or no Python.h: the hot modules are installed uncompiled", file=sys.stderr)
+        fall_back("no C compiler or no Python.h")
         return []
     from mypyc.build import mypycify
 
@@ -79,7 +90,7 @@ def extensions() -> list[Extension]:
     try:
         found: list[Extension] = mypycify([*options, *files], opt_level="1", debug_level="0", separate=groups)
     except SystemExit as error:  # how mypyc reports errors
-        print(f"{error}\nmypyc failed: the hot modules are installed uncompiled", file=sys.stderr)
+        fall_back(f"{error}\nmypyc failed")
         return []
     for extension in found:
         extension.extra_compile_args.append(NO_LOOK_AT_INDENTATION)
@@ -97,7 +108,7 @@ class BuildAllOrNone(build_ext):
         try:
             super().build_extensions()
         except (BaseError, CCompilerError) as error:
-            print(f"{error}\nthe C compiler failed: the hot modules are installed uncompiled", file=sys.stderr)
+            fall_back(f"{error}\nthe C compiler failed")
             for path in self.get_outputs():
                 Path(path).unlink(missing_ok=True)
             self.extensions = []

@@ -1,5 +1,14 @@
 """The version of makoredis itself (INFO's `redis_version` is a config key and says which Redis it answers like)."""
 
+from importlib.machinery import ExtensionFileLoader
+from importlib.util import find_spec
+
 VERSION = "0.1.0"
 MODULES = {"vectorset": 1, "bf": 80000, "ReJSON": 80000, "timeseries": 80000, "search": 80000}
 """By name, the versions of Redis's modules whose commands there are."""
+
+
+def build_kind() -> str:
+    """`compiled` or `uncompiled`. setup.py compiles all hot modules or none, so one of them stands for all."""
+    spec = find_spec("resp.parser")
+    return "compiled" if spec is not None and isinstance(spec.loader, ExtensionFileLoader) else "uncompiled"

@@ -76,10 +76,13 @@ def _fork_server() -> ForkServerContext:
     """Where processes are forked. It has the package that `server_command` would run."""
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload(["makoredis.command_line"])
+    path = sys.path[:]
     if is_current():
         os.environ["PYTHONSAFEPATH"] = "1"  # as -P does
+        sys.path[:] = [each for each in path if Path(each).resolve() != ROOT]  # newer Pythons pass their path on
     forkserver.ensure_running()
     os.environ.pop("PYTHONSAFEPATH", None)
+    sys.path[:] = path
     return context
 
 

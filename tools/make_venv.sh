@@ -3,6 +3,7 @@
 #
 # How CPython was built matters more to makoredis than which version it is: without profile-guided optimisation, as
 # version managers build it by default, everything takes 1.3 to 1.6 times as long. Set PYTHON to choose by hand.
+# An interpreter for which plyvel cannot be installed is passed over. An existing environment is kept.
 set -eu
 directory=$1
 
@@ -20,23 +21,55 @@ def work():
     return time.perf_counter() - started
 print(int(min(work() for _ in range(5)) * 1e6))'
 
+# Succeeds if plyvel is installed, has a wheel for the interpreter, or can be built for it.
+plyvel_probe='
+import importlib.util, os, platform, shlex, subprocess, sys, sysconfig
+has_wheel = sys.version_info < (3, 13) and platform.machine() == "x86_64" and platform.libc_ver()[0] == "glibc"
+if not has_wheel and not importlib.util.find_spec("plyvel"):
+    compiler = os.environ.get("CXX") or sysconfig.get_config_var("CXX") or "c++"
+    command = shlex.split(compiler + " " + os.environ.get("CPPFLAGS", ""))
+    command += ["-I" + sysconfig.get_path("include"), "-E", "-x", "c++", "-"]
+    subprocess.run(command, input=b"#include <Python.h>\n#include <leveldb/db.h>\n", check=True)'
+
+can_have_plyvel() {
+    "$1" -c "$plyvel_probe" >/dev/null 2>&1
+}
+
+fail() {
+    echo "makoredis needs $1" >&2
+    exit 1
+}
+needs_python="Python 3.11 or newer with the venv module (Debian: apt-get install python3-venv)"
+needs_leveldb="LevelDB's headers and a C++ compiler here, to build plyvel (Debian: apt-get install libleveldb-dev g++ python3-dev)"
+
 # Interpreters named on the PATH, one a line, each behind its time.
 candidates() {
     old_ifs=$IFS
     IFS=:
     for folder in $PATH; do
-        for name in python3.11 python3.12 python3.13 python3; do
+        for name in python3.11 python3.12 python3.13 python3.14 python3; do
             time=$("$folder/$name" -c "$probe" 2>/dev/null) && echo "$time $folder/$name"
         done
     done | sort -n
     IFS=$old_ifs
 }
 
+if [ -x "$directory/bin/python" ]; then
+    can_have_plyvel "$directory/bin/python" || fail "$needs_leveldb; or remove $directory to try other interpreters"
+    exit 0
+fi
 if [ -n "${PYTHON:-}" ]; then
+    "$PYTHON" -c "$probe" >/dev/null 2>&1 || fail "$needs_python"
+    can_have_plyvel "$PYTHON" || fail "$needs_leveldb"
     exec "$PYTHON" -m venv "$directory"
 fi
+missing=$needs_python
 pythons=$(candidates | sed 's/^[0-9]* //')
 for python in $pythons; do
+    if ! can_have_plyvel "$python"; then
+        missing=$needs_leveldb
+        continue
+    fi
     if "$python" -c 'import ensurepip' 2>/dev/null; then
         exec "$python" -m venv "$directory"
     fi
@@ -49,5 +82,4 @@ for python in $pythons; do
     done
     rm -rf "$directory"
 done
-echo "makoredis needs Python 3.11 or newer with the venv module (Debian: apt-get install python3-venv)" >&2
-exit 1
+fail "$missing"
