@@ -12,8 +12,8 @@ from makobench.console import BenchError, Progress
 from makobench.request import PREFIX, Request, command
 from makobench.target import REPLY_SECONDS, Target
 
-CLIENTS = 8
-BATCH = 250
+CLIENTS = 32
+BATCH = 125
 """Requests that one client pipelines."""
 
 

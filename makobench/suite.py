@@ -33,6 +33,8 @@ STEP_SECONDS_MAX = 120
 REDIS = "redis-server"
 LAYOUTS = {"one node": (1, 1), "three replicas": (3, 1), "three shards": (3, 3)}
 """Nodes and shards."""
+EXECUTIONS = ("speculative", "synchronous")
+GEO_CLIENTS = (100, 300, 800)
 GEO_ROUND_TRIP_MS = 50
 GEO_SETTINGS = {"prefer_spread_leaders": False, "heartbeat_ms": 100, "election_ms": 2000}
 """All leaders on one node, and enough patience that overload causes no election."""
@@ -106,8 +108,8 @@ class Suite:
                 print(results_table(found), flush=True)
                 self.summary.failures += [f"{step.experiment}, {line}" for line in problems(found)]
 
-    def _size(self, keys: int) -> int:
-        return keys // 20 if self.is_quick else keys
+    def _size(self, full: int) -> int:
+        return full // 20 if self.is_quick else full
 
     def _loads(self, seconds: float, *clients: int, warmup: float = 0.5, prepared: int = 30_000) -> list[Load]:
         if self.is_quick:
@@ -142,9 +144,13 @@ class Suite:
 
     def _geo_steps(self, tpcc: Tpcc, round_trips_ms: Sequence[int]) -> Iterator[Step]:
         for round_trip_ms in round_trips_ms:
-            clients = (10, 100, 400, 1600) if round_trip_ms == GEO_ROUND_TRIP_MS else (25, 100, 400)
-            loads = self._loads(4 if round_trip_ms == GEO_ROUND_TRIP_MS else 3, *clients, warmup=1 + round_trip_ms / 50)
-            for execution in ("speculative", "synchronous"):
+            for execution in EXECUTIONS:
+                # Replies come in bursts that are up to a latency apart, so slow configurations are measured for longer.
+                seconds = 4 + (round_trip_ms / 10 if execution == "synchronous" else round_trip_ms / 50)
+                clients = [self._size(count) for count in GEO_CLIENTS]
+                loads = self._loads(seconds, *clients, warmup=seconds / 4)
+                if round_trip_ms == GEO_ROUND_TRIP_MS:
+                    loads = self._loads(2, 3) + loads  # for the latency without queues
                 settings = {**GEO_SETTINGS, "execution": execution, "peer_delay_ms": round_trip_ms // 2}
                 start = self._start(execution, 3, 3, **settings)
                 yield Step("geo", f"{execution}, {round_trip_ms} ms", start, [(tpcc, loads)])

@@ -18,13 +18,12 @@ from makobench import plots, results
 from makobench.driver import TIMELINE_SECONDS
 from makobench.report import CLIENT_BOUND, escaped, milliseconds, options_text, table
 from makobench.results import Result
-from makobench.suite import GEO_ROUND_TRIP_MS, LAYOUTS, REDIS, SUMMARY_FILE, Summary
+from makobench.suite import EXECUTIONS, GEO_ROUND_TRIP_MS, LAYOUTS, REDIS, SUMMARY_FILE, Summary
 
 ROOT = Path(__file__).parents[1]
 PICTURES = "performance"
 MISSING = "–"
 SERVERS = (REDIS, *LAYOUTS)
-EXECUTIONS = ("speculative", "synchronous")
 APPLICATIONS = (("app", 1), ("app", 16), ("transfer", 1), ("script", 1))
 SATURATED = 0.8
 """From this share of the CPU time that it could have, a process or a machine counts as CPU-bound."""
@@ -66,7 +65,10 @@ def bottleneck(result: Result) -> str:
     if machine >= SATURATED:
         return f"is bound by CPU time (nodes and client use {machine:.0%} of the machine)"
     conflicts = result.commit_conflicts / max(result.commit_attempts, 1)
-    return f"waits for locks and replicas ({used}, and {conflicts:.0%} of the two-phase commits meet a lock)"
+    return (
+        f"is bound by waiting ({used}, {conflicts:.0%} of the two-phase commits meet a lock, "
+        f"and the median transaction takes {result.latency_ms['p50'] / result.round_trip_ms:.0f} round trips)"
+    )
 
 
 def recovery_seconds(result: Result) -> float | None:
@@ -150,6 +152,8 @@ class Page:
         if speculative and synchronous:
             limit = f"What limits the ratio: speculative execution {bottleneck(speculative)}, "
             limit += f"and synchronous execution {bottleneck(synchronous)}."
+            if synchronous.clients == clients[-1]:
+                limit += " The latter was fastest with the most clients tried, so more might lower the ratio."
         return {
             "geo_clients": f"{clients[0]:,} to {clients[-1]:,}" if clients else MISSING,
             "geo_table": table(("round trip, execution", "clients", "txn/s", "p50 ms", "p99 ms"), rows),
