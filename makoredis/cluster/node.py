@@ -10,6 +10,7 @@ from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
+from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.ahead import LongValues
 from makoredis.cluster.clocks import PeerClocks
 from makoredis.cluster.data_format import DataFormat
@@ -79,12 +80,12 @@ class Node:
         self.incarnation = SystemRandom().getrandbits(62)
         self.transport: Transport | None = None
         self.reports = GroupReports()
-        self.catching_up = CatchingUp(time.monotonic())
+        self.catching_up = CatchingUp(uptime_seconds())
         self.quiescence = Quiescence(settings.id, settings.max_staleness_seconds)
-        self.clocks = PeerClocks(settings.max_clock_offset_ms, _wall_us, time.monotonic)
+        self.clocks = PeerClocks(settings.max_clock_offset_ms, _wall_us, uptime_seconds)
         self.forwarding: Forwarding
         """Set by the server, before anything is heard of peers."""
-        self.now = time.monotonic
+        self.now = uptime_seconds
         self.inbox = Inbox(self)
         self.long_values = LongValues(self)
         self._ticked_at = self.now()

@@ -4,7 +4,6 @@ To a Redis client the leader is a master and every other node one of its slaves.
 `mako` what execution ahead of the log does.
 """
 
-import time
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
@@ -97,7 +96,7 @@ def _follower(server: "Server", group: ShardHost | ShardReplica, leader: NodeId 
         "master_host": host,
         "master_port": port,
         "master_link_status": "up" if _reaches(server, leader) else "down",
-        "master_last_io_seconds_ago": int(time.monotonic() - node.inbox.heard_at) if node.inbox.heard_at else -1,
+        "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
         "master_sync_in_progress": int(node.keepers.snapshots.receiver.is_installing),
         "slave_read_repl_offset": group.applied_index,
         "slave_repl_offset": group.applied_index,
