@@ -27,6 +27,13 @@ nodes:
     join: false
     # Votes, but keeps no data: a third machine that only has to break ties. It never leads, and is not for clients.
     witness: false
+    # Behind NAT or a container's port mapping: what clients are told, and what the other nodes dial. Empty or 0: what
+    # the node listens on. With `host: 0.0.0.0` the other nodes dial `announce_host`.
+    announce_host: ""
+    announce_port: 0
+    announce_tls_port: 0
+    announce_peer_host: ""
+    announce_peer_port: 0
   n2:
     id: 2
     host: 127.0.0.1
@@ -100,6 +107,7 @@ disk_ballast_bytes: 134217728
 peer_delay_ms: 0
 
 # Anything that CONFIG SET takes, by its Redis name. TLS takes tls-cert-file, tls-key-file and tls-ca-cert-file;
-# `tls-cluster: yes` is for what the nodes say to each other.
+# `tls-cluster: yes` is for what the nodes say to each other. With `requirepass`, also set `masterauth`, which guards the
+# peer port. Both may come from elsewhere: `{env: NAME}` or `{file: PATH}`.
 parameters:
   maxmemory: 0

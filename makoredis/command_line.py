@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING
 import trio
 
 from makoredis.admin import follow, rdb_tool
-from makoredis.admin.data_path import directory_in_use
+from makoredis.admin.check_config import describe
+from makoredis.admin.data_path import directory_in_use, expanded
 from makoredis.admin.launcher import launch
 from makoredis.admin.loading import Loading
 from makoredis.admin.ping import ADDRESS_FILE
@@ -36,6 +37,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import ElectionRule
 from makoredis.server.admission import room_for_clients
 from makoredis.server.config import Config
+from makoredis.server.config_file import understood
 from makoredis.server.listeners import Listeners
 from makoredis.server.memory import MemoryMeter
 from makoredis.server.parameters import BadValue, ParameterTable
@@ -72,12 +74,11 @@ def main(arguments: list[str] | None = None) -> int:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
         node = _pick_node(file, options.node)
-        if options.dir is None and not options.check_config:
-            node.dir = directory_in_use(file, node)
+        _locate_data(options, file, node)
         config = configure(options, file, node)
         settings = with_security(node_settings(file, node, options.durability), file, config)
         if options.check_config:
-            print("the configuration is valid")
+            print(f"the configuration is valid\n{describe(file, node, config)}", end="")
             return 0
         if options.repair:
             return _repair(Repair(file, node, config.tls.of_tools()), config, settings)
@@ -123,6 +124,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
         elif getattr(options, name) is None:
             # Redis has its files right there, among them those that makoredis would take over.
             setattr(options, name, value if name != "dir" else os.path.join(value, DEFAULT_DIRECTORY))
+    file.parameters = understood(file)
     options.durability = options.durability or redis_conf.durability()
     return options, file
 
@@ -143,7 +145,10 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health and a page (none)")
     parser.add_argument("--dir", metavar="D", help="where the data is (./makoredis-data)")
     parser.add_argument(
-        "--durability", choices=("sync", "interval", "memory"), help="what an acknowledged write survives"
+        "--durability",
+        type=str.lower,
+        choices=("sync", "interval", "memory"),
+        help="what an acknowledged write survives",
     )
     parser.add_argument(
         "--repair", action="store_true", help="put this node's data aside and fetch it anew from the other replicas"
@@ -152,7 +157,7 @@ def _parser() -> argparse.ArgumentParser:
         "--alone", action="store_true", help="go on with this node's data: a majority of the others is lost for good"
     )
     parser.add_argument("--stop-with-stdin", action="store_true", help="stop in order when standard input ends")
-    parser.add_argument("--check-config", action="store_true", help="only check the configuration")
+    parser.add_argument("--check-config", action="store_true", help="print the configuration as understood, and end")
     parser.add_argument("--version", action="version", version=_VERSIONS)
     return parser
 
@@ -175,7 +180,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         **file.parameters,
         "bind": options.bind or node.host,
         "port": str(node.port if options.port is None else options.port),
-        "dir": options.dir or node.dir,
+        "dir": node.dir,
         "durability": options.durability or file.durability,
     }
     if node.tls_port:
@@ -197,6 +202,15 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     config.file = options.config
     config.users, config.renamed = options.users, options.renamed
     return config
+
+
+def _locate_data(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> None:
+    """Sets `dir` to where the node's data is; of all nodes when a whole file is checked. Raises: ConfigError."""
+    node.dir = options.dir or node.dir
+    for each in file.nodes if options.node is None and file.nodes else [node]:
+        each.dir, each.previous_dir = expanded(each.dir), each.previous_dir and expanded(each.previous_dir)
+    if options.dir is None and not options.check_config:
+        node.dir = directory_in_use(file, node)
 
 
 def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:

@@ -52,6 +52,12 @@ NODE_KEYS = {
     "sharding (one shard or several). For a file whose `dir` has changed.",
     "witness": "Votes, but keeps no data.",
     "join": "Begins empty, without a vote, and waits until `MAKO ADD` makes it a member. For nodes that come later.",
+    "announce_host": "The address that clients are told, [behind NAT](operations.md#behind-nat). Default: `host`.",
+    "announce_port": "The port that clients are told. Default: `port`.",
+    "announce_tls_port": "The port that TLS clients are told. Default: `tls_port`.",
+    "announce_peer_host": "The address that the other nodes dial. Default: `host`, or `announce_host` if that is "
+    "`0.0.0.0` or `::`.",
+    "announce_peer_port": "The port that the other nodes dial. Default: `peer_port`.",
 }
 
 _ENCODING = "Where `OBJECT ENCODING` changes its answer; memory is laid out the same way on both sides."
@@ -163,7 +169,31 @@ HEAD = """\
 <!-- Written by `make docs` (tools/gen_configuration.py); changes belong there. -->
 
 `makoredis --help` lists the command line, which goes before the file. [`conf/single.yml`](../conf/single.yml) and
-[`conf/3replica.yml`](../conf/3replica.yml) are commented examples. `--check-config` only checks.
+[`conf/3replica.yml`](../conf/3replica.yml) are commented examples. `--check-config` prints the values as they were
+understood, with secrets masked, and starts nothing.
+
+## How values are read
+
+A value is read as text and converted by the type of its key, so quotes make no difference and YAML's own guesses do not
+apply: `requirepass: 0123` is the password `0123`. Keys and choices may be in any case. A file may be UTF-8, with or
+without a byte order mark, or UTF-16.
+
+| type | examples | |
+|---|---|---|
+| number | `6380`, `"6380"`, `10_000` | A leading zero does not make it octal. `1,000` and `1.000` are refused. |
+| size | `64mb`, `1.5 GB`, `512Mi` | As in Redis, `1k` is 1000 and `1kb` is 1024; `1Ki` and `1KiB` are 1024. |
+| duration | `500`, `500ms`, `1.5s`, `2min`, `1h` | For names that end in `ms`, `timeout` and `tcp-keepalive`. |
+| boolean | `true`, `yes`, `on`; `false`, `no`, `off` | |
+| permissions | `660`, `0660`, `0o660` | Octal. |
+| path | `~/mk`, `${HOME}/mk`, `$HOME/mk` | A variable that is not set is an error; `$$` is a dollar sign. |
+| secret | `s3cr$t`, `{env: NAME}`, `{file: PATH}` | Nothing is expanded. A file's last line end is dropped. |
+
+Paths are `dir`, `previous_dir`, `logfile`, `pidfile`, `aclfile`, `unixsocket` and the files of TLS, also in a
+redis.conf and on the command line. A path is not expanded if the node's data, or the file, exists under its literal
+name.
+
+Secrets are `requirepass`, `masterauth`, `tls-key-file-pass` and `tls-client-key-file-pass`. An empty variable or file
+stops the start. `CONFIG REWRITE` keeps the reference for as long as it gives the secret that is in use.
 
 ## redis.conf
 

@@ -2,13 +2,24 @@
 
 from pathlib import Path
 
-from makoredis.base import console
-from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base import console, scalars
+from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.storage.directory import IDENTITY_FILE, OtherNode
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import open_store
+
+
+def expanded(directory: str) -> str:
+    """A data directory with `~` and variables expanded, unless there is data under its literal name.
+
+    Raises: ConfigError.
+    """
+    try:
+        return directory if _has_data(directory) else scalars.expand_path(directory)
+    except ValueError as error:
+        raise ConfigError(f"dir: {directory!r} {error}") from None
 
 
 def directory_in_use(file: FileConfig, node: NodeConfig) -> str:

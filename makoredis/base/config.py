@@ -1,19 +1,21 @@
 """The configuration file: which nodes and shards there are, and how they behave.
 
 Every key has a default, an unknown key is an error, and every error is one line with file, key, value, and what would
-be valid. `conf/*.yml` are the reference for users: each key with a comment.
+be valid. `conf/*.yml` are the reference for users: each key with a comment. A value is read as text and
+converted by the type of its key.
 """
 
+import os
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-import yaml
-
-from makoredis.base.addresses import address_text
+from makoredis.base import scalars
+from makoredis.base.addresses import Address, address_text
 from makoredis.base.ids import NODE_ID_MAX
+from makoredis.base.yaml_text import Null, as_text, as_utf8, parse
 
 DEFAULT_PORT = 6380
 DEFAULT_DIRECTORY = "makoredis-data"
@@ -46,6 +48,30 @@ class NodeConfig:
     """Votes, but keeps no data."""
     join: bool = False
     """Not one of the first members: begins empty and waits until it is added."""
+    announce_host: str = ""
+    announce_port: int = 0
+    announce_tls_port: int = 0
+    """What clients are told, where NAT or a container's port mapping makes it differ from what the node listens on."""
+    announce_peer_host: str = ""
+    announce_peer_port: int = 0
+    """The same for the other nodes."""
+
+    @property
+    def client_address(self) -> Address:
+        """Where clients reach this node; port 0 if it takes only TLS."""
+        return self.announce_host or self.host, self.port and (self.announce_port or self.port)
+
+    @property
+    def peer_address(self) -> Address:
+        """Where the other nodes dial this one."""
+        host = self.client_address[0] if self.host in _WILDCARDS else self.host
+        return self.announce_peer_host or host, self.announce_peer_port or self.peer_port
+
+    @property
+    def machine(self) -> str:
+        """Equal for nodes that are known to share ports and a file system."""
+        is_behind_nat = self.host in _WILDCARDS and self.peer_address[0] != self.host
+        return f"of {self.name}" if is_behind_nat else self.host
 
 
 @dataclass(slots=True)
@@ -88,6 +114,11 @@ class FileConfig:
         """Where a node listens for clients that speak TLS: its own port, or else that of all nodes; 0: nowhere."""
         return node.tls_port or int(self.parameters.get("tls-port", 0))
 
+    def announced_tls_port(self, node: NodeConfig) -> int:
+        """Where such clients reach it. `announce_port` counts for a node that takes only TLS."""
+        port = self.tls_port_of(node)
+        return port and (node.announce_tls_port or (0 if node.port else node.announce_port) or port)
+
     def node(self, name: str) -> NodeConfig:
         """Raises: ConfigError for a name that is not in the file."""
         for node in self.nodes:
@@ -122,27 +153,30 @@ _RANGES = {
     "tls_port": (0, 65_535),
     "peer_port": (0, 65_535),
     "http_port": (0, 65_535),
+    "announce_port": (0, 65_535),
+    "announce_tls_port": (0, 65_535),
+    "announce_peer_port": (0, 65_535),
 }
 _BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "witness", "join")
-_TEXTS = ("cluster", "host", "dir", "previous_dir")
+_OPTIONAL_TEXTS = ("previous_dir", "announce_host", "announce_peer_host")
+_WILDCARDS = ("0.0.0.0", "::")
+SECRET_PARAMETERS = ("requirepass", "masterauth", "tls-key-file-pass", "tls-client-key-file-pass")
 OWN_KEYS = {"bind": "nodes.NAME.host", "port": "nodes.NAME.port", "dir": "nodes.NAME.dir", "durability": "durability"}
 """Parameters that the file says elsewhere: under `parameters` they would have no effect."""
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}\Z")
 
 
-class _Loader(yaml.SafeLoader):
-    """Refuses a key that stands twice: of two nodes with one name the first would be missing, and nobody be told."""
-
-    def compose_mapping_node(self, anchor: dict[Any, yaml.Node]) -> yaml.MappingNode:
-        """Raises: MarkedYAMLError."""
-        mapping = super().compose_mapping_node(anchor)
-        seen: set[str] = set()
-        for key, _ in mapping.value:
-            if isinstance(key, yaml.ScalarNode):
-                if key.value in seen:
-                    raise yaml.MarkedYAMLError(None, None, f"'{key.value}' stands here a second time", key.start_mark)
-                seen.add(key.value)
-        return mapping
+def read_document(path: Path) -> dict[str, Any]:
+    """The file's keys, each with its value as it was typed. Raises: ConfigError."""
+    try:
+        raw = parse(as_text(path.read_bytes()))
+    except OSError as error:
+        raise ConfigError(f"{path}: {error.strerror}") from None
+    except ValueError as error:
+        raise ConfigError(f"{path}: {error}") from None
+    if not isinstance(raw, dict | Null):
+        raise ConfigError(f"{path}: the file must be a mapping of keys to values ('key: value', with the space)")
+    return dict(_entries(path, "", raw, [name for name in FileConfig.__slots__ if name != "path"]))
 
 
 def load_config(path: Path) -> FileConfig:
@@ -150,47 +184,68 @@ def load_config(path: Path) -> FileConfig:
 
     Raises: ConfigError.
     """
-    try:
-        raw = yaml.load(path.read_text(encoding="utf-8"), _Loader)
-    except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror}") from None
-    except (yaml.YAMLError, ValueError) as error:
-        # ValueError: what is no UTF-8, or no day of the calendar.
-        text = " ".join(str(error).split()).replace('in "<unicode string>",', "at")
-        raise ConfigError(f"{path}: {text}") from None
-    if raw is None:
-        raw = {}
-    if not isinstance(raw, dict):
-        raise ConfigError(f"{path}: the file must be a mapping of keys to values")
     config = FileConfig(path=path)
-    known = [name for name in FileConfig.__slots__ if name != "path"]
-    for key, value in raw.items():
-        if key not in known:
-            raise ConfigError(f"{path}: unknown key '{key}'; valid keys are: {', '.join(known)}")
+    for key, value in read_document(path).items():
         if key == "nodes":
             config.nodes = _nodes(path, value)
         elif key == "parameters":
-            config.parameters = _parameters(path, value)
+            config.parameters = {name: _parameter(path, name, each) for name, each in typed_parameters(path, value)}
         else:
             setattr(config, key, _checked(path, key, value))
     _check_whole(config)
     return config
 
 
-def _checked(path: Path, key: str, value: Any) -> Any:
-    name = key.rsplit(".", 1)[-1]
+def _entries(path: Path, prefix: str, raw: object, known: Collection[str] | None) -> Iterator[tuple[str, Any]]:
+    """The entries of a mapping, whose keys may be in any case. Known keys may have `-` for `_`. Raises: ConfigError."""
+    seen: set[str] = set()
+    for typed, value in raw.items() if isinstance(raw, Mapping) else ():
+        key = str(typed).lower() if known is None else str(typed).lower().replace("-", "_")
+        if known is not None and key not in known:
+            raise ConfigError(f"{path}: unknown key {prefix + str(typed)!r}; valid keys are: {', '.join(known)}")
+        if key in seen:
+            raise ConfigError(f"{path}: {prefix}{key} is given twice")
+        seen.add(key)
+        yield key, value
+
+
+def _checked(path: Path, key: str, value: object) -> Any:
+    if not isinstance(value, str):
+        raise ConfigError(f"{path}: {key}: takes one value, not a list or a mapping; put it in quotes if it is one")
+    try:
+        return _converted(key.rsplit(".", 1)[-1], value)
+    except ValueError as error:
+        raise ConfigError(f"{path}: {key}: {value!r} {error}") from None
+
+
+def _converted(name: str, text: str) -> str | int | bool:
+    """Raises: ValueError."""
     if name in _CHOICES:
-        if value not in _CHOICES[name]:
-            raise ConfigError(f"{path}: {key}: '{value}' is not one of: {', '.join(_CHOICES[name])}")
-    elif name in _RANGES:
+        if text.strip().lower() not in _CHOICES[name]:
+            raise ValueError(f"is not one of: {', '.join(_CHOICES[name])}")
+        return text.strip().lower()
+    if name in _RANGES:
         low, high = _RANGES[name]
-        if not isinstance(value, int) or isinstance(value, bool) or not low <= value <= high:
-            raise ConfigError(f"{path}: {key}: '{value}' is not an integer from {low} to {high}")
-    elif name in _BOOLEANS and not isinstance(value, bool):
-        raise ConfigError(f"{path}: {key}: '{value}' is neither true nor false")
-    elif name in _TEXTS and (not isinstance(value, str) or not value):
-        raise ConfigError(f"{path}: {key}: '{value}' is not a text")
-    return value
+        units = scalars.MILLISECONDS if name.endswith("_ms") else scalars.BYTES if "bytes" in name else scalars.NO_UNITS
+        if not low <= (number := scalars.number(text, units)) <= high:
+            raise ValueError(f"is not an integer from {low} to {high}")
+        return number
+    if name in _BOOLEANS:
+        if (flag := scalars.boolean(text)) is None:
+            raise ValueError("is neither true nor false")
+        return flag
+    if isinstance(text, Null) or not text:
+        if name in _OPTIONAL_TEXTS:
+            return ""
+        raise ValueError("is no value in YAML; put it in quotes if it is meant as text")
+    return _host(text) if name.endswith("host") else text
+
+
+def _host(text: str) -> str:
+    """Raises: ValueError."""
+    if re.search(r"[$/,]", text) or re.fullmatch(r"([^:]+|\[.*\]):[0-9]+", text):
+        raise ValueError("is not a host name or address; the port has a key of its own, and variables are not expanded")
+    return text.strip().removeprefix("[").removesuffix("]")
 
 
 def _nodes(path: Path, raw: Any) -> list[NodeConfig]:
@@ -200,13 +255,11 @@ def _nodes(path: Path, raw: Any) -> list[NodeConfig]:
     known = [name for name in NodeConfig.__slots__ if name != "name"]
     for position, (name, settings) in enumerate(raw.items(), 1):
         if not isinstance(name, str) or not _NAME.match(name):
-            raise ConfigError(f"{path}: nodes: '{name}' is not a name of letters, digits, '_', '.', '-'")
-        if not isinstance(settings, Mapping | None):
-            raise ConfigError(f"{path}: nodes.{name}: '{settings}' is not a mapping")
-        node = NodeConfig(name, position)
-        for key, value in (settings or {}).items():
-            if key not in known:
-                raise ConfigError(f"{path}: unknown key 'nodes.{name}.{key}'; valid keys are: {', '.join(known)}")
+            raise ConfigError(f"{path}: nodes: {name!r} is not a name of letters, digits, '_', '.', '-'")
+        if not isinstance(settings, Mapping | Null):
+            raise ConfigError(f"{path}: nodes.{name}: {settings!r} is not a mapping")
+        node = NodeConfig(str(name), position)
+        for key, value in _entries(path, f"nodes.{name}.", settings, known):
             setattr(node, key, _checked(path, f"nodes.{name}.{key}", value))
         if node.peer_port == 0 and node.port:
             node.peer_port = node.port + PEER_PORT_OFFSET
@@ -214,21 +267,49 @@ def _nodes(path: Path, raw: Any) -> list[NodeConfig]:
     return nodes
 
 
-def _parameters(path: Path, raw: Any) -> dict[str, str]:
-    if raw is None:
-        return {}
-    if not isinstance(raw, Mapping):
+def typed_parameters(path: Path, raw: object) -> Iterator[tuple[str, object]]:
+    """What stands under `parameters`: texts, and for secrets perhaps where they come from. Raises: ConfigError."""
+    if not isinstance(raw, Mapping | Null):
         raise ConfigError(f"{path}: parameters: must map names to values")
-    for name in raw:
+    for name, value in _entries(path, "parameters.", raw, None):
         if name in OWN_KEYS:
             raise ConfigError(f"{path}: parameters.{name}: has no effect there; set '{OWN_KEYS[name]}' instead")
-    return {str(name): _parameter_text(value) for name, value in raw.items()}
+        if not isinstance(value, Null):
+            yield name, value
+        elif name not in SECRET_PARAMETERS:
+            yield name, ""
+        elif value.is_swallowed:
+            raise ConfigError(f"{path}: parameters.{name}: YAML drops a value that begins with '#' or '&'; quote it")
+        else:
+            yield name, str(value)
 
 
-def _parameter_text(value: Any) -> str:
-    if isinstance(value, bool):
-        return "yes" if value else "no"
-    return "" if value is None else str(value)
+def _parameter(path: Path, name: str, value: object) -> str:
+    if isinstance(value, str):
+        return value
+    place = f"{path}: parameters.{name}"
+    if name not in SECRET_PARAMETERS:
+        raise ConfigError(f"{place}: takes one value, not a list or a mapping; put it in quotes, with spaces between")
+    match value:
+        case {"env": str(variable), **rest} if not rest:
+            source, secret = f"the environment variable {variable}", os.environ.get(variable, "")
+        case {"file": str(file), **rest} if not rest:
+            source, secret = file, _secret_file(place, file)
+        case _:
+            raise ConfigError(f"{place}: is a text (in quotes if it has brackets), {{env: NAME}} or {{file: PATH}}")
+    if not secret:  # it would mean that no password is needed
+        raise ConfigError(f"{place}: {source} is empty or not set")
+    return secret
+
+
+def _secret_file(place: str, file: str) -> str:
+    """The content without the line end that editors and `echo` add. Raises: ConfigError."""
+    try:
+        return as_utf8(Path(scalars.expand_path(file)).read_bytes()).rstrip(b"\r\n").decode("utf-8", "surrogateescape")
+    except OSError as error:
+        raise ConfigError(f"{place}: {file}: {error.strerror}") from None
+    except ValueError as error:
+        raise ConfigError(f"{place}: {file!r} {error}") from None
 
 
 def _check_whole(config: FileConfig) -> None:
@@ -240,13 +321,14 @@ def _check_whole(config: FileConfig) -> None:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{attribute}: {value} is used twice")
             seen.add(value)
     _check_ports(config)
+    _check_announced(config)
     first = [node for node in config.nodes if not node.join]
     if first and all(node.witness for node in first):
         names = ", ".join(node.name for node in first)
         raise ConfigError(f"{config.path}: nodes: {names} are witnesses; one has to keep data")
     directories: dict[tuple[str, Path], str] = {}
     for node in config.nodes:
-        other = directories.setdefault((node.host, Path(node.dir)), node.name)
+        other = directories.setdefault((node.machine, Path(node.dir)), node.name)
         if other != node.name:
             raise ConfigError(f"{config.path}: nodes.{node.name}.dir: {node.dir} is used by {other} too")
     if 0 < config.disk_ballast_bytes <= WRITE_BUFFERS_BYTES:
@@ -285,7 +367,16 @@ def _check_ports(config: FileConfig) -> None:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is its port for something else")
             ports.append(port)
         for port in ports:
-            other = addresses.setdefault((node.host, port), node.name)
+            other = addresses.setdefault((node.machine, port), node.name)
             if port and other != node.name:
                 place = address_text(node.host, port)
                 raise ConfigError(f"{config.path}: nodes.{node.name}: {place} is used by {other} too")
+
+
+def _check_announced(config: FileConfig) -> None:
+    announced: dict[Address, str] = {}
+    for node in config.nodes:
+        for address in (node.client_address, node.peer_address):
+            if address[1] and announced.setdefault(address, node.name) != node.name:
+                text = f"{address_text(*address)} is announced by {announced[address]} too"
+                raise ConfigError(f"{config.path}: nodes.{node.name}: {text}")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, Fatal, printable
 from makoredis.base.files import replace_file
+from makoredis.base.yaml_text import as_utf8
 from makoredis.commands.table import CommandRow
 from makoredis.server import acl_unnamed
 from makoredis.server.acl_log import AclLog
@@ -175,7 +176,7 @@ class AccessControl:
         assert path is not None
         name = self.server.config.table["aclfile"]
         try:
-            text = path.read_bytes()
+            text = as_utf8(path.read_bytes())
         except OSError as error:
             raise ClientError(f"ERR Error loading ACLs, opening file '{name}': {error.strerror}") from None
         users, errors = self._parse(text, name)

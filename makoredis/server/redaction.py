@@ -2,8 +2,10 @@
 
 from collections.abc import Sequence
 
+from makoredis.base.config import SECRET_PARAMETERS
+
 HIDDEN = b"(redacted)"
-_SECRET_PARAMETERS = frozenset((b"requirepass", b"masterauth", b"masteruser", b"tls-key-file-pass"))
+_SECRET_PARAMETERS = frozenset(name.encode() for name in (*SECRET_PARAMETERS, "masteruser"))
 
 
 def redacted(argv: Sequence[bytes]) -> Sequence[bytes]:

@@ -9,6 +9,7 @@
 import fcntl
 import json
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -25,8 +26,14 @@ _NEW_IDENTITY_FILE = "identity.new"
 _LOCK_FILE = "lock"
 _DATABASE_DIRECTORY = "db"
 _PROCESSES_FILE = "processes.json"
-_LOST_AND_FOUND = "lost+found"
-"""Is there where a disk of its own is mounted, and root's."""
+DAMAGED_PREFIX = "damaged-"
+"""Begins the name of a folder that a repair has moved the old data to, where it could not rename the directory."""
+_NOT_DATA = re.compile(
+    r"lost\+found|\.snapshots?|\.zfs|\.fseventsd|\.Spotlight-V100|\.Trash.*|System Volume Information"
+    r"|\.DS_Store|\._.*|\.localized|[Tt]humbs\.db|[Dd]esktop\.ini|\.directory|\.(git)?keep|\.gitignore"
+    rf"|{DAMAGED_PREFIX}\d{{8}}-\d{{6}}(-\d+)?"
+)
+"""What file systems, file managers, version control and repairs leave in a directory. It is never touched."""
 PROCESSES_MAX = 16
 """So many of the latest are known."""
 
@@ -131,6 +138,15 @@ class DataDirectory:
         except OSError as error:
             raise StorageError(f"{self.path}: {error.strerror}; cannot initialise the directory") from error
 
+    def move_content(self, folder: Path) -> None:
+        """Empties the directory into a new folder. The identity goes last, so that an interrupted move leaves a
+        directory that is still recognised. Raises: OSError."""
+        entries = _content(self.path)
+        folder.mkdir()
+        for entry in sorted(entries, key=lambda each: each.name in (IDENTITY_FILE, _NEW_IDENTITY_FILE)):
+            entry.rename(folder / entry.name)
+            sync_directory(self.path)
+
     def begin_process(self, incarnation: int) -> list[int]:
         """Notes the name of the process that has the directory. Returns those of the ones before it, which have ended.
 
@@ -173,8 +189,8 @@ def is_empty(path: Path) -> bool:
 
 def _content(path: Path) -> list[Path]:
     """What is in a directory beside the lock and what is nobody's data."""
-    ignored = {each.absolute() for each in (path / _LOCK_FILE, path / _LOST_AND_FOUND, Path(Console.file))}
-    return [entry for entry in path.iterdir() if entry.absolute() not in ignored]
+    ignored = {each.absolute() for each in (path / _LOCK_FILE, Path(Console.file))}
+    return [each for each in path.iterdir() if each.absolute() not in ignored and not _NOT_DATA.fullmatch(each.name)]
 
 
 def _refuse_foreign(path: Path) -> None:

@@ -29,7 +29,7 @@ def test_an_option_of_one_node_when_all_are_started(
 
 def test_several_nodes_are_fine_to_check(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--config", str(CLUSTER), "--check-config"]) == 0
-    assert capsys.readouterr().out == "the configuration is valid\n"
+    assert capsys.readouterr().out.startswith("the configuration is valid\ncluster: makoredis\n")
 
 
 def test_the_example_for_kubernetes_starts_nodes_that_its_file_has(tmp_path: Path) -> None:

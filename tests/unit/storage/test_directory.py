@@ -97,6 +97,14 @@ def test_what_is_there_before_the_first_start_is_left_alone(data_path: Path, mon
     assert (data_path / "node.log").read_text() == "a line"
 
 
+@pytest.mark.parametrize("name", [".DS_Store", "._.DS_Store", "Thumbs.db", "desktop.ini", ".gitkeep"])
+def test_what_a_file_manager_leaves_is_no_data(data_path: Path, name: str) -> None:
+    data_path.mkdir(exist_ok=True)
+    (data_path / name).write_text("kept")
+    open_as(data_path).close()
+    assert (data_path / name).read_text() == "kept"
+
+
 def test_a_directory_that_lost_its_identity_is_refused(data_path: Path) -> None:
     open_as(data_path).close()
     (data_path / "identity.json").unlink()
