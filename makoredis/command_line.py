@@ -3,6 +3,7 @@
 import argparse
 import gc
 import os
+import re
 import resource
 import signal
 import sys
@@ -26,18 +27,28 @@ from makoredis.admin.repair import Repair, advice
 from makoredis.admin.survivor import carry_on
 from makoredis.base import console
 from makoredis.base.addresses import address_text
-from makoredis.base.config import DEFAULT_DIRECTORY, OWN_KEYS, ConfigError, FileConfig, NodeConfig, load_config
+from makoredis.base.config import (
+    DEFAULT_DIRECTORY,
+    OWN_KEYS,
+    SECRET_PARAMETERS,
+    ConfigError,
+    FileConfig,
+    NodeConfig,
+    load_config,
+)
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import BadTls
 from makoredis.cluster.messages import PROTOCOL_VERSION
 from makoredis.cluster.names import wait_for_own_name
 from makoredis.cluster.node import open_node
-from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.own_address import OwnAddress
+from makoredis.cluster.settings import Announced, NodeSettings
 from makoredis.consensus.core import ElectionRule
 from makoredis.server.admission import room_for_clients
 from makoredis.server.config import Config
 from makoredis.server.config_file import understood
+from makoredis.server.info_cluster import warnings
 from makoredis.server.listeners import Listeners
 from makoredis.server.memory import MemoryMeter
 from makoredis.server.parameters import BadValue, ParameterTable
@@ -231,11 +242,13 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
     """
     if file.shards == 1 and file.execution != "speculative":
         raise ConfigError(f"{file.path}: execution: '{file.execution}' is for several shards; valid is: speculative")
+    announced = Announced(node.announce_host, node.announce_port, node.announce_tls_port)
     if len(file.nodes) < 2 and not node.join and file.shards == 1:
         return NodeSettings(
             id=NodeId(node.id),
             cluster=file.cluster,
             members=(NodeId(node.id),),
+            announced=announced,
             log_bytes_per_checkpoint=file.checkpoint_log_bytes,
             disk_free_bytes_min=file.disk_free_bytes_min,
             disk_ballast_bytes=file.disk_ballast_bytes,
@@ -255,8 +268,9 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         cluster=file.cluster,
         members=tuple(sorted(NodeId(each.id) for each in first)),
         witnesses=tuple(sorted(NodeId(each.id) for each in first if each.witness)),
-        addresses={NodeId(each.id): (each.host, each.peer_port) for each in file.nodes},
-        clients={NodeId(each.id): (each.host, each.port) for each in file.nodes},
+        addresses={NodeId(each.id): each.peer_address for each in file.nodes},
+        clients={NodeId(each.id): each.client_address for each in file.nodes},
+        announced=announced,
         redirects=file.redirect == "moved",
         shows_cluster=file.shows_cluster,
         max_staleness_seconds=file.max_staleness_ms / 1000,
@@ -281,7 +295,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
 
 def with_security(settings: NodeSettings, file: FileConfig, config: Config) -> NodeSettings:
     """The same with what is said there of TLS, and of how nodes know each other."""
-    tls_ports = {NodeId(each.id): file.tls_port_of(each) for each in file.nodes}
+    tls_ports = {NodeId(each.id): file.announced_tls_port(each) for each in file.nodes}
     tls = config.tls if config.has_tls_peers else None
     secret = config.table["masterauth"].encode("utf-8", "surrogateescape")
     is_optional = config.table["tls-cluster"] == "optional"
@@ -337,6 +351,9 @@ def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
     if server.node.settings.listen is None:
         return
     host, port = server.node.settings.listen
+    own_address, table = OwnAddress(server.node, server.config.table.values), server.config.table
+    own_address.refresh()
+    table.joint_hooks.update((name, own_address.refresh) for name in table.values if "-announce-" in name)
     wait_for_own_name(host, progress)
     try:
         server.node.connect(server.reactor)
@@ -410,6 +427,8 @@ def serve(
     stay_on(config.table["server_cpulist"])
 
     def announce() -> None:
+        for text in (*warnings(server), *_unexpanded_secrets(config)):
+            console.log("warning", text)
         console.announce(banner)
         tell_systemd("READY=1")
         is_ready()
@@ -428,6 +447,13 @@ def serve(
     server.close()
     console.log("info", "stopped")
     return 0
+
+
+def _unexpanded_secrets(config: Config) -> Iterator[str]:
+    """A secret that is exactly `${NAME}` is taken as it stands, which is rarely what was meant."""
+    for name in SECRET_PARAMETERS:
+        if re.fullmatch(r"\$\{\w+\}", config.table[name]):
+            yield f"{name} is taken literally; to read it from the environment, write `{name}: {{env: NAME}}`"
 
 
 def _addresses(config: Config, server: Server) -> Iterator[str]:

@@ -4,6 +4,7 @@ import subprocess
 from pathlib import Path
 
 _NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
+_USAGE = ("-addext", "keyUsage=critical,keyCertSign")
 
 
 class Authority:
@@ -14,14 +15,18 @@ class Authority:
         self.folder = folder
         self.certificate = folder / "ca.crt"
         self._key = folder / "ca.key"
-        _openssl("req", "-x509", *_NEW_KEY, "-keyout", self._key, "-out", self.certificate, "-subj", "/CN=test")
+        files = ("-keyout", self._key, "-out", self.certificate)
+        _openssl("req", "-x509", *_NEW_KEY, *files, "-subj", "/CN=test", *_USAGE)
 
-    def issue(self, name: str) -> tuple[str, str]:
-        """Paths of a new certificate and its key."""
+    def issue(self, name: str, address: str = "") -> tuple[str, str]:
+        """Paths of a new certificate and its key; with an address, that is its subject's alternative name."""
         request, certificate, key = (self.folder / f"{name}.{kind}" for kind in ("csr", "crt", "key"))
         _openssl("req", *_NEW_KEY, "-keyout", key, "-out", request, "-subj", f"/CN={name}")
         by = ("-CA", self.certificate, "-CAkey", self._key, "-CAcreateserial")
-        _openssl("x509", "-req", "-in", request, *by, "-out", certificate)
+        extensions = self.folder / f"{name}.ext"
+        extensions.write_text(f"subjectAltName=IP:{address}\n")
+        named = ("-extfile", extensions) if address else ()
+        _openssl("x509", "-req", "-in", request, *by, *named, "-out", certificate)
         return str(certificate), str(key)
 
     def parameters(self, name: str = "server") -> dict[str, str]:

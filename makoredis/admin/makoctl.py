@@ -360,6 +360,8 @@ def table(status: Status) -> str:
     lines = _aligned(rows)
     if status["shards"]:
         lines += ["", *_shard_lines(status)]
+    for text in status.get("warnings", ()):
+        lines += ["", f"warning: {text}"]
     goal = f", on the way to voters {status['goal']}" if status["goal"] else ""
     leader = f"node {status['answered_by']} knows no leader"
     if status["leader"] is not None:

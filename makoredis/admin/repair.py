@@ -18,11 +18,11 @@ removes it has too: it was elected by a majority without this node, and any such
 A repair that was interrupted is simply begun again.
 """
 
-import errno
 import os
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from makoredis.admin.wire import Address, Refused, Wire
@@ -30,7 +30,7 @@ from makoredis.base.addresses import address_text
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.storage.directory import DataDirectory, check_identity, is_empty
+from makoredis.storage.directory import DAMAGED_PREFIX, DataDirectory, check_identity, is_empty
 from makoredis.storage.errors import Damaged
 from resp.replies import Reply
 
@@ -86,13 +86,17 @@ class Repair:
         return isinstance(goal, list) and bool(goal) and self.node.id not in goal
 
     def check(self, path: Path) -> None:
-        """Raises: Fatal for a directory that is in use, or that is not this node's."""
-        if path.exists():
-            directory = DataDirectory(path)
-            try:
-                self._check_identity(directory)
-            finally:
-                directory.close()
+        """Finds out, before the node is removed, whether its directory can be put aside and used again.
+
+        Raises: Fatal for a directory that is in use, is not this node's, or cannot be written.
+        """
+        directory = DataDirectory(path)
+        try:
+            self._check_identity(directory)
+        finally:
+            directory.close()
+        if not os.access(path, os.W_OK):
+            raise Fatal(f"--repair: {path} cannot be written; nothing was changed here")
 
     def _check_identity(self, directory: DataDirectory) -> None:
         try:
@@ -103,29 +107,30 @@ class Repair:
             check_identity(directory.path, identity, self.cluster, NodeId(self.node.id))
 
     def put_aside(self, path: Path) -> Path | None:
-        """Renames the data directory. Returns its new name; None if it is empty. Raises: Fatal, OSError."""
+        """Renames the data directory, or else moves its content into a folder within it: a mount point cannot be
+        renamed, and a symbolic link or the working directory must go on naming the same place.
+
+        Returns: where the old data is; None if there is none.
+        Raises: Fatal, OSError.
+        """
         if not path.exists() or is_empty(path):
             return None
+        stamp = time.strftime("%Y%m%d-%H%M%S")
+        names = [f"{DAMAGED_PREFIX}{stamp}{suffix}" for suffix in ("", "-2", "-3")]
         directory = DataDirectory(path)
         try:
-            stamp = time.strftime("%Y%m%d-%H%M%S")
-            names = [path.with_name(f"{path.name}.damaged-{stamp}{suffix}") for suffix in ("", "-2", "-3")]
-            aside = next(name for name in names if not name.exists())
-            path.rename(aside)
-        except OSError as error:
-            if error.errno != errno.EBUSY:
-                raise
-            raise Fatal(
-                f"{path} is where a disk is mounted and cannot be renamed; the others have removed this node, so "
-                "nothing in it counts any more: empty it, and start with --repair again"
-            ) from None
+            if not path.is_symlink() and not path.samefile("."):
+                with suppress(OSError):
+                    return path.rename(_unused(path.with_name(f"{path.name}.{name}") for name in names))
+            aside = _unused(path / name for name in names)
+            directory.move_content(aside)
+            return aside
         finally:
             directory.close()
-        return aside
 
     def add(self) -> None:
         """Has the others add this node, which is empty and about to run. Raises: Fatal."""
-        address = address_text(self.node.host, self.node.peer_port).encode()
+        address = address_text(*self.node.peer_address).encode()
         self._ask((b"MAKO", b"ADD", b"%d" % self.node.id, address), time.monotonic() + WAIT_SECONDS)
 
     # -- asking the others
@@ -164,13 +169,21 @@ class Repair:
             self._pause(deadline, f"the other nodes do not answer ({reason})")
 
     def _address(self, node: NodeConfig) -> Address:
-        port, tls = (node.port, None) if node.port else (self.file.tls_port_of(node), self.tls)
-        return Address(node.host, port, self.user, self.password, tls)
+        """The announced one, unless nodes reach each other where they listen and only clients come through NAT."""
+        if node.peer_address == (node.host, node.peer_port):
+            host, port = node.host, node.port or self.file.tls_port_of(node)
+        else:
+            host, port = node.client_address[0], node.client_address[1] or self.file.announced_tls_port(node)
+        return Address(host, port, self.user, self.password, None if node.port else self.tls)
 
     def _pause(self, deadline: float, why: str) -> None:
         if time.monotonic() > deadline:
             raise Fatal(f"--repair: {why}; nothing was changed here")
         time.sleep(RETRY_SECONDS)
+
+
+def _unused(paths: Iterable[Path]) -> Path:
+    return next(path for path in paths if not path.exists())
 
 
 def _facts(reply: Reply) -> Facts:

@@ -53,6 +53,8 @@ def boolean(text: str) -> bool | None:
 
 def expand_path(text: str) -> str:
     """Expands a leading `~` or `~user`, `${NAME}`, and `$NAME` at the start of a component. `$$` is a dollar sign."""
+    if text.startswith(("\N{LEFT DOUBLE QUOTATION MARK}", "\N{LEFT SINGLE QUOTATION MARK}")):
+        raise ValueError("is in typographic quotes, which would become part of the name; use straight ones")
     first, slash, rest = text.partition("/")
     if not first.startswith("~"):
         return _VARIABLE.sub(_variable, text)

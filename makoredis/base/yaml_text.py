@@ -17,6 +17,7 @@ _WIDE_ENCODINGS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 _UNDECODABLE = "\N{REPLACEMENT CHARACTER}"
+_NO_BREAK_SPACE = re.compile("^[^#\n]*\N{NO-BREAK SPACE}", re.MULTILINE)
 _SWALLOWED = re.compile(r"[ \t]*(&|#[^\s#])")
 
 
@@ -98,6 +99,9 @@ def _explained(error: yaml.MarkedYAMLError, text: str) -> str:
         return f"there is a tab {place}; YAML takes only spaces"
     if character and character in "!*@`%":
         return f"the value {place} begins with '{character}', which has a meaning in YAML; put it in quotes"
+    if found := _NO_BREAK_SPACE.search(text):
+        line = text.count("\n", 0, found.end()) + 1
+        return f"{problem} {place}; line {line} has a no-break space, as text copied from a web page does"
     if error.context and error.context_mark is not None:
         return f"{problem} {place} ({error.context} from line {error.context_mark.line + 1})"
     return f"{problem} {place}"

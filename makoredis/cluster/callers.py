@@ -131,6 +131,8 @@ class Callers:
         """The message under way came after this, monotonic seconds: this node may have been stopped meanwhile."""
         self.moving: set[NodeId] = set()
         """Of whom a part of a long message has come (`Transport.take_moving`)."""
+        self._started_at = self.now()
+        self._heard_at: dict[NodeId, float] = {}
         self._buffer = memoryview(bytearray(READ_BYTES))
         self._listener: socket.socket | None = None
         self._has_files = True
@@ -174,6 +176,10 @@ class Callers:
     def has(self, node: NodeId) -> bool:
         """Whether a node has called and not hung up."""
         return any(caller.node == node for caller in self.by_fd.values())
+
+    def silent_seconds(self, node: NodeId) -> float:
+        """Since anything came from a node, or since the start if nothing has."""
+        return self.now() - self._heard_at.get(node, self._started_at)
 
     def hang_up(self, node: NodeId) -> None:
         """Ends a node's call, if there is one."""
@@ -257,8 +263,10 @@ class Callers:
             self._hang_up(caller)
             return
         caller.held_bytes = caller.parser.held_bytes
-        if caller.node is not None and caller.held_bytes:
-            self.moving.add(caller.node)
+        if caller.node is not None:
+            self._heard_at[caller.node] = now
+            if caller.held_bytes:
+                self.moving.add(caller.node)
         if caller.parser.broken:
             self.transport.say("a peer is refused: it does not speak the nodes' protocol")
             self._hang_up(caller)

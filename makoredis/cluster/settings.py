@@ -17,6 +17,15 @@ QUIESCE_STALENESS_SECONDS_MIN = 1.0
 
 
 @record
+class Announced:
+    """What a node tells clients in place of the address that it listens on; empty or 0 where they are the same."""
+
+    host: str = ""
+    port: int = 0
+    tls_port: int = 0
+
+
+@record
 class NodeSettings:
     """Which node this is, and whom it works with."""
 
@@ -27,11 +36,13 @@ class NodeSettings:
     from then on the membership is what the disk says."""
     witnesses: tuple[NodeId, ...] = ()
     addresses: dict[NodeId, tuple[str, int]] = field(default_factory=dict)
-    """Where the others listen for their peers."""
+    """Where each node is dialled by its peers."""
     clients: dict[NodeId, tuple[str, int]] = field(default_factory=dict)
-    """Where every node listens for clients."""
+    """Where clients reach each node."""
     tls_ports: dict[NodeId, int] = field(default_factory=dict)
     """The same for those who speak TLS."""
+    announced: Announced = field(default_factory=Announced)
+    """Of this node, as far as the file says."""
     tls: Tls | None = None
     """How nodes speak TLS to each other; None: they do not."""
     is_tls_optional: bool = False
@@ -76,6 +87,11 @@ class NodeSettings:
         if not self.quiesce_seconds or self.max_staleness_seconds < QUIESCE_STALENESS_SECONDS_MIN:
             return 0
         return max(2 * self.election_ticks, int(self.quiesce_seconds / self.tick_seconds))
+
+    @property
+    def peer_address(self) -> tuple[str, int] | None:
+        """Where the other nodes dial this one, which behind NAT is not `listen`."""
+        return self.listen and self.addresses.get(self.id, self.listen)
 
     @property
     def is_replicated(self) -> bool:

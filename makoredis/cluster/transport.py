@@ -58,6 +58,8 @@ SHORT_SECONDS = 1.0
 """A connection that ends sooner was in vain: the next pause is longer."""
 CLOCK_SECONDS = 5.0
 """Between two words on this node's clock to its peers."""
+SILENT_SECONDS_MAX = 3 * CLOCK_SECONDS
+"""Clients are told that a peer is down after this long without a word, as after Redis's `cluster-node-timeout`."""
 
 
 class _Link:
@@ -176,6 +178,14 @@ class Transport:
             if node not in self.links:
                 self.links[node] = _Link(node, address, self._numbers)
         self.tick()
+
+    def change_hello(self, hello: Hello) -> None:
+        """Dials everybody again if it differs: a peer reads a hello only at the start of a connection."""
+        if hello != self.hello:
+            self.hello = hello
+            for link in self.links.values():
+                if link.state == "up":
+                    self._down(link, "this node announces another address")
 
     def close(self) -> None:
         """Hangs up on everybody."""
@@ -344,6 +354,10 @@ class Transport:
     def is_up(self, node: NodeId) -> bool:
         link = self.links.get(node)
         return link is not None and link.state == "up"
+
+    def is_alive(self, node: NodeId) -> bool:
+        """Whether a peer is connected and has been heard lately: the machine of a hung process keeps its connection."""
+        return self.is_up(node) and self.callers.silent_seconds(node) < SILENT_SECONDS_MAX
 
     def flush(self) -> None:
         """Ends the turn: one frame per peer."""

@@ -25,10 +25,10 @@ _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send
 """What Redis calls the states of a leader's link to a follower."""
 
 
-def replication(server: "Server") -> Lines:
-    """Roles as Redis shows them; offsets are log indexes."""
+def replication(server: "Server", *, has_tls: bool = False) -> Lines:
+    """Roles as Redis shows them; offsets are log indexes. `has_tls`: the client is told the ports for TLS."""
     group, leader = _group(server)
-    lines = _follower(server, group, leader) if is_slave(server) else _leader(server, group)
+    lines = _follower(server, group, leader, has_tls) if is_slave(server) else _leader(server, group, has_tls)
     return {
         **lines,
         "master_failover_state": "no-failover",
@@ -72,25 +72,52 @@ def leads_any(server: "Server", node: NodeId) -> bool:
     return any(shards.leaders.of(shard)[0] == node for shard in shards.replicas)
 
 
+def alive_nodes(server: "Server") -> set[NodeId]:
+    """The nodes that clients may be sent to. A leader misses a hung follower sooner than the transport does."""
+    node, transport = server.node, server.node.transport
+    if transport is None:
+        return {node.settings.id}
+    followers = [each for core in node.cores().values() for each in core.status().peers.items()]
+    missed = {peer for peer, _ in followers} - {peer for peer, status in followers if status.is_live}
+    return {node.settings.id, *(peer for peer in transport.links if transport.is_alive(peer) and peer not in missed)}
+
+
+def warnings(server: "Server") -> list[str]:
+    """What an operator should change, for the log at the start and for MAKO STATUS."""
+    settings = server.node.settings
+    needs_certificate = settings.tls is not None and not settings.is_tls_optional
+    if settings.listen is None or server.acl.is_open() or server.config.table["masterauth"] or needs_certificate:
+        return []
+    return [
+        "clients need a password, but the peer port does not: any node that connects there can read and write all "
+        "data; run `makoctl each CONFIG SET masterauth SECRET`, and add `masterauth` to the file's parameters"
+    ]
+
+
 def is_slave(server: "Server") -> bool:
     """Whether this node calls itself one."""
     return shows_cluster(server) and shown_leader(server) != server.node.settings.id
 
 
-def _leader(server: "Server", group: ShardHost | ShardReplica) -> Lines:
-    peers = group.core.status().peers
+def _leader(server: "Server", group: ShardHost | ShardReplica, has_tls: bool) -> Lines:
+    """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds."""
+    peers, transport = _shown_peers(server, group), server.node.transport
     lines: Lines = {"role": "master", "connected_slaves": _live(peers)}
-    for number, (node, peer) in enumerate(sorted(peers.items())):
-        host, port = _address(server, node)
+    for number, (node, peer) in enumerate(sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0]))):
+        host, port = _address(server, node, has_tls)
         state = _LINK_STATES[peer.state] if peer.is_live else "disconnected"
-        lag = max(0, group.applied_index - peer.match_index)
+        lag = 0 if peer.is_live or transport is None else int(transport.callers.silent_seconds(node))
         lines[f"slave{number}"] = f"ip={host},port={port},state={state},offset={peer.match_index},lag={lag}"
     return lines
 
 
-def _follower(server: "Server", group: ShardHost | ShardReplica, leader: NodeId | None) -> Lines:
+def _shown_peers(server: "Server", group: ShardHost | ShardReplica) -> dict[NodeId, PeerStatus]:
+    return group.core.status().peers if shows_cluster(server) else {}
+
+
+def _follower(server: "Server", group: ShardHost | ShardReplica, leader: NodeId | None, has_tls: bool) -> Lines:
     node = server.node
-    host, port = _address(server, leader)
+    host, port = _address(server, leader, has_tls)
     return {
         "role": "slave",
         "master_host": host,
@@ -219,19 +246,20 @@ def _watermark_lag_us(server: "Server") -> int:
     return max(0, server.wall_us - host.executor.watermark) if is_behind else 0
 
 
-def role_reply(server: "Server") -> Reply:
+def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     """ROLE's reply."""
     group, leader = _group(server)
     if is_slave(server):
-        host, port = _address(server, leader)
+        host, port = _address(server, leader, has_tls)
         state = b"connected" if _reaches(server, leader) else b"connect"
         if server.node.keepers.snapshots.receiver.is_installing:
             state = b"sync"
         return [b"slave", host.encode(), port, state, group.applied_index]
     slaves = []
-    for peer, status in sorted(group.core.status().peers.items()):
-        host, port = _address(server, peer)
-        slaves.append([host.encode(), b"%d" % port, b"%d" % status.match_index])
+    for peer, status in sorted(_shown_peers(server, group).items()):
+        if status.is_live:
+            host, port = _address(server, peer, has_tls)
+            slaves.append([host.encode(), b"%d" % port, b"%d" % status.match_index])
     return [b"master", group.applied_index, slaves]
 
 
@@ -244,9 +272,9 @@ def _live(peers: dict[NodeId, PeerStatus]) -> int:
     return sum(peer.is_live for peer in peers.values())
 
 
-def _address(server: "Server", node: NodeId | None) -> tuple[str, int]:
+def _address(server: "Server", node: NodeId | None, has_tls: bool) -> tuple[str, int]:
     """Where a node listens for clients; unknown: `?` and 0, which are no address."""
-    return ("?", 0) if node is None else server.node.client_addresses().get(node, ("?", 0))
+    return ("?", 0) if node is None else server.node.client_addresses(has_tls=has_tls).get(node, ("?", 0))
 
 
 def is_link_up(server: "Server") -> bool:

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
-from makoredis.server.info_cluster import shown_leader
+from makoredis.server.info_cluster import shown_leader, shows_cluster
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -22,7 +22,7 @@ class Switches:
     def tick(self) -> None:
         """Says to this node's clients what has changed since the last time."""
         server = self.server
-        if not (server.pubsub.channels or server.pubsub.patterns):
+        if not (server.pubsub.channels or server.pubsub.patterns) or not shows_cluster(server):
             self._leader = None
             return
         old, leader = self._leader, shown_leader(server)

@@ -1,5 +1,7 @@
 """A replica whose data is damaged is refused, and repaired from the others by command."""
 
+import errno
+import os
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -10,8 +12,10 @@ import pytest
 import redis
 
 from makoredis.admin import repair
-from makoredis.base.config import load_config
+from makoredis.base.config import FileConfig, NodeConfig, load_config
 from makoredis.base.errors import Fatal
+from makoredis.base.ids import NodeId
+from makoredis.storage.store import open_store
 from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 from tools.server_command import server_command
 
@@ -121,6 +125,44 @@ def test_no_repair_where_it_would_lose_something(tmp_path: Path, monkeypatch: py
         assert broken.data.exists()
         with pytest.raises(Fatal, match="there are none"):
             repair.Repair(replace(file, nodes=file.nodes[:1]), file.nodes[0])
+
+
+@pytest.mark.parametrize("code", [errno.EBUSY, errno.EACCES], ids=["mount point", "parent not writable"])
+def test_a_directory_that_cannot_be_renamed_is_emptied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
+    data, rename = tmp_path / "data", Path.rename
+    file = FileConfig(nodes=[NodeConfig("n1", 1), NodeConfig("n2", 2)])
+
+    def stored_files() -> set[str]:
+        open_store(data, cluster=file.cluster, node_id=NodeId(1), now_ms=0, ballast_bytes=0).close()
+        return {path.name for path in data.iterdir()}
+
+    def rename_all_but_data(path: Path, target: Path) -> Path:
+        if path == data:
+            raise OSError(code, os.strerror(code))
+        return rename(path, target)
+
+    before = stored_files()
+    monkeypatch.setattr(Path, "rename", rename_all_but_data)
+    aside = repair.Repair(file, file.nodes[0]).put_aside(data)
+    assert {path.name for path in data.iterdir()} == {"lock", aside.name}
+    assert stored_files() == before | {aside.name}
+    assert {path.name for path in aside.iterdir()} == before - {"lock"}
+
+
+def test_a_repair_through_a_symbolic_link_stays_on_its_disk(tmp_path: Path) -> None:
+    with Cluster(tmp_path).start() as cluster:
+        broken = cluster.followers()[0]
+        with broken.client() as client:
+            client.set("key", "value")
+        broken.kill()
+        disk = broken.data.rename(tmp_path / "disk")
+        broken.data.symlink_to(disk)
+        broken.start("--repair")
+        wait_for(lambda: "this node is a voter" in broken.output(), "it is repaired")
+        assert cluster.wait_equal() == {b"key": b"value"}
+        assert broken.data.is_symlink() and len(list(disk.glob("damaged-*/identity.json"))) == 1
 
 
 def _is_cut(leader: Node) -> bool:

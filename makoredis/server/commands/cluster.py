@@ -9,7 +9,7 @@ from makoredis.cluster.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.commands.help import help_reply
 from makoredis.data.slots import slot_of
-from makoredis.server.info_cluster import shows_cluster
+from makoredis.server.info_cluster import alive_nodes, shows_cluster
 from makoredis.server.routes import session_command
 from makoredis.server.session import Session
 from resp.replies import OK, Map, Reply, Verbatim
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 _DISABLED = ClientError("ERR This instance has cluster support disabled")
-_BUS_PORT_OFFSET = 10_000
 
 
 def node_name(server: "Server", node: int) -> bytes:
@@ -183,10 +182,11 @@ def cluster_info(server: "Server", session: Session) -> Reply:
 
 @session_command("CLUSTER|SLOTS", "Returns the mapping of cluster slots to nodes.")
 def cluster_slots(server: "Server", session: Session) -> Reply:
-    """During an election a shard's first node stands for its leader, and holds requests until there is one: redis-py
-    gives up when not all slots are covered."""
+    """Nodes that are down are left out. During an election a shard's first node stands for its leader, and holds
+    requests until there is one: redis-py gives up when not all slots are covered."""
     _need_cluster(server)
-    shards = _shards(server)
+    alive = alive_nodes(server)
+    shards = [shard if shard.leader in alive else shard._replace(leader=None) for shard in _shards(server)]
     return [
         [
             first,
@@ -194,6 +194,7 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
             *(
                 [host.encode(), port, node_name(server, node), Map([])]
                 for node, host, port in _nodes_of(server, session, shard, shards)
+                if node in alive
             ),
         ]
         for first, last, shard in sorted((*run, shard) for shard in shards for run in shard.slots)
@@ -203,19 +204,18 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
 @session_command("CLUSTER|SHARDS", "Returns the mapping of cluster slots to shards.")
 def cluster_shards(server: "Server", session: Session) -> Reply:
     _need_cluster(server)
-    shards = _shards(server)
-    return [
-        Map(
-            [
-                (b"slots", [bound for run in shard.slots for bound in run]),
-                (b"nodes", [_shard_node(server, shard, *each) for each in _nodes_of(server, session, shard, shards)]),
-            ]
-        )
-        for shard in shards
-    ]
+    shards, alive = _shards(server), alive_nodes(server)
+    replies: list[Reply] = []
+    for shard in shards:
+        nodes = [
+            _shard_node(server, shard, node, host, port, is_up=node in alive)
+            for node, host, port in _nodes_of(server, session, shard, shards)
+        ]
+        replies.append(Map([(b"slots", [bound for run in shard.slots for bound in run]), (b"nodes", nodes)]))
+    return replies
 
 
-def _shard_node(server: "Server", shard: _Shard, node: NodeId, host: str, port: int) -> Map:
+def _shard_node(server: "Server", shard: _Shard, node: NodeId, host: str, port: int, *, is_up: bool) -> Map:
     return Map(
         [
             (b"id", node_name(server, node)),
@@ -224,7 +224,7 @@ def _shard_node(server: "Server", shard: _Shard, node: NodeId, host: str, port: 
             (b"endpoint", host.encode()),
             (b"role", b"master" if node == shard.leader else b"replica"),
             (b"replication-offset", shard.applied_index),
-            (b"health", b"online"),
+            (b"health", b"online" if is_up else b"fail"),
         ]
     )
 
@@ -260,16 +260,18 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
     shards, me = _shards(server), server.node.settings.id
     first = next((shard.leader for shard in shards if shard.leader is not None), None)
     term = max(shard.term for shard in shards)
+    alive = alive_nodes(server)
+    peer_addresses = server.node.membership.addresses(server.node.host.core.status().configuration)
     lines = []
     for node, host, port in _nodes(server, session, first):
         led = [shard for shard in shards if shard.leader == node]
-        is_up = node == me or server.node.is_connected(node)
+        is_up = node in alive
         flags = ("myself," if node == me else "") + ("master" if led else "slave") + ("" if is_up else ",fail")
         master = None if led or first is None else node_name(server, first)
         link = "connected" if is_up else "disconnected"
         slots = "".join(f" {first}-{last}" if first < last else f" {first}" for first, last in _runs(led))
         name = node_name(server, node)
-        place = f"{host}:{port}@{port + _BUS_PORT_OFFSET}"
+        place = f"{host}:{port}@{peer_addresses.get(node, (host, 0))[1]}"
         text = f"{place} {flags} {(master or b'-').decode()} 0 0 {term} {link}{slots}"
         lines.append((name + b" " + text.encode(), name, master))
     return lines

@@ -8,9 +8,12 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
+from makoredis.cluster.members import notes_of
+from makoredis.cluster.own_address import announced
 from makoredis.commands.help import help_reply
 from makoredis.server.commands.cluster import node_name
-from makoredis.server.info_cluster import leads_any, shown_leader, shows_cluster
+from makoredis.server.commands.mako import mako_transfer
+from makoredis.server.info_cluster import alive_nodes, leads_any, shown_leader, shows_cluster
 from makoredis.server.routes import session_command
 from makoredis.server.session import Session
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
@@ -57,7 +60,7 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
     return [
         Map([*_state(server, b"%b:%d" % (at[0].encode(), at[1]), node, at, b"slave"), *link])
         for node, at in addresses.items()
-        if node != leader and not leads_any(server, node) and node not in server.node.settings.witnesses
+        if _is_replica(server, node, leader)
     ]
 
 
@@ -80,10 +83,35 @@ def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply
 def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     nodes = _nodes(server, session)[1]
-    there = sum(_is_up(server, node) for node in nodes)
+    there = len(nodes.keys() & alive_nodes(server))
     if 2 * there <= len(nodes):
         raise ClientError(f"NOQUORUM {there} usable Sentinels. Not enough available Sentinels to reach the majority")
     return Simple(f"OK {there} usable Sentinels. Quorum and failover authorization can be reached")
+
+
+@session_command("SENTINEL|FAILOVER", "Hands the leadership to another node.")
+def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
+    """MAKO TRANSFER to a node that is up and may lead. Of several shards it moves the one that the master leads, or
+    all if it leads several, so that it is no master afterwards."""
+    _need_name(server, name)
+    leader, addresses = _nodes(server, session)
+    if leader is None:
+        raise ClientError("INPROG Failover already in progress")
+    node = server.node
+    status = node.host.core.status()
+    able = [
+        each
+        for each in sorted(addresses.keys() & alive_nodes(server) - {leader, *notes_of(status.configuration).drained})
+        if status.configuration.may_lead(each)
+    ]
+    if not able:
+        raise ClientError("NOGOODSLAVE No suitable replica to promote")
+    caught_up = node.membership.successors(status)
+    successor = b"%d" % min(able, key=lambda each: (each not in caught_up, each != node.settings.id))
+    if node.shards is None:
+        return mako_transfer(server, session, successor)
+    led = [shard for shard in node.shards.replicas if node.shards.leaders.of(shard)[0] == leader]
+    return mako_transfer(server, session, successor, b"SHARD", b"%d" % led[0] if len(led) == 1 else b"ALL")
 
 
 @session_command("SENTINEL|MYID", "Returns the ID of this node.")
@@ -97,6 +125,8 @@ def sentinel_help(server: "Server", session: Session) -> Reply:
         "SENTINEL",
         "CKQUORUM <master-name>",
         "    Check whether a majority of nodes is there.",
+        "FAILOVER <master-name>",
+        "    Hand the leadership to another node.",
         "GET-MASTER-ADDR-BY-NAME <master-name>",
         "    Return the ip and port number of the master with that name.",
         "MASTER <master-name>",
@@ -129,8 +159,10 @@ def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[Node
         addresses = server.node.client_addresses(has_tls=session.has_tls)
         leader = shown_leader(server)
         return leader if leader in addresses else None, addresses
-    host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it
-    return me, {me: (host.strip("[]"), int(port)) if port != "0" else server.listeners.bound_address()[:2]}
+    host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it, unless there is NAT
+    local = (host.strip("[]"), int(port)) if port != "0" else server.listeners.bound_address()[:2]
+    own = announced(server.node.settings, server.config.table.values)
+    return me, {me: (own.host or local[0], (own.tls_port if session.has_tls else own.port) or local[1])}
 
 
 def _master(server: "Server", session: Session) -> Map:
@@ -139,7 +171,7 @@ def _master(server: "Server", session: Session) -> Map:
     place = ("?", 0) if leader is None else addresses[leader]
     facts = [
         (b"config-epoch", b"%d" % server.node.host.term),
-        (b"num-slaves", others),
+        (b"num-slaves", b"%d" % sum(_is_replica(server, node, leader) for node in addresses)),
         (b"num-other-sentinels", others),
         (b"quorum", b"%d" % (len(addresses) // 2 + 1)),
     ]
@@ -148,7 +180,7 @@ def _master(server: "Server", session: Session) -> Map:
 
 def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[str, int], kind: bytes) -> Pairs:
     """What a Sentinel says of anybody. `node`: None where there should be one."""
-    is_up = node is not None and _is_up(server, node)
+    is_up = node in alive_nodes(server)
     return [
         (b"name", name),
         (b"ip", address[0].encode()),
@@ -160,5 +192,5 @@ def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[st
     ]
 
 
-def _is_up(server: "Server", node: NodeId) -> bool:
-    return node == server.node.settings.id or server.node.is_connected(node)
+def _is_replica(server: "Server", node: NodeId, leader: NodeId | None) -> bool:
+    return node != leader and not leads_any(server, node) and node not in server.node.settings.witnesses

@@ -133,6 +133,9 @@ def test_nodes_with_numbers_for_names_and_shared_settings(command: Command) -> N
         ("nodes: {a: {dir: '${HOME/mk'}}", "is not of the form ${NAME}"),
         ("nodes: {a: {dir: ~no-such-user/mk}}", "is no user's home directory"),
         ("nodes:\n\ta: {}", "there is a tab at line 2, column 1"),
+        ("nodes:\xa0\n  a: {}", "line 1 has a no-break space"),
+        ("nodes: {a: {dir: \u201c/data\u201d}}", "is in typographic quotes"),
+        ("nodes: {a: {announce_port: 7}, b: {port: 7, dir: b}}", "nodes.b: 127.0.0.1:7 is announced by a too"),
         ("reads: lease\nReads: quorum", "reads is given twice"),
         ("reads: lease\n---\nshards: 1", "several YAML documents"),
         ("parameters:\n  requirepass: #hunter2", "YAML drops a value that begins with '#' or '&'"),
@@ -193,6 +196,12 @@ def test_secrets_come_from_elsewhere_and_stay_there(command: Command, monkeypatc
     rewritten = Path("m.yml").read_text()
     assert "hunter" not in rewritten and "~/k" in rewritten
     assert command.config(rewritten).table.values == table.values
+
+
+def test_nodes_in_containers_may_all_listen_on_the_same_ports(command: Command) -> None:
+    inside = "host: 0.0.0.0, dir: /data, announce_host: 192.0.2.1"
+    nodes = (f"  n{n}: {{{inside}, announce_port: 700{n}, announce_peer_port: 1700{n}}}\n" for n in (1, 2))
+    assert command.shown("nodes:\n" + "".join(nodes))["nodes"]["n2"]["announce_peer_port"] == 17002
 
 
 def test_the_check_shows_what_the_command_line_overrides(command: Command) -> None:
