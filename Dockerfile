@@ -4,20 +4,24 @@
 #   docker run -p 6380:6380 -v makoredis-data:/data makoredis --bind 0.0.0.0 --requirepass secret --maxmemory 1gb
 #   docker run -p 6380:6380 -v makoredis-data:/data -v $PWD/conf:/conf:ro makoredis /conf/single.yml --bind 0.0.0.0
 #
+# Arguments replace CMD below, so they have to include `--bind`. The data stays in /data unless they name a directory.
+#
 # Protected mode: like Redis, a server without a password answers loopback clients only. In a container every client
 # comes from outside, so one of these is needed before anybody can connect:
 #
 # * a password, as above, or (preferred) in the configuration file: `parameters: {requirepass: …}`;
 # * `--protected-mode no`, if the network that the port is published to is trusted.
 FROM python:3.12 AS build
+# plyvel has no wheel for aarch64: there it is built against Debian's LevelDB, and needs that library to run.
+RUN apt-get update && apt-get install -y --no-install-recommends libleveldb-dev
 COPY . /src
-RUN pip wheel --no-deps --wheel-dir /wheels /src
+RUN MAKOREDIS_REQUIRE_COMPILED=1 pip wheel --wheel-dir /wheels /src
 
 FROM python:3.12-slim
 
-COPY --from=build /wheels /wheels
-RUN pip install --no-cache-dir /wheels/* \
-    && rm -rf /wheels \
+RUN --mount=from=build,source=/wheels,target=/wheels \
+    apt-get update && apt-get install -y --no-install-recommends libleveldb1d && rm -rf /var/lib/apt/lists/* \
+    && pip install --no-cache-dir --no-index /wheels/* \
     && useradd --system --uid 999 --no-create-home makoredis \
     && install -d -o makoredis -g makoredis /data
 
@@ -31,5 +35,7 @@ EXPOSE 6380
 ENV MAKOREDIS_ADDRESS_FILE=/tmp/makoredis-address
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s CMD ["python", "-m", "makoredis.admin.ping"]
 
+# Where the data is if neither an argument nor a file says otherwise (makoredis/admin/container.py).
+ENV MAKOREDIS_VOLUME=/data
 ENTRYPOINT ["makoredis"]
 CMD ["--bind", "0.0.0.0", "--port", "6380", "--dir", "/data"]

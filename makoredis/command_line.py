@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from makoredis.admin import follow, rdb_tool
+from makoredis.admin import examples, follow, rdb_tool
 from makoredis.admin.check_config import describe
+from makoredis.admin.container import volume_or
 from makoredis.admin.data_path import directory_in_use, expanded
 from makoredis.admin.launcher import launch
 from makoredis.admin.loading import Loading
@@ -57,7 +58,7 @@ from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
-from makoredis.version import VERSION
+from makoredis.version import VERSION, build_kind
 
 if TYPE_CHECKING:
     from makoredis.admin.web import Web
@@ -72,6 +73,8 @@ def main(arguments: list[str] | None = None) -> int:
     words = sys.argv[1:] if arguments is None else arguments
     if words[:1] in (["import"], ["export"]):
         return rdb_tool.main(words)
+    if words[:1] == ["example"]:
+        return examples.main(words[1:])
     if words[:1] == ["follow"]:
         return follow.main(words[1:])
     # As redis-server: whoever closes the terminal stops nothing by it.
@@ -146,10 +149,11 @@ def _parser() -> argparse.ArgumentParser:
         description="A Redis-compatible, durable, serializable database",
         epilog="Redis's parameters may follow, as with redis-server: --maxmemory 2gb. "
         "makoredis import FILE.rdb and makoredis export FILE.rdb move keys from and to Redis's own files; "
-        "makoredis follow HOST:PORT takes over a running Redis.",
+        "makoredis follow HOST:PORT takes over a running Redis; "
+        "makoredis example single|3replica|3shard prints a configuration file.",
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="the same as --config")
-    parser.add_argument("--config", metavar="FILE", help="configuration file (see conf/single.yml), or a redis.conf")
+    parser.add_argument("--config", metavar="FILE", help="configuration file (see `example` below), or a redis.conf")
     parser.add_argument("--node", metavar="NAME", help="which node of the file to run")
     parser.add_argument("--port", type=int, metavar="N", help="port for clients (6380)")
     parser.add_argument("--bind", metavar="ADDRESS", help="address for clients (127.0.0.1)")
@@ -169,7 +173,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--stop-with-stdin", action="store_true", help="stop in order when standard input ends")
     parser.add_argument("--check-config", action="store_true", help="print the configuration as understood, and end")
-    parser.add_argument("--version", action="version", version=_VERSIONS)
+    parser.add_argument("--version", action="version", version=f"{_VERSIONS}, {build_kind()}")
     return parser
 
 
@@ -221,7 +225,7 @@ def _locate_data(options: argparse.Namespace, file: FileConfig, node: NodeConfig
     for each in file.nodes if options.node is None and file.nodes else [node]:
         each.dir, each.previous_dir = expanded(each.dir), each.previous_dir and expanded(each.previous_dir)
     if options.dir is None and not options.check_config:
-        node.dir = directory_in_use(file, node)
+        node.dir = volume_or(directory_in_use(file, node), file)
 
 
 def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:

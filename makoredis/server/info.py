@@ -17,7 +17,7 @@ from makoredis.search.catalog import definitions
 from makoredis.server.info_cluster import mako, raft, replication, shows_cluster
 from makoredis.server.latencies import percentile
 from makoredis.server.memory import STARTUP_BYTES, resident_bytes
-from makoredis.version import MODULES, VERSION
+from makoredis.version import MODULES, VERSION, build_kind
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -45,6 +45,7 @@ def _server(server: "Server") -> Lines:
         "redis_build_id": "0",
         "redis_mode": "cluster" if shows_cluster(server) else "standalone",
         "makoredis_version": VERSION,
+        "makoredis_build": build_kind(),
         "os": f"{platform.system()} {platform.release()} {platform.machine()}",
         "arch_bits": 64 if sys.maxsize > 2**32 else 32,
         "monotonic_clock": "POSIX clock_gettime",
