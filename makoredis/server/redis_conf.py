@@ -8,6 +8,7 @@ from pathlib import Path
 from makoredis.base.config import OWN_KEYS, ConfigError
 from makoredis.base.errors import printable
 from makoredis.base.files import replace_file
+from makoredis.base.yaml_text import as_utf8
 from makoredis.commands.table import TABLE
 from makoredis.server.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable
 from resp.inline import quote_word, split_words
@@ -32,7 +33,7 @@ _PLAIN = re.compile(rb"[\w.:/@%+-]+")
 
 def is_redis_conf(name: str) -> bool:
     """Whether a configuration file is one of Redis. Those of makoredis are YAML, and named so."""
-    return Path(name).suffix not in (".yml", ".yaml")
+    return Path(name).suffix.lower() not in (".yml", ".yaml")
 
 
 class RedisConf:
@@ -51,7 +52,7 @@ class RedisConf:
             text = sys.stdin.buffer.read() if name == STDIN else Path(name).read_bytes()
         except OSError as error:
             raise ConfigError(f"{name}: {error.strerror}") from None
-        for number, line in enumerate(text.splitlines(), 1):
+        for number, line in enumerate(as_utf8(text).splitlines(), 1):
             words = _words(line)
             if words is None:
                 raise ConfigError(f"{name}: line {number}: unbalanced quotes")
@@ -75,6 +76,8 @@ class RedisConf:
             self._rename(*(printable(word).upper() for word in values), place=place)
         elif name in _REFUSED and value != "no":
             raise ConfigError(f"{place}: {said} is not supported: {_REFUSED[name]}")
+        elif name.endswith(":"):
+            raise ConfigError(f"{place}: '{said}' looks like YAML, which is read from a file named *.yml or *.yaml")
         elif name not in PARAMETERS or not values:
             raise ConfigError(f"{place}: '{printable(b' '.join(words))}': bad directive or wrong number of arguments")
         else:
@@ -120,7 +123,7 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes]) -> None:
     }
     rest = dict(changed)
     lines: list[bytes] = []
-    for line in Path(name).read_bytes().splitlines():
+    for line in as_utf8(Path(name).read_bytes()).splitlines():
         directive = _directive(line)
         if directive in changed:
             lines += [rest.pop(directive)] if directive in rest else []

@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from makoredis import command_line
+from makoredis.server import redis_conf
 from makoredis.server.config import Config
 from makoredis.server.config_file import rewrite
 from makoredis.storage.directory import IDENTITY_FILE
@@ -208,3 +209,17 @@ def test_the_check_shows_what_the_command_line_overrides(command: Command) -> No
     shown = command.shown("maxmemory 1mb\nrequirepass a\n", "--port", "7000", "--timeout", "5", name="redis.conf")
     assert shown["nodes"]["n1"]["port"] == 7000
     assert shown["parameters"] == {"maxmemory": 1 << 20, "requirepass": "********", "timeout": 5}
+
+
+@pytest.mark.parametrize("form", ["bom", "crlf", "utf-16"])
+def test_a_redis_conf_as_editors_save_it(command: Command, form: str) -> None:
+    table = command.config(SAVED[form]("timeout 5\nrequirepass 0123\n"), name="redis.conf").table
+    assert (table["timeout"], table["requirepass"]) == ("5", "0123")
+    table.set_at_start("timeout", "6")
+    redis_conf.rewrite("redis.conf", table, [])
+    assert Path("redis.conf").read_bytes().startswith(b"timeout 6\nrequirepass 0123\n")
+
+
+def test_the_name_of_a_file_says_how_it_is_read(command: Command) -> None:
+    assert command.shown("cluster: ours", name="M.YML")["cluster"] == "ours"
+    assert "looks like YAML, which is read from a file named *.yml" in command.error("cluster: ours", "m.yml.txt")
