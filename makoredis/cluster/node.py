@@ -206,7 +206,7 @@ class Node:
             settings.id,
             self.incarnation,
             self.clocks.wall_us(),
-            *settings.listen,
+            *(settings.peer_address or settings.listen),
             *settings.clients.get(settings.id, ("", 0)),
             settings.tls_ports.get(settings.id, 0),
             settings.secret,
@@ -220,7 +220,7 @@ class Node:
         )
         self.transport.delay_seconds = settings.peer_delay_seconds
         self.transport.callers.listen(*settings.listen)
-        moved = moved_address(self.host.core.status().configuration, settings.id, settings.listen)
+        moved = moved_address(self.host.core.status().configuration, settings.id, settings.peer_address)
         if moved is not None:
             console.log("warning", moved)
         self.membership.tick()
@@ -304,7 +304,7 @@ class Node:
     def listens_at(self, node: NodeId) -> tuple[str, int] | None:
         """Where a node says that it listens for its peers, if it has said so to this one."""
         if node == self.settings.id:
-            return self.settings.listen
+            return self.settings.peer_address
         return None if self.transport is None else self.transport.callers.addresses.get(node)
 
     def _average_write_seconds(self) -> float:

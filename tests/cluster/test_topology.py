@@ -1,5 +1,6 @@
 """What Sentinel and cluster clients are told: behind NAT, after a failover, and when nodes are down."""
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -7,6 +8,7 @@ import pytest
 import redis
 
 from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.proxy import Proxy
 from tests.conftest import ServerFactory
 
 
@@ -116,3 +118,17 @@ def test_warnings_at_the_start(tmp_path: Path, parameters: dict[str, str], warni
         before_ready = node.output().partition("ready on")[0]
         warnings = [line for line in before_ready.splitlines() if " warning: " in line]
         assert [warning in line for line in warnings] == ([True] if warning else [])
+
+
+def test_nodes_dial_the_announced_peer_address(tmp_path: Path) -> None:
+    """A proxy stands for the port mapping in front of the node that joins."""
+    with Cluster(tmp_path, 2, joining=1) as cluster, closing(Proxy(cluster[3].peer_port)) as mapping:
+        cluster[3].settings["announce_peer_port"] = mapping.port
+        cluster.write_config()
+        cluster.start()
+        cluster[3].start()
+        wait_for(lambda: ask(cluster[1], "MAKO", "ADD", "3", f"127.0.0.1:{mapping.port}"), "it is added")
+        wait_for(lambda: "this node is a voter" in cluster[3].output(), "it votes")
+        cluster[3].kill()
+        cluster.start(cluster[3])
+        assert "the other nodes know this one at" not in cluster[3].output()
