@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 import redis
 
+from makoredis.admin import makoctl
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.proxy import Proxy
 from tests.conftest import ServerFactory
@@ -132,3 +133,18 @@ def test_nodes_dial_the_announced_peer_address(tmp_path: Path) -> None:
         cluster[3].kill()
         cluster.start(cluster[3])
         assert "the other nodes know this one at" not in cluster[3].output()
+
+
+def test_makoctl_warns_of_an_open_peer_port_until_its_advice_is_followed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("MAKOREDIS_PASSWORD", "secret")
+    with Cluster(tmp_path, 2, parameters={"requirepass": "secret"}) as cluster:
+        for node in cluster.nodes:
+            node.start()
+        port = ["--port", str(cluster[1].port), "--timeout", "60"]
+        assert makoctl.main([*port, "status"]) == 0
+        assert "warning: clients need a password, but the peer port does not" in capsys.readouterr().out
+        assert makoctl.main([*port, "each", "CONFIG", "SET", "masterauth", "another"]) == 0
+        assert makoctl.main([*port, "status"]) == 0
+        assert "warning" not in capsys.readouterr().out

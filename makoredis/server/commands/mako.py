@@ -25,7 +25,7 @@ from makoredis.cluster.members import (
 from makoredis.commands.help import help_reply
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
-from makoredis.server.info_cluster import is_link_up
+from makoredis.server.info_cluster import is_link_up, warnings
 from makoredis.server.info_shards import member_status, shards_status
 from makoredis.server.request import ForwardKind, Request
 from makoredis.server.routes import NO_REPLY, session_command
@@ -69,6 +69,7 @@ def local_status(server: "Server") -> Map:
                 ],
             ),
             (b"shards", shards_status(server)),
+            (b"warnings", [text.encode() for text in warnings(server)]),
         ]
     )
 
