@@ -392,7 +392,7 @@ def section(server: "Server", name: str) -> Lines:
     return _SECTIONS[name][1](server)
 
 
-def info_text(server: "Server", names: list[str]) -> str:
+def info_text(server: "Server", names: list[str], *, has_tls: bool = False) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
     wanted: set[str] = set()
     for name in names or ["default"]:
@@ -411,6 +411,7 @@ def info_text(server: "Server", names: list[str]) -> str:
     parts = []
     for section, (title, lines) in _SECTIONS.items():
         if section in wanted:
-            body = "".join(f"{name}:{value}\r\n" for name, value in lines(server).items())
+            fields = replication(server, has_tls=has_tls) if section == "replication" else lines(server)
+            body = "".join(f"{name}:{value}\r\n" for name, value in fields.items())
             parts.append(f"# {title}\r\n{body}")
     return "\r\n".join(parts)

@@ -116,9 +116,15 @@ class PubSub:
         for message in self._in_order(announcement.notices, announcement.messages):
             self._deliver(message, origin)
 
-    def say(self, channel: bytes, text: bytes) -> None:
-        """Something of this node, for its own clients alone."""
-        self._deliver((channel, text, False), 0)
+    def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:
+        """Something of this node, for those of its own clients that speak TLS, or for the others."""
+        audiences: list[tuple[Subscribers, tuple[bytes, ...]]] = [(self.channels.get(channel, {}), (b"message",))]
+        for pattern, entry in self.patterns.items():
+            if entry.matches(channel):
+                audiences.append((entry.subscribers, (b"pmessage", pattern)))
+        for subscribers, head in audiences:
+            chosen = {id: session for id, session in subscribers.items() if session.has_tls == has_tls}
+            _push(chosen, (*head, channel, text), 0)
 
     def own_messages(self, session: Session, access: Access) -> bytes:
         """What the client of a transaction hears of it itself."""

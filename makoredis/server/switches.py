@@ -12,24 +12,24 @@ CHANNEL = b"+switch-master"
 
 
 class Switches:
-    """Looks at who leads, as long as anybody listens to anything."""
+    """Looks at who leads, also while nobody listens: a client may subscribe and cause a failover within one tick."""
 
     def __init__(self, server: "Server") -> None:
         self.server = server
         self._leader: NodeId | None = None
-        """Who was a leader last; None: nobody was told."""
+        """Who was a leader last; None: none is known yet."""
 
     def tick(self) -> None:
         """Says to this node's clients what has changed since the last time."""
         server = self.server
-        if not (server.pubsub.channels or server.pubsub.patterns) or not shows_cluster(server):
-            self._leader = None
+        if not shows_cluster(server):
             return
         old, leader = self._leader, shown_leader(server)
         if leader is None or leader == old:
             return
         self._leader = leader
-        addresses = server.node.client_addresses(has_tls=not server.config.places.port)
-        if old in addresses and leader in addresses:
-            words = (server.node.settings.cluster, *addresses[old], *addresses[leader])
-            server.pubsub.say(CHANNEL, " ".join(map(str, words)).encode())
+        for has_tls in (False, True):
+            addresses = server.node.client_addresses(has_tls=has_tls)
+            if old in addresses and leader in addresses:
+                words = (server.node.settings.cluster, *addresses[old], *addresses[leader])
+                server.pubsub.say(CHANNEL, " ".join(map(str, words)).encode(), has_tls=has_tls)

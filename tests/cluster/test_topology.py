@@ -8,9 +8,11 @@ import pytest
 import redis
 
 from makoredis.admin import makoctl
+from tests.certificates import Authority
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.proxy import Proxy
 from tests.conftest import ServerFactory
+from tools.ports import free_ports
 
 
 def ask(node: Node, *words: str) -> Any:
@@ -148,3 +150,23 @@ def test_makoctl_warns_of_an_open_peer_port_until_its_advice_is_followed(
         assert makoctl.main([*port, "each", "CONFIG", "SET", "masterauth", "another"]) == 0
         assert makoctl.main([*port, "status"]) == 0
         assert "warning" not in capsys.readouterr().out
+
+
+def test_each_client_is_told_the_ports_for_what_it_speaks(tmp_path: Path, authority: Authority) -> None:
+    with Cluster(tmp_path, 2, parameters=authority.parameters()) as cluster:
+        tls_ports = dict(zip(cluster.nodes, free_ports(2)))
+        for node, port in tls_ports.items():
+            node.settings["tls_port"] = port
+        cluster.write_config()
+        old = cluster.start().leader()
+        (new,) = cluster.followers(old)
+        secure = redis.Redis("127.0.0.1", tls_ports[new], socket_timeout=60, **authority.client_options())
+        assert secure.info("replication")["master_port"] == secure.execute_command("ROLE")[2] == tls_ports[old]
+        assert new.info("replication")["master_port"] == old.port
+        listeners = {new.client().pubsub(): (old.port, new.port), secure.pubsub(): (tls_ports[old], tls_ports[new])}
+        for listener, subscribe in zip(listeners, ("subscribe", "psubscribe")):
+            getattr(listener, subscribe)("+switch-master")
+            assert listener.get_message(timeout=60)["type"] == subscribe
+        wait_for(lambda: ask(new, "SENTINEL", "FAILOVER", "makoredis"), "the failover is accepted")
+        for listener, ports in listeners.items():
+            assert listener.get_message(timeout=60)["data"] == b"makoredis 127.0.0.1 %d 127.0.0.1 %d" % ports

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 @session_command("INFO", "Returns information and statistics about the server.")
 def info(server: "Server", session: Session, *sections: bytes) -> Reply:
     names = [section.decode("latin-1").lower() for section in sections]
-    return Verbatim(b"txt", info_text(server, names).encode())
+    return Verbatim(b"txt", info_text(server, names, has_tls=session.has_tls).encode())
 
 
 @session_command("TIME", "Returns the server time.")
@@ -94,7 +94,7 @@ def monitor(server: "Server", session: Session) -> Reply:
 
 @session_command("ROLE", "Returns the replication role.")
 def role(server: "Server", session: Session) -> Reply:
-    return role_reply(server)
+    return role_reply(server, has_tls=session.has_tls)
 
 
 @session_command("LOLWUT", "Displays computer art and the Redis version.")
