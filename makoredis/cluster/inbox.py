@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, get_args
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.groups import SOLE_SHARD
-from makoredis.cluster.messages import Consensus, Followed, PeerMessage, QuiescedGroup, ShardPeerMessage
+from makoredis.cluster.messages import Consensus, Followed, Links, PeerMessage, QuiescedGroup, ShardPeerMessage
 from makoredis.cluster.recency import Recency
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
 
@@ -41,6 +41,8 @@ class Inbox:
             node.shards.peer_message(sender, message, self._came_since())  # type: ignore[arg-type]
         elif type(message) is Followed:
             node.membership.followed(ShardId(message.shard), message.number)
+        elif type(message) is Links:
+            node.connectivity.hear(sender, message, node.now())
         else:
             node.forwarding.peer_message(sender, message)
 

@@ -10,7 +10,7 @@ the leader of each shard takes it over (`ShardMembership`). It says when its sha
 whoever leads the other group; that one goes on when all have.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Protocol
 
@@ -103,17 +103,18 @@ class ShardMembership(GroupMembership):
         self.shard = shard
         self.is_spread = is_spread
 
-    def tick(self, status: Status, leading: Status) -> int | None:
+    def tick(self, status: Status, leading: Status, avoided: Collection[NodeId] = ()) -> int | None:
         """Does what is due.
 
         Args:
             status: of this shard's group.
             leading: the status of the group to follow.
+            avoided: nodes that do not get the leadership for being preferred.
         Returns: the number of the configuration that this shard has followed to its goal, on its leader.
         """
         core = self.group.core
         self.preferred = preferred_leader(status.configuration, self.shard, is_spread=self.is_spread)
-        core.prefer(self.preferred)
+        core.prefer(None if self.preferred in avoided else self.preferred)
         if not self.group.is_leader or leading.configuration_index > leading.commit_index:
             return None
         configuration = leading.configuration
@@ -157,6 +158,8 @@ class Membership(GroupMembership):
         """Those of the shards with keys, where there are several."""
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick; the group that commands change has number 0."""
+        self.avoided: set[NodeId] = set()
+        """The nodes at the ends of a cut link (`connectivity`)."""
         self._dialled: dict[NodeId, Address] = {}
         self._followed: dict[ShardId, int] = {}
         """By shard, the number of the last configuration that it has followed to its goal."""
@@ -168,7 +171,7 @@ class Membership(GroupMembership):
         self.statuses = {ShardId(0): status, **statuses}
         self._dial_members(status, statuses.values())
         for shard, membership in self.shards.items():
-            number = membership.tick(statuses[shard], status)
+            number = membership.tick(statuses[shard], status, self.avoided)
             if number and self.group.leader is not None and notes_of(status.configuration).goal:
                 self.report(self.group.leader, shard, number)
         if self.group.is_leader:

@@ -173,6 +173,17 @@ class Clock(Wire, tag=10):
     """All of the sender's."""
 
 
+class Links(Wire, tag=50):
+    """The sender's report on its links with the other members (`connectivity`)."""
+
+    heard: list[int]
+    """The members whose reports have arrived lately."""
+    linked: list[int]
+    """Those of them that also hear the sender."""
+    can_lead: bool
+    """False while the sender's disk is full."""
+
+
 class ToShard(Wire, tag=20):
     """For the leader of a shard: an encoded `txn.messages.ShardMessage`."""
 
@@ -377,6 +388,7 @@ PeerMessage = (
     | Leads
     | Listeners
     | Clock
+    | Links
     | SubmitSeries
     | SeriesSubmitted
     | Followed

@@ -13,6 +13,7 @@ from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.ahead import LongValues
 from makoredis.cluster.clocks import PeerClocks
+from makoredis.cluster.connectivity import Connectivity
 from makoredis.cluster.data_format import DataFormat
 from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.groups import SOLE_SHARD, GroupLoader
@@ -94,6 +95,7 @@ class Node:
         self.disk: DiskThread[Token] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(self, settings, self.now, self._average_write_seconds)
+        self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.format = DataFormat(store, config)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
         self.log_bytes_per_checkpoint = settings.log_bytes_per_checkpoint
@@ -398,6 +400,7 @@ class Node:
         self.outbox.tick()
         if self.transport is not None:
             for peer in self.transport.take_moving():
+                self.connectivity.note_alive(peer, self.now())
                 seconds = self.transport.callers.coming_bytes(peer) * BYTE_SECONDS
                 for core in self.cores().values():
                     core.note_alive(peer, int(seconds / self.settings.tick_seconds))
@@ -426,6 +429,7 @@ class Node:
         """Sees to what changes seldom: the members, what an operator is to be told, and the room on the disk."""
         if self.transport is not None:
             self.membership.tick()
+            self.connectivity.tick(self.membership, self.now(), can_lead=self.full_disk.refusal is None)
             self.format.follow(self.membership.statuses[SOLE_SHARD], is_alone=False)
             self.transport.callers.format = self.format.number
             connected = [node for node in self.transport.links if self.transport.is_up(node)]

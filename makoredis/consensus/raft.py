@@ -214,7 +214,9 @@ class Raft:
 
     def prefer(self, node: NodeId | None) -> None:
         """Who is to lead from now on whenever it can (`CoreConfig.preferred`)."""
-        self.state.preferred = node
+        if node != self.state.preferred:
+            self.state.preferred = node
+            self.wake()  # a quiesced leader would never hand over
 
     def defer_commit(self, is_deferred: bool) -> None:
         """Whether followers need not hear of the commit index by a message of its own, because the driver will propose

@@ -114,20 +114,20 @@ def test_a_leader_with_one_direction_left(cluster: NetworkedCluster, network: Ne
 
 
 def test_a_way_that_only_two_nodes_have_lost(cluster: NetworkedCluster, network: Network) -> None:
-    """Leader and one follower do not see each other, both see the third: there must be no end of elections."""
+    """Leader and one follower do not see each other, both see the third: it takes over, in one election."""
     leader = cluster.leader()
     cut, third = cluster.followers()
-    counters = Counters([leader, third])
+    counters = Counters(cluster.nodes)
+    term = int(third.info("raft")["raft_term"])
     network.lose(leader.id, cut.id)
     network.lose(cut.id, leader.id)
     counters.wait_progress([leader, third], "leader and third go on")
-    term = int(third.info("raft")["raft_term"])
-    wait_for(lambda: cut.info("raft")["raft_role"] != "follower", "the one that hears nothing stands for election")
-    counters.wait_progress([leader, third], "they go on")
+    wait_for(lambda: cluster.leader() is third, "the node that reaches both leads")
+    counters.wait_progress(cluster.nodes, "all go on")
     assert int(third.info("raft")["raft_term"]) <= term + 1, "it is elected, or disturbs, again and again"
     network.find(leader.id, cut.id)
     network.find(cut.id, leader.id)
-    counters.wait_progress([leader, third], "all goes on")
+    counters.wait_progress(cluster.nodes, "all goes on")
     counters.stop()
     counters.check(cluster)
 
