@@ -29,7 +29,7 @@ HOT = {
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
     "support",
     "makoredis/txn": "gate executor request_table participant pending in_place follower vectors proposals held "
-    "write_times coordinator two_phase output locks knowledge replica history",
+    "write_times coordinator two_phase output locks knowledge replica history awaited",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "table geohash streams streams_read streams_groups stream_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
@@ -37,11 +37,11 @@ HOT = {
     "makoredis/storage": "layout log disk engine synced store",
     "makoredis/cluster": "host log_size node inbox outbox transport callers gathering replica shards announcer "
     "joint_disk slots moving leaders",
-    "makoredis/server": "server timer reactor session equal_requests rounds series pipelines dispatch routes "
+    "makoredis/server": "server timer reactor session equal_requests series pipelines dispatch routes "
     "forwarding proxies scripting latencies oversize",
-    "makoredis/server/shards": "direct series series_parts served_series router requests scratch parts waiting "
-    "accounts keys performing joint_requests job combining borrowing bundles exec pipelines scripts snapshot_reads "
-    "batches mixed reads",
+    "makoredis/server/batching": "request batcher leader execute waiters multi_shard",
+    "makoredis/server/shards": "router requests scratch parts waiting accounts keys performing job combining "
+    "borrowing bundles exec pipelines scripts snapshot_reads",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"

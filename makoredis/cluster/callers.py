@@ -123,8 +123,6 @@ class Callers:
         """The latest format of data that each reads."""
         self.take_pieces: set[NodeId] = set()
         """Who is sent long messages in pieces."""
-        self.take_batches: set[NodeId] = set()
-        """Who is sent different commands as one series."""
         self.format = 1
         """In which the cluster writes."""
         self.came_since = 0.0
@@ -325,11 +323,10 @@ class Callers:
     def _welcome(self, node: NodeId, hello: Hello) -> None:
         self.addresses[node] = (hello.host, hello.peer_port)
         self.formats[node] = hello.format
-        for nodes, does in ((self.take_pieces, hello.takes_pieces), (self.take_batches, hello.takes_batches)):
-            if does:
-                nodes.add(node)
-            else:
-                nodes.discard(node)
+        if hello.takes_pieces:
+            self.take_pieces.add(node)
+        else:
+            self.take_pieces.discard(node)
         if hello.client_port or hello.client_tls_port:
             self.clients[node] = (hello.client_host, hello.client_port)
             self.tls_ports[node] = hello.client_tls_port

@@ -52,7 +52,7 @@ class Freshness:
 
     def _is_watched(self, now: float) -> bool:
         """Whether somebody here is told of what the snapshot shows, or reads it."""
-        return self.shards.reports or self.shards.snapshot.notes_keys or now - self.read_at < WATCHED_SECONDS
+        return self.shards.reports or now - self.read_at < WATCHED_SECONDS
 
     def _have_followed(self, now: float) -> None:
         """Has the shards go on whose watermarks hold up the others'."""

@@ -7,10 +7,11 @@ A frame is one RESP array of bulk strings, each of them one encoded message. The
 from collections.abc import Hashable
 
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
+from makoredis.cluster.batch_messages import BatchMessage
 from makoredis.cluster.lanes import LONG_BEGINS
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
-from makoredis.txn.messages import Part, WatchedKey, Watermark
+from makoredis.txn.messages import Part, Watermark
 
 PROTOCOL_VERSION = 7
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
@@ -44,10 +45,6 @@ class Hello(Wire, tag=1):
     takes_pieces: bool = False
     """Whether long messages may come in pieces (`lanes`), and scripts to the leader of their keys. An earlier version
     does not know either."""
-    takes_mixed: bool = False
-    """Whether a `SubmitSeries` may be of different commands, one plain one of each client."""
-    takes_batches: bool = False
-    """Whether it may be of any batches."""
 
 
 class Consensus(Wire, tag=2):
@@ -237,26 +234,13 @@ class TurnedAway(Wire, tag=25):
     attempt: int
 
 
-class Circumstances(Wire):
-    """What a leader has to know of their node to run the batches of a `SubmitSeries`."""
-
-    watches: dict[int, list[WatchedKey]]
-    """By session: what must not have been written for its first EXEC to take place."""
-    scripts: dict[bytes, bytes]
-    """Their texts, by what EVALSHA calls them."""
-    libraries: list[bytes] | None
-    """If functions are called, the SHA1 of each library, sorted: the leader has to have the same."""
-
-
 class SubmitSeries(Wire, tag=26):
-    """Equal commands of several clients of another node; for one shard of several, with one key each. What a client has
-    among them is a request by its own name, asked for the first time, and it has all answers before; all of them may
-    take effect as one transaction."""
+    """Equal commands of several clients of another node, where there is one shard. What a client has among them is a
+    request by its own name, asked for the first time, and it has all answers before; all of them may take effect as one
+    transaction. They are answered as a `Forward` is."""
 
-    shard: int
-    """0: the one group of nodes, which answers as it does a `Forward`."""
     term: int
-    """As in `Submit`."""
+    """As in `Forward`."""
     incarnation: int
     sessions: list[int]
     sequences: list[int]
@@ -269,40 +253,6 @@ class SubmitSeries(Wire, tag=26):
     """Of the command."""
     columns: list[list[bytes]]
     """The first argument of all commands, the second, …"""
-    after_ts: int
-    """As in `Part`; 0 where there is one group."""
-    takes_parts: bool = False
-    """Whether some of them may be answered together, and others not."""
-    mixed: list[list[bytes]] = field(default_factory=list)
-    """If the commands are not equal: a batch of each session (`makoredis.server.shards.batches`), one behind the
-    other. Then there is no `name`, and no `columns`. For nodes that say `Hello.takes_batches`."""
-    circumstances: Circumstances | None = None
-
-
-class SeriesSubmitted(Wire, tag=27):
-    """The final answers to requests of a `SubmitSeries` that were run together. To any other there is one as to a
-    `Submit`."""
-
-    incarnation: int
-    session: int
-    sequence: int
-    """Of the first request."""
-    replies: list[bytes]
-    """By session."""
-    ts: int
-    micros: int
-    """How long all commands took."""
-    missed: int
-    """How many replies are null."""
-    sessions: list[int] = field(default_factory=list)
-    sequences: list[int] = field(default_factory=list)
-    """Whose requests they are, if they are a part; else empty."""
-    mixed_micros: list[int] = field(default_factory=list)
-    """How long each of different commands took."""
-    mixed_nulls: list[int] = field(default_factory=list)
-    """The places in that list of those whose reply is null."""
-    slow: list[tuple[int, int]] = field(default_factory=list)
-    """Of equal commands, those that took long: the place among them, and microseconds."""
 
 
 class Followed(Wire, tag=40):
@@ -390,7 +340,7 @@ PeerMessage = (
     | Clock
     | Links
     | SubmitSeries
-    | SeriesSubmitted
+    | BatchMessage
     | Followed
     | ShardPeerMessage
 )
@@ -410,7 +360,7 @@ def lane_of(message: PeerMessage) -> Hashable:
 def may_be_passed(message: PeerMessage) -> bool:
     """Whether it goes in a lane if it is long. What several clients ask of the one group does not: it would have to be
     in the lanes of them all, since each may send more before it has its answer."""
-    return not (type(message) is SubmitSeries and message.shard == 0)
+    return type(message) is not SubmitSeries
 
 
 def may_come_back(message: PeerMessage) -> bool:

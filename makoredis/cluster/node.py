@@ -214,8 +214,6 @@ class Node:
             settings.secret,
             FORMAT_VERSION,
             takes_pieces=True,
-            takes_mixed=True,
-            takes_batches=True,
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional
@@ -349,10 +347,6 @@ class Node:
     def is_gathering(self) -> bool:
         """Whether an entry waits for something that no event may end: turns have to go on."""
         return self.host.is_gathering() or (self.shards is not None and self.shards.is_gathering())
-
-    def has_gathered(self) -> bool:
-        """Whether the next entry of one of several shards has just stopped waiting for more: there has to be a turn."""
-        return self.shards is not None and self.shards.gather(self.now())
 
     def disk_written(self) -> None:
         """Tells the cores what the disk thread has written.

@@ -97,7 +97,6 @@ class ShardReplica(LogOwner):
             # Whoever keeps copies of keys has to forget them all.
             flushes: list[Effect] = [FlushDatabase(database.id) for database in new.space.by_id]
             new.applied.append(TransactionRecord(new.ts, flushes))
-        new.note_keys(old.notes_keys)
         new.space.note_uses_like(old.space)
         new.version += old.version
         # A checkpoint may begin before what this node's other shards show, and hold the rest in undecided transactions.

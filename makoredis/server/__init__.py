@@ -4,9 +4,9 @@ Reading order: `reactor` (the turn) → `session` (one connection) → `dispatch
 (which command is answered where) → `commands/` (those on the connection and the server). Beside these, by what they are
 about:
 
-* requests that come together: `series`, `equal_requests`, `pipelines`, `rounds`
+* requests that come together: `series`, `equal_requests`, `pipelines`; with several shards `batching/`
 * other nodes: `forwarding` (asks the leader), `proxies` (is asked), `request`, `joint_forwards`, `divided`; `shards/`;
-  `witness` (what one without data refuses)
+  `witness` (what one without data refuses), `outage` (errors while no leader answers)
 * who gets in: `listeners`, `doors`, `admission`; `acl`, `acl_user`, `acl_selector`, `acl_arguments`, `acl_categories`,
   `acl_log`, `acl_unnamed`
 * who waits: `blocking`, `watches`, `waits`, `pause`, `unblocking`, `long_requests`

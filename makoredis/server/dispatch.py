@@ -56,7 +56,7 @@ class Dispatcher:
         What it raises concerns `running`. An iterator can be handed in again then: the others' requests are in it.
         """
         if self.server.router is not None:
-            self.server.router.direct.run(work)
+            self.server.router.batcher.run(work)
             return
         self._run_all(work)
         self._record_run()

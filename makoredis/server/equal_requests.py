@@ -6,7 +6,6 @@ from math import ceil
 from operator import itemgetter
 from typing import Final
 
-from makoredis.base.record import changed
 from makoredis.cluster.messages import SubmitSeries
 from makoredis.server.request import ForwardKind, Request
 from makoredis.server.session import Session, Work
@@ -14,14 +13,10 @@ from makoredis.txn.gate import Gate
 
 SERIES_MIN: Final = 3
 """Fewer requests are as cheap one by one."""
-UNMIXED_MIN: Final = 16
-"""Where there are several shards, fewer equal requests go together with the other commands that are there."""
 MESSAGE_BYTES_MAX: Final = 256 * 1024
 """Of arguments that go to another node together."""
 MESSAGE_COMMANDS_MAX: Final = 1024
 """So many commands do."""
-MIXED: Final = b""
-"""The name of a series of different commands."""
 _NAME = itemgetter(0)
 
 
@@ -57,7 +52,7 @@ class Series:
 
     @classmethod
     def of_items(cls, name: bytes, items: list[Work]) -> "Series":
-        """Of requests of one command, or `MIXED` ones."""
+        """Of requests of one command."""
         requests = list(chain.from_iterable([item[1] for item in items]))
         return cls.of_requests(name, [item[0] for item in items], [len(item[1]) for item in items], requests)
 
@@ -66,20 +61,14 @@ class Series:
         cls, name: bytes, sessions: list[Session], counts: list[int], requests: list[list[bytes]]
     ) -> "Series":
         """The same where they are already one behind the other."""
-        columns = list(zip(*requests))[1:] if name != MIXED and len(set(map(len, requests))) == 1 else None
+        columns = list(zip(*requests))[1:] if len(set(map(len, requests))) == 1 else None
         return cls(name, sessions, counts, columns, requests)
-
-    @property
-    def mixed(self) -> list[list[bytes]]:
-        """The requests if they are different commands; else none."""
-        return self.requests if self.name == MIXED else []
 
     def note_last_commands(self) -> None:
         """For CLIENT LIST."""
-        mixed, words, end = self.mixed, [self.name], 0
-        for session, count in zip(self.sessions, self.counts):
-            end += count
-            session.last_command = mixed[end - 1] if mixed else words
+        words = [self.name]
+        for session in self.sessions:
+            session.last_command = words
 
     @property
     def requests(self) -> list[list[bytes]]:
@@ -119,8 +108,8 @@ class Series:
         return Series(self.name, sessions, [self.counts[place] for place in places], columns, requests)
 
     def size(self) -> int:
-        """Bytes of all arguments, where `columns` are given, or it is mixed."""
-        return sum([sum(map(len, column)) for column in self.mixed or self.columns or ()])
+        """Bytes of all arguments, where `columns` are given."""
+        return sum([sum(map(len, column)) for column in self.columns or ()])
 
     def portions(self, commands_max: int = MESSAGE_COMMANDS_MAX) -> "Iterator[Series]":
         """What of it goes to another node together."""
@@ -133,12 +122,12 @@ class Series:
         for start in range(0, everyone, step):
             yield self.of_sessions(range(start, min(start + step, everyone)))
 
-    def message(self, shard: int, term: int, incarnation: int, sequences: list[int], after_ts: int) -> SubmitSeries:
+    def message(self, term: int, incarnation: int, sequences: list[int]) -> SubmitSeries:
         """What another node is asked; for the arguments see there."""
         first, names = self.sessions[0], [session.id for session in self.sessions]
         columns = [list(column) for column in self.columns or ()]
-        described = (self.counts, first.database, first.protocol, self.name, columns, after_ts)
-        return SubmitSeries(shard, term, incarnation, names, sequences, *described, shard != 0, self.mixed)
+        described = (self.counts, first.database, first.protocol, self.name, columns)
+        return SubmitSeries(term, incarnation, names, sequences, *described)
 
 
 def may_join(session: Session) -> bool:
@@ -146,14 +135,9 @@ def may_join(session: Session) -> bool:
     return not (session.is_special or session.remote_count or session.closed_reason is not None)
 
 
-def by_command(
-    work: Iterable[Work], names: Container[bytes], *, have_none_held: bool = False
-) -> tuple[dict[bytes, list[Work]], list[Work]]:
+def by_command(work: Iterable[Work], names: Container[bytes]) -> tuple[dict[bytes, list[Work]], list[Work]]:
     """Finds what may be series: what plain sessions have sent, if all of it is for one of these commands. Those of one
     command have selected the same database and protocol.
-
-    Args:
-        have_none_held: only of sessions that wait for no reply.
 
     Returns: by command; and all else.
     """
@@ -166,7 +150,6 @@ def by_command(
         if (
             (items is None and name not in names)
             or not may_join(session)
-            or (have_none_held and session.held)
             or (len(requests) > 1 and list(map(_NAME, requests)).count(name) != len(requests))
         ):
             left.append(item)
@@ -187,22 +170,9 @@ def commands_at(places: Sequence[int], counts: Sequence[int]) -> Sequence[int]:
     return [at for place in places for at in range(ends[place] - counts[place], ends[place])]
 
 
-def part_of(message: SubmitSeries, places: Sequence[int]) -> SubmitSeries:
-    """What some of its sessions have sent."""
-    commands = commands_at(places, message.counts)
-    return changed(
-        message,
-        sessions=[message.sessions[place] for place in places],
-        sequences=[message.sequences[place] for place in places],
-        counts=[message.counts[place] for place in places],
-        columns=[[column[at] for at in commands] for column in message.columns],
-        mixed=[message.mixed[at] for at in commands] if message.mixed else [],
-    )
-
-
 def requests_in(message: SubmitSeries) -> Iterator[tuple[int, int, list[list[bytes]]]]:
     """Session, sequence and commands of each request."""
-    commands = message.mixed or [[message.name, *arguments] for arguments in zip(*message.columns)]
+    commands = [[message.name, *arguments] for arguments in zip(*message.columns)]
     end = 0
     for session, sequence, count in zip(message.sessions, message.sequences, message.counts):
         end += count

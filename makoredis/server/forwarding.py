@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
+from makoredis.cluster.batch_messages import BatchMessage
 from makoredis.cluster.messages import (
     Answers,
     AskReplicas,
@@ -24,13 +25,13 @@ from makoredis.cluster.messages import (
     PeerMessage,
     Refused,
     ReplicaCount,
-    SeriesSubmitted,
     SessionClosed,
     SubmitSeries,
     Unblock,
     WhoLeads,
 )
 from makoredis.data.access import Access
+from makoredis.server.batching.batcher import Drain
 from makoredis.server.divided import DividedTransaction
 from makoredis.server.equal_requests import sessions_at
 from makoredis.server.joint_forwards import JointForwards
@@ -406,8 +407,8 @@ class Forwarding:
                     session.send_bytes(chunk, None)
                 else:
                     self._wait(session, request, Gate(0))
-        if self.server.router is not None:
-            self.server.router.direct.held_anew(session)
+        if isinstance(session.blocked, Drain):
+            session.blocked.release()
 
     def _move_blocked(self, session: Session) -> None:
         parked = self.server.blocking.parked(session)
@@ -478,6 +479,7 @@ class Forwarding:
         self.server.pubsub.interests.peer_connected(node)
         if self.server.router is not None:
             self.server.router.requests.peer_connected(node)
+            self.server.router.waiting.peer_connected(node)
             self.server.router.definitions.peer_connected(node)
         if node == self.leadership()[0]:
             self._is_asking_anew = True
@@ -491,6 +493,8 @@ class Forwarding:
         """Nothing is heard from a node any more."""
         self.server.pubsub.interests.peer_gone(node)
         self.proxies.node_gone(node)
+        if self.server.router is not None:
+            self.server.router.leader.peer_gone(node)
 
     def tell_leader(self, node: NodeId) -> None:
         """Answers `WhoLeads`."""
@@ -523,13 +527,10 @@ class Forwarding:
         elif type(message) is Listeners:
             self.server.pubsub.interests.learn(sender, message)
         elif type(message) is SubmitSeries:
-            if self.server.router is None:
-                self.proxies.serve_series(sender, message)
-            else:
-                self.server.router.direct.served.serve(sender, message)
-        elif type(message) is SeriesSubmitted:
+            self.proxies.serve_series(sender, message)
+        elif isinstance(message, BatchMessage):
             if self.server.router is not None:
-                self.server.router.requests.joint.answered(message)
+                self.server.router.peer_message(sender, message)
         elif type(message) is AskReplicas:
             self.server.waits.replicated.asked(sender, message)
         elif type(message) is ReplicaCount:

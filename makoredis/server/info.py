@@ -93,7 +93,7 @@ def _clients(server: "Server") -> Lines:
 
 def _waiting_elsewhere(server: "Server") -> int:
     """Clients that wait for keys on the leader, or of several shards."""
-    return server.forwarding.blocked_count() if server.router is None else len(server.router.waiting.waiters)
+    return server.forwarding.blocked_count() if server.router is None else server.router.waiting.blocked_count()
 
 
 def _memory(server: "Server") -> Lines:

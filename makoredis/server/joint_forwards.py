@@ -4,13 +4,12 @@ To each client it is a request of its own, under its own name. While all goes we
 soon as one has to be looked at by itself (its client has sent more, or something may have been lost) all are spread:
 each is one of `Forwarding.waiting` then, like any other.
 
-The leader's side is `Proxies.serve_series`. Where there are several shards it is `shards.joint_requests`.
+The leader's side is `Proxies.serve_series`. Where there are several shards it is `batching`.
 """
 
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.groups import SOLE_SHARD
 from makoredis.server.equal_requests import MESSAGE_BYTES_MAX, SERIES_MIN, Series, request_of
 from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
@@ -84,7 +83,7 @@ class JointForwards:
                 session.joint = request
                 session.remote_count = count
                 session.last_command = words
-            message = portion.message(SOLE_SHARD, term, node.incarnation, request.sequences, 0)
+            message = portion.message(term, node.incarnation, request.sequences)
             forwarding.send(NodeId(leader), message)
             forwarding.forwarded_count += 1
         return True

@@ -50,9 +50,7 @@ class LongRequests:
         router = self.server.router
         if router is None:
             return False
-        route = router.direct.routes.get(argv[0])
-        is_plain = route is not None and route.row.accepts(len(argv)) and session.multi is None
-        return not is_plain or route is None or not router.direct.shard_of(route, argv)
+        return session.multi is not None or not router.batcher.shard_of(argv)
 
     def _leads(self, session: Session, argv: list[bytes]) -> bool:
         """Whether this node's log will have the request."""
@@ -60,12 +58,10 @@ class LongRequests:
         if server.router is None:
             return server.node.host.is_leader and not session.remote_count
         try:
-            route = server.routes.find(argv)
+            keys = server.routes.find(argv).row.keys(argv)
         except ClientError:
             return False
-        if not route.is_data or not route.row.accepts(len(argv)) or not route.row.keys(argv):
-            return False
-        shard = ShardId(server.router.direct.shard_of(route, argv))
+        shard = ShardId(server.router.slots.table.shard_of_all(keys))
         return bool(shard) and server.router.shards.serving(shard) is not None
 
     def _end(self, session: Session) -> None:

@@ -19,12 +19,12 @@ import trio
 from makoredis.base.errors import Fatal
 from makoredis.cluster.lanes import AHEAD_BYTES
 from makoredis.cluster.messages import LONG_BYTES
+from makoredis.server.batching.request import COMMANDS_MAX
 from makoredis.server.divided import DividedTransaction
 from makoredis.server.doors import Doors
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.scripting import ServerStops
 from makoredis.server.session import INTERNAL, Session, Work
-from makoredis.server.shards.direct import BATCH_REQUESTS_MAX
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -141,9 +141,7 @@ class Reactor:
             return False
         if not has_work and server.series.is_gathering():
             events = self._read_ahead(events)
-            # In a round nobody else looks whether a shard's entry has waited for long enough.
-            has_gathered = server.series.round.is_on and server.node.has_gathered()
-            if not events and not has_gathered and self._keeps_chunks(is_idle):
+            if not events and self._keeps_chunks(is_idle):
                 return True
         self._turn(events, is_idle)
         return True
@@ -183,8 +181,6 @@ class Reactor:
             for go_on in deferred:
                 go_on()
         server.end_turn()
-        if server.series.round.is_on:
-            server.series.round.look(self._chunks, server.node.now())
         self.flush()
         if server.timer.is_idle:
             server.timer.look_again()
@@ -371,6 +367,9 @@ class Reactor:
         Who waits for keys must not get an element that it may never see.
         """
         session.check_gate()
+        if session.parser.broken and not session.close_after_reply:
+            self._protocol_error(session)
+            return
         if not session.close_after_reply and self._has_more(session):
             session.has_ended = True
             self._update_events(session)
@@ -410,7 +409,7 @@ class Reactor:
             step = max(1, min(step, REMOTE_BYTES_MAX // (session.remote_bytes + 1)))
         elif self.server.router is not None:
             # Each portion may be a transaction that waits for the disks of its shards.
-            step = max(step, min(BATCH_REQUESTS_MAX, REMOTE_BYTES_MAX // (session.remote_bytes + 1)))
+            step = max(step, min(COMMANDS_MAX, REMOTE_BYTES_MAX // (session.remote_bytes + 1)))
         for at in range(0, len(requests), step):
             if session.blocked is not None or session.close_after_reply or session.closed_reason is not None:
                 session.backlog.extend(requests[at:])
@@ -443,11 +442,14 @@ class Reactor:
 
     def _protocol_error(self, session: Session) -> None:
         """Answers what came before the error, then says what is wrong, then closes."""
-        if session.parser.error is not None:
-            session.send_reply(session.parser.error)
-        session.close_after_reply = True
-        session.refresh_special()
-        session.want_flush()
+        if self._has_more(session):
+            session.has_ended = True  # `_input_ended` comes back here
+        else:
+            if session.parser.error is not None:
+                session.send_reply(session.parser.error)
+            session.close_after_reply = True
+            session.refresh_special()
+            session.want_flush()
         self._update_events(session)
 
     def defer(self, go_on: Callable[[], None]) -> None:

@@ -87,6 +87,13 @@ class Route(Counters):
         """How often its reply was null."""
 
     def answer(self, server: "Server", access: Access, argv: list[bytes]) -> Any:
+        """`call`, and counts a miss."""
+        reply = self.call(server, access, argv)
+        if reply is None:
+            self.missed += 1
+        return reply
+
+    def call(self, server: "Server", access: Access, argv: list[bytes]) -> Any:
         """Runs a plain request. An error is its reply, and does not undo what was done."""
         handler, count = self.handler, len(argv)
         reply: Any
@@ -102,8 +109,6 @@ class Route(Counters):
         except ClientError as error:
             self.failed += 1
             reply = server.error_reply(error)
-        if reply is None:
-            self.missed += 1
         return reply
 
     def ran(self, seconds: float, count: int = 1) -> None:

@@ -31,14 +31,11 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.errors import ClientError, Fatal
-from makoredis.base.ids import ShardId
 from makoredis.cluster.host import ShardHost
-from makoredis.cluster.replica import ShardReplica
 from makoredis.data.access import Access
-from makoredis.server.equal_requests import SERIES_MIN, UNMIXED_MIN, Series, SeriesReplies, by_command, request_of
+from makoredis.server.equal_requests import SERIES_MIN, Series, SeriesReplies, by_command, request_of
 from makoredis.server.pipelines import Pipelines
 from makoredis.server.request import ForwardKind
-from makoredis.server.rounds import Round
 from makoredis.server.routes import Route
 from makoredis.server.session import Session, Work
 from makoredis.txn.gate import Gate
@@ -48,7 +45,6 @@ from resp.encode import encode_runs
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
-    from makoredis.server.shards.direct import Direct
 
 NAME_BYTES: Final = 13
 """At the start of a request, up to the end of a name of three letters: those of one series begin alike."""
@@ -68,12 +64,8 @@ class SeriesRunner:
 
     def __init__(self, server: "Server") -> None:
         self.server = server
-        self._writer: ShardHost | ShardReplica | None = None
+        self._writer: ShardHost | None = None
         """Whose entry the last chunks have all gone to (`awaits_more`)."""
-        self._has_run_chunks = False
-        """Whether any of the last ones have run without being parsed."""
-        self.round = Round()
-        """Where there are several shards, and writes went to more than one, or to one that is led elsewhere."""
         self.is_alone = server.node.shards is None and not server.node.is_replicated
         """Whether no other node has to know which request it was, so that a transaction may be of different ones."""
         self.routes = {
@@ -90,13 +82,9 @@ class SeriesRunner:
 
     def run(self, work: Collection[Work]) -> Iterable[Work]:
         """Executes the series in `work`. Returns what is left to be run."""
-        node, router = self.server.node, self.server.router
-        if sum([len(requests) for _, requests in work]) < SERIES_MIN:
-            return work if router is None else router.direct.mixed.run_few(work)
-        if not self.is_calm():
+        node = self.server.node
+        if node.shards is not None or sum([len(requests) for _, requests in work]) < SERIES_MIN or not self.is_calm():
             return work
-        if router is not None:
-            return self._run_in_shards(router.direct, work)
         is_led_elsewhere = node.is_replicated and not node.serves(self._are_about_data(work))
         if is_led_elsewhere and node.settings.redirects:
             return work
@@ -110,17 +98,9 @@ class SeriesRunner:
             return self._forward(left)
         return self._pipelines.run(left) if self.is_alone and left else left
 
-    def _run_in_shards(self, direct: "Direct", work: Collection[Work]) -> Iterable[Work]:
-        """`run` where there are several. As `_expect_more`, for different commands."""
-        left = direct.series.run(work)
-        shard, count = direct.mixed.written
-        if count == len(work) and not self._has_run_chunks and direct.shards.replicas[ShardId(shard)].is_leader:
-            self._expect_in(direct.shards.replicas[ShardId(shard)])
-        return left
-
     def is_gathering(self) -> bool:
-        """Whether an entry gathers for which more is likely to come, or a round is under way."""
-        return self.round.is_on or (self._writer is not None and self._writer.gathering.is_on)
+        """Whether an entry gathers for which more is likely to come."""
+        return self._writer is not None and self._writer.gathering.is_on
 
     def is_portion(self, count: int) -> bool:
         """Whether so many requests that were read for an entry that gathers may run while no more are there to be read,
@@ -136,9 +116,6 @@ class SeriesRunner:
         session, so will these be, and a read among them waits no longer than the entry does for the next request.
         """
         writer, now = self._writer, self.server.node.now()
-        if self.round.is_on:
-            self.round.look(waiting, now)
-            return self.round.is_on
         if writer is None or not writer.gathering.is_on:
             return False
         writer.gathering.unrun = len(waiting)
@@ -152,18 +129,15 @@ class SeriesRunner:
         """
         if self._writer is not None:
             self._writer.gathering.unrun = 0
-            self._writer.gathering.keeps_clients = self.server.router is None
             self._writer = None
-        self.round.is_on = self._has_run_chunks = False
         is_single = len(chunks) == 1 and len(chunks[0][1]) < CHUNK_BYTES_MIN
-        if is_single or not self.is_calm():
+        if is_single or self.server.node.shards is not None or not self.is_calm():
             return chunks
         left: list[Chunk] = []
         groups: dict[tuple[bytes, int, int], list[Chunk]] = {}
         for chunk in chunks:
             session, data = chunk
-            waits = session.remote_count or (session.held and self.server.router is not None)
-            if session.is_special or waits or session.backlog or session.closed_reason is not None:
+            if session.is_special or session.remote_count or session.backlog or session.closed_reason is not None:
                 left.append(chunk)  # it has become so since, or waits for answers that have to come first
                 continue
             start = data[:NAME_BYTES]
@@ -175,22 +149,19 @@ class SeriesRunner:
             groups.setdefault((start, session.database, session.protocol), []).append(chunk)
         for group in groups.values():
             left += self._run_chunks(group, len(chunks))
-        self._has_run_chunks = len(left) < len(chunks)
         return left
 
     def _run_chunks(self, chunks: list[Chunk], chunk_count: int) -> Collection[Chunk]:
         """Runs what may be a series, of so many chunks in all. Returns what is left."""
-        router = self.server.router
-        routes = self.routes if router is None else router.direct.series.routes
+        routes = self.routes
         data = [chunk[1] for chunk in chunks]
         parts = data[0][:NAME_ALONE_BYTES_MAX].split(b"\r\n", 3)
         if parts[2 if len(parts) > 3 and parts[0][:1] == b"*" else 0] not in routes:
             return chunks
-        is_led_elsewhere = not self.is_alone and router is None and not self.server.node.serves()
+        is_led_elsewhere = not self.is_alone and not self.server.node.serves()
         if is_led_elsewhere and self.server.node.settings.redirects:
             return chunks
-        least = SERIES_MIN if router is None or len(chunks) == chunk_count else UNMIXED_MIN
-        if len(chunks) < least and sum(each.count(b"\r\n*") + 1 for each in data) < least:
+        if len(chunks) < SERIES_MIN and sum(each.count(b"\r\n*") + 1 for each in data) < SERIES_MIN:
             return chunks
         split = split_columns(data)
         route = None if split is None else routes.get(split.name)
@@ -199,26 +170,11 @@ class SeriesRunner:
         series = Series(split.name, [chunk[0] for chunk in chunks], split.counts, split.columns)
         if is_led_elsewhere:
             return [] if self.server.forwarding.joint.ask(route, series) else chunks
-        if router is None:
-            left = [] if self.run_series(route, series) else chunks
-        else:
-            left = [chunks[place] for place in router.direct.series.run_series(route, series)]
-        if route.is_write and not left:
-            self._expect_more(series, chunk_count)
-        return left
-
-    def _expect_more(self, series: Series, chunk_count: int) -> None:
-        """After writes: what comes next will wait for more, if these were all that was there."""
-        router = self.server.router
-        shard = ShardId(0) if router is None else router.direct.series.shard
-        if series.total == chunk_count and (router is None or shard):
-            self._expect_in(self.server.node.host if router is None else router.shards.replicas[shard])
-        elif router is not None and len(series.sessions) == chunk_count:
-            self.round.begin(series.sessions, self.server.node.now(), self.server.node.host.gathering.seconds)
-
-    def _expect_in(self, writer: ShardHost | ShardReplica) -> None:
-        self._writer = writer
-        writer.gathering.keeps_clients = True
+        if not self.run_series(route, series):
+            return chunks
+        if route.is_write and series.total == chunk_count:  # what comes next will wait for more
+            self._writer = self.server.node.host
+        return []
 
     def is_calm(self) -> bool:
         """Whether nothing looks at single requests or effects."""

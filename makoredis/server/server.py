@@ -152,6 +152,8 @@ class Server:
 
     def end_turn(self) -> None:
         """Proposes what was executed, and tells the world what has become final."""
+        if self.router is not None and self.router.batcher.batches:
+            self.router.batcher.flush()
         self.node.long_values.end_turn()
         self.announce()
         if self.node.is_replicated:

@@ -49,8 +49,6 @@ class JointReplies(Protocol):
         """Has each session hold its own."""
 
 
-SEVERAL_SHARDS: Final = -1
-"""`Session.held_shard` of what goes to several."""
 INTERNAL = "internal"
 """The address of a session of the server's own."""
 
@@ -79,7 +77,6 @@ class Session:
         "guard_term",
         "has_ended",
         "held_bytes",
-        "held_shard",
         "id",
         "in_exec",
         "is_full",
@@ -189,8 +186,6 @@ class Session:
         self.joint: JointReplies | None = None
         """What it waits for together with others, if that is all it waits for."""
         self.held_bytes = 0
-        self.held_shard = 0
-        """Where there are several shards: whose replies are held; 0: none's, or the group's; or `SEVERAL_SHARDS`."""
         self.unsent: deque[bytes | memoryview] = deque()
         self.unsent_bytes = 0
         self.sent_bytes = 0

@@ -43,8 +43,8 @@ from makoredis.txn.messages import (
 from makoredis.txn.vectors import Vector, from_wire, join, join_into, to_wire
 
 Combine = Callable[[Mapping[int, bytes]], dict[int, list[Effect]] | None]
-"""Works out every shard's effects from the results of all; None: the transaction is not to be. It is never given
-results that this node knows to be void."""
+"""Works out every shard's effects from the results of all; None: the transaction is not to be; empty: the shards
+commit what they have prepared. It is never given results that this node knows to be void."""
 
 RESEND_AFTER_US = 50_000
 """An unanswered message goes out again after this."""
@@ -446,7 +446,7 @@ class Coordinator:
             self._note_author(transaction)
             join_into(transaction.vector, {(vote.shard, vote.epoch): transaction.ts for vote in votes.values()})
         transaction.effects = []
-        if transaction.combine is not None:
+        if combined:  # else the shards commit what they have prepared
             transaction.effects = [(shard, combined.get(shard, [])) for shard in sorted(votes)]
             if not transaction.is_read_only:
                 self._announce_long_commit(transaction)

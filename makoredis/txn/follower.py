@@ -50,10 +50,6 @@ class Local(Protocol):
 
     def waiting_count(self) -> int: ...
 
-    def take_touched(self) -> list[tuple[int, bytes]]: ...
-
-    def note_keys(self, is_wanted: bool) -> None: ...
-
 
 class Snapshot:
     """All shards of one node at one timestamp."""
@@ -66,8 +62,6 @@ class Snapshot:
         """What is visible. Never decreases."""
         self.is_behind = False
         """Whether `advance` had more to show than what goes into one step."""
-        self.notes_keys = False
-        """Whether `take_touched` is of interest to somebody."""
 
     @property
     def is_whole(self) -> bool:
@@ -108,16 +102,6 @@ class Snapshot:
     def may_read_all(self, shard: int = 0) -> bool:
         """The same for every key, of all shards or of one (numbered from 1)."""
         return all(local.shows_all() for number, local in self.local.items() if shard in (0, number))
-
-    def note_keys(self, is_wanted: bool) -> None:
-        """Whether `take_touched` is of interest."""
-        self.notes_keys = is_wanted
-        for local in self.local.values():
-            local.note_keys(is_wanted)
-
-    def take_touched(self) -> list[tuple[int, bytes]]:
-        """Databases and keys whose changes have become final since the last call."""
-        return [name for local in self.local.values() for name in local.take_touched()] if self.notes_keys else []
 
     def waiting_count(self) -> int:
         """Transactions that are chosen, or executed by a leader here, and not visible."""

@@ -52,14 +52,6 @@ class InPlace:
         locks, is_brief = self.participant.locks, not self.participant.is_synchronous
         return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
 
-    def is_settled(self, database: int, keys: list[bytes]) -> bool:
-        """Whether these keys may be read now, and all that shows on them is final."""
-        participant = self.participant
-        if not participant.locks and not participant.pending:
-            return True
-        names = [(database, key) for key in keys]
-        return not self.locked(names, is_exclusive=False) and not participant.pending.seen_on(names)
-
     def commit(
         self, names: Sequence[Name], request: RequestRecord | None = None, others: JointAnswers | None = None
     ) -> Gate:
@@ -92,23 +84,17 @@ class InPlace:
         pending = self.participant.pending
         return pending.awaited_shards(names) if pending.has_bound else {}
 
-    def may_run_first(self, incarnation: int, sessions: Sequence[int], sequences: Sequence[int]) -> bool:
-        """Whether requests of another node's clients are asked for the first time; else they are submitted."""
-        return self.participant.asked.has_none_of(incarnation, sessions, sequences)
-
-    def run_first(self, names: Sequence[Name], answers: JointAnswers, after_ts: int) -> Gate | None:
-        """Takes what they did, or have seen. Returns the gate of all their answers; None if these need not wait.
-
-        Args:
-            after_ts: see `Part`.
-        """
+    def admit(self, incarnation: int, session: int, sequence: int) -> bool:
+        """Takes note of a request's first attempt. False: it is a late copy, and must not run."""
         participant = self.participant
-        participant.asked.note_all(answers.incarnation, answers.sessions, answers.sequences)
-        if self.access.effects:
-            participant.clock.observe(after_ts)
-            return self.commit(names, others=answers)
-        self.access.notices = []
-        return self.gate_of(names) if participant.pending else None
+        if not participant.asked.knows(incarnation, session) and (incarnation, session) in participant.requests.gone:
+            return False
+        return participant.asked.note(incarnation, session, sequence, 1)
+
+    def add_answer(self, request: RequestRecord) -> None:
+        """Logs the answer to one more request of the transaction that was just committed. The record is in the same
+        entry and has the same dependencies, so it is final or void together with that transaction."""
+        self.participant.execute(self.access, self.participant.pending.items[-1:], request)
 
     def gate_of(self, names: Sequence[Name]) -> Gate | None:
         """The gate of a reply that has looked at these; None if nothing it saw is pending."""

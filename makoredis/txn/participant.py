@@ -32,6 +32,7 @@ from makoredis.base.clock import HybridClock
 from makoredis.data.access import Access
 from makoredis.data.effects import Effect, PutSlotTable, Undo
 from makoredis.data.slot_table import SlotTable
+from makoredis.txn.awaited import AwaitedKeys
 from makoredis.txn.checkpoint import ShardCheckpoint
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
 from makoredis.txn.gate import Gate, void
@@ -101,6 +102,7 @@ class Participant:
         self.written = replica.written
         """When keys were last written or rolled back."""
         self.history = History()
+        self.awaited = AwaitedKeys()
         self.proposals = Proposals(epoch)
         self._own: list[ClosedEpochs] = []
         """How this shard's earlier epochs ended; true once the first entry is chosen."""
@@ -227,9 +229,6 @@ class Participant:
                 gate.open()
         if self.reports:
             self.output.final += [item for item in done if not item.is_told]
-        if self.replica.notes_keys:
-            for item in done:
-                self.replica.note_touched(item.record)
         if done or has_voided:
             self._release_replies()
         global_ts = knowledge.global_ts
@@ -332,14 +331,6 @@ class Participant:
     def waiting_count(self) -> int:
         """Transactions that are executed and not in the node's snapshot."""
         return len(self.pending.items)
-
-    def note_keys(self, is_wanted: bool) -> None:
-        """See `Replica`."""
-        self.replica.note_keys(is_wanted)
-
-    def take_touched(self) -> list[tuple[int, bytes]]:
-        """See `Replica`."""
-        return self.replica.take_touched()
 
     def row_ts(self, db: int, key: bytes) -> int:
         """Up to which timestamp a key's row goes that is captured now."""
@@ -507,6 +498,8 @@ class Participant:
     def _note(self, effects: list[Effect], ts: int) -> None:
         """They have been applied, or taken back."""
         self.written.note(effects, ts)
+        if self.awaited.names:
+            self.awaited.note(effects)
         if self.space.changes is not None:
             self.space.changes.note(effects)
 

@@ -10,10 +10,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable, Mapping
 
 from makoredis.base.record import record
-from makoredis.data.effects import ExchangeDatabases
-from makoredis.data.effects.databases import EVERY_DATABASE
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.checkpoint import ShardCheckpoint
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.knowledge import FACTS_MAX, Knowledge
@@ -30,9 +27,6 @@ STEP_EFFECTS = 1000
 """So many changes become visible in one step: it takes about a millisecond."""
 STEP_SHARE = 8
 """But at least one in so many of the transactions that wait, since each step goes over all of them."""
-EVERYTHING_TOUCHED = (EVERY_DATABASE, b"")
-"""In the place of a key: any key may be another one now."""
-
 
 @record
 class LoggedTransaction:
@@ -72,8 +66,6 @@ class Replica:
         """Whether `applied` is collected. Somebody has to empty it."""
         self.applied: list[TransactionRecord] = []
         """What became visible, in order."""
-        self.notes_keys = False
-        self.touched: list[tuple[int, bytes]] = []
 
     # -- following
 
@@ -82,8 +74,6 @@ class Replica:
         for transaction in entry.transactions:
             self.undecided.append(LoggedTransaction(index, transaction))
             self.clock_ts = max(self.clock_ts, transaction.ts)
-            if self.notes_keys:
-                self.note_touched(transaction)
         self.note_entry(index, entry.closed_ts, entry.facts, knowledge)
         for sessions in entry.closed_ranges:
             self.requests.close_range(*sessions)
@@ -163,15 +153,6 @@ class Replica:
                 return
             self.committed_floor = max(self.committed_floor, committed.pop(id))
 
-    def note_touched(self, transaction: TransactionRecord) -> None:
-        """A transaction is chosen, or final with the leader. The snapshot may show it much later."""
-        for effect in transaction.effects:
-            if effect.key is None:
-                if type(effect) is ExchangeDatabases:
-                    self.touched.append(EVERYTHING_TOUCHED)
-            elif effect.db != SLOT_TABLE_DB:
-                self.touched.append((effect.db, effect.key))
-
     def shows(self, db: int, key: bytes, ts: int) -> bool:
         """Whether the keyspace has a key as of `ts`, the node's snapshot."""
         return True
@@ -183,19 +164,6 @@ class Replica:
     def waiting_count(self) -> int:
         """Transactions that are chosen and not visible."""
         return len(self.undecided)
-
-    def note_keys(self, is_wanted: bool) -> None:
-        """Whether `take_touched` is of interest."""
-        self.notes_keys = is_wanted
-        self.touched = []
-
-    def take_touched(self) -> list[tuple[int, bytes]]:
-        """Databases and keys of what has been chosen, or final with the leader, since the last call; perhaps
-        `EVERYTHING_TOUCHED`."""
-        touched = self.touched
-        if touched:
-            self.touched = []
-        return touched
 
     # -- checkpoints
 

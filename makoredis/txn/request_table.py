@@ -4,7 +4,7 @@ An answer is dropped once the client has it, or is gone (`sessions`); the number
 first, whichever node's they are.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable
 
 from makoredis.txn.requests import JointAnswers, Origin, RequestRecord
 from makoredis.txn.sessions import GoneSessions, SessionRange
@@ -237,28 +237,26 @@ class AskedLast:
 
     def is_new(self, request: RequestRecord, attempt: int) -> bool:
         """Takes note of a request. False: it is a late copy."""
-        known = self._by_incarnation.setdefault(request.incarnation, {})
-        asked = (request.sequence, attempt)
-        if asked <= known.get(request.session, (0, 0)):
-            return False
-        known[request.session] = asked
-        return True
+        return self.note(request.incarnation, request.session, request.sequence, attempt)
 
-    def has_none_of(self, incarnation: int, sessions: Sequence[int], sequences: Sequence[int]) -> bool:
-        """Whether requests of several sessions, each asked for the first time, are all new."""
-        known = self._by_incarnation.get(incarnation)
-        if known is not None:
-            for session, sequence in zip(sessions, sequences):
-                last = known.get(session)
-                if last is not None and last[0] >= sequence:
-                    return False
-        return True
-
-    def note_all(self, incarnation: int, sessions: Sequence[int], sequences: Sequence[int]) -> None:
-        """Takes note of them."""
+    def note(self, incarnation: int, session: int, sequence: int, attempt: int) -> bool:
+        """The same by the request's id."""
         known = self._by_incarnation.setdefault(incarnation, {})
-        for session, sequence in zip(sessions, sequences):
-            known[session] = (sequence, 1)
+        last = known.get(session)
+        if last is not None and (sequence < last[0] or (sequence == last[0] and attempt <= last[1])):
+            return False
+        known[session] = (sequence, attempt)
+        return True
+
+    def knows(self, incarnation: int, session: int) -> bool:
+        """Whether a session has sent anything."""
+        known = self._by_incarnation.get(incarnation)
+        return known is not None and session in known
+
+    def is_last(self, incarnation: int, session: int, sequence: int) -> bool:
+        """Whether the first attempt of a request is the last that its session has sent."""
+        known = self._by_incarnation.get(incarnation)
+        return known is not None and known.get(session) == (sequence, 1)
 
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions."""

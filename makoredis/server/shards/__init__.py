@@ -4,7 +4,6 @@
 and `scratch` (a command on values of several shards) → `requests` (what a client waits for) → `job` and `router` (from
 a request to its reply) → `combining` (a job over several shards) → `borrowing` (its large values) → `bundles` (many of
 them as one) → `exec` (MULTI … EXEC) → `everything` (commands on all keys) → `waiting` (blocking commands) →
-`snapshot_reads` (READONLY sessions) → `libraries` and `definitions` (functions and indexes). What most requests go
-through: `direct` (plain commands of one client) → `series` (those of many) and `series_parts` → `joint_requests` (the
-same for other nodes) → `served_series` (what these do with it).
+`snapshot_reads` (READONLY sessions) → `libraries` and `definitions` (functions and indexes). Most requests
+go through `makoredis.server.batching` instead.
 """

@@ -7,11 +7,10 @@ counters of the commands that its scripts have called, nor with those who see al
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from itertools import zip_longest
 from typing import TYPE_CHECKING
 
-from makoredis.server.equal_requests import Series
-from makoredis.server.latencies import record_latency
+from makoredis.cluster.batch_messages import Result
+from makoredis.server.batching.request import Request
 from makoredis.server.routes import Route
 from makoredis.server.shards.operations import Command
 
@@ -21,12 +20,6 @@ if TYPE_CHECKING:
     from makoredis.server.shards.parts import Missing
 
 NULLS = frozenset((b"$-1\r\n", b"*-1\r\n", b"_\r\n"))
-
-
-def series_answered(route: Route, count: int, micros: int, missed: int) -> None:
-    """So many equal commands are answered; for the last two see `series.Outcome`."""
-    route.ran(micros / 1e6, count)
-    route.missed += missed
 
 
 class Accounts:
@@ -41,32 +34,17 @@ class Accounts:
             route.missed += 1
         self.server.dispatcher.count(session, route, argv, micros / 1e6)
 
-    def batch_answered(
-        self, session: "Session", commands: Sequence[list[bytes]], replies: Sequence[bytes], micros: Sequence[int]
-    ) -> None:
-        """Plain requests are answered whose calls are counted already."""
-        for argv, reply, each in zip_longest(commands, replies[: len(commands)], micros[: len(commands)]):
-            route = self.server.routes.find(argv)
-            route.missed += reply in NULLS
-            if each is not None:
-                seconds = each / 1e6
-                route.seconds += seconds
-                record_latency(route.latencies, seconds)
-                if seconds > self.server.slow_seconds:
-                    self.server.note_slow(session, argv, each)
-
-    def mixed_answered(self, series: Series, micros: list[int], nulls: list[int]) -> None:
-        """A mixed series is answered; for the last two see `batches.Done`."""
-        assert self.server.router is not None
-        routes, dispatcher = self.server.router.direct.mixed.batches.routes, self.server.dispatcher
-        requests = series.requests
-        end = 0
-        for session, count in zip(series.sessions, series.counts):
-            for at in range(end, end + count):
-                dispatcher.count(session, routes[requests[at][0]], requests[at], micros[at] / 1e6)
-            end += count
-        for at in nulls:
-            routes[requests[at][0]].missed += 1
+    def request_answered(self, session: "Session", request: Request, result: Result) -> None:
+        """The commands that a result has replies for are answered."""
+        server, nanos = self.server, result.nanos
+        for at in range(result.count):
+            route, took = request.kinds[at].route, nanos[at] if nanos else 0
+            if took < 0:
+                took = ~took
+                route.missed += 1
+            route.ran(took / 1e9)
+            if took > server.slow_seconds * 1e9:
+                server.note_slow(session, request.commands[at], took / 1000)
 
     @contextmanager
     def trying(self, commands: Sequence[Command], missing: "Missing") -> Iterator[None]:

@@ -45,7 +45,7 @@ class Combining:
     def begin(self, job: Job, divided: dict[int, list[Name]]) -> None:
         """Begins a job over the shards of these keys, with others if that may be."""
         finished, again = partial(self._finished, job), partial(self.router.again, job)
-        ticket = self.requests.await_outcome(job.session, finished, again, job.held)
+        ticket = self.requests.await_outcome(job.session, finished, again)
         member = Member(job, ticket, divided, may_join=may_join(job))
         if member.may_join:
             self.bundles.add(member)

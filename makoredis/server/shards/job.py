@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from makoredis.server.request import INTERNAL_ERROR
-from makoredis.server.session import Held, Session
+from makoredis.server.session import Session
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Ran, Run
 from makoredis.server.shards.parts import Missing
@@ -46,8 +46,6 @@ class Job:
     """Whether large values may be those of this node's replicas (`borrowing`)."""
     has_met_locks: bool = False
     """Whether it had better wait for its locks than try them."""
-    held: Held | None = None
-    """The place of the answer among the session's replies, if that goes on meanwhile."""
     together: Together | None = None
     """Several requests of the session, with a reply each."""
 

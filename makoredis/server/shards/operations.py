@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
+from makoredis.cluster.batch_messages import Blocked, SubmitBatch
 from makoredis.commands.time_series.selections import Found
 from makoredis.search.definition import Definition
 from makoredis.txn.history import Change
@@ -38,7 +39,9 @@ class Run(Wire, tag=1):
     has_scripts: bool = False
     """There are scripts, which may use more keys (`scripts`)."""
     uncut: list[int] = field(default_factory=list)
-    """The places of commands that are run if the one before is. An earlier version does not know: no `may_cut` then."""
+    """The places of commands that are run if the one before is."""
+    is_pipeline: bool = False
+    """The commands need not be atomic, so a waiting client should be served between them (`Ran.awaited`)."""
 
 
 class Fetch(Wire, tag=2):
@@ -85,22 +88,6 @@ class Survey(Wire, tag=6):
     """As in `Fetch`."""
 
 
-class RunSeries(Wire, tag=7):
-    """Equal commands with one key each. Results: `Ran`, with the time of all in one."""
-
-    protocol: int
-    database: int
-    name: bytes
-    columns: list[list[bytes]]
-    """The first argument of all commands, the second, …"""
-    is_read_only: bool
-
-    def apart(self) -> Run:
-        """The same as different commands."""
-        commands = [(self.database, [self.name, *arguments]) for arguments in zip(*self.columns)]
-        return Run(self.protocol, commands, self.is_read_only, may_cut=self.is_read_only)
-
-
 class Ask(Wire, tag=8):
     """A question to an index (`makoredis.commands.search.questions`). Results: `Answered`."""
 
@@ -110,15 +97,10 @@ class Ask(Wire, tag=8):
     words: list[bytes]
 
 
-class Blocked(Wire):
-    """A `WouldBlock` on its way."""
+class RunRequest(Wire, tag=9):
+    """A batch of one request (`makoredis.server.batching`). Results: `Result`."""
 
-    keys: list[bytes]
-    timeout_ms: int
-    on_timeout: bytes
-    words: list[bytes] | None
-    has_own_type: bool = False
-    """Whether it waits for values of one type in these keys, and goes on waiting while there are only others."""
+    batch: SubmitBatch
 
 
 class Ran(Wire):
@@ -133,6 +115,8 @@ class Ran(Wire):
     """The other commands were not run."""
     missing: list[tuple[int, bytes]] = field(default_factory=list)
     """Keys that have to be locked, too: nothing was done."""
+    awaited: list[tuple[int, bytes]] = field(default_factory=list)
+    """Of a pipeline: keys that clients wait for, and that more than one of its commands names."""
 
 
 class Difference(Wire):
@@ -197,25 +181,14 @@ class Surveyed(Wire):
     """Whose slots are whose, as far as the shard itself is concerned."""
 
 
-Operation = Run | Fetch | Look | Expire | Nothing | Survey | RunSeries | Ask
+Operation = Run | Fetch | Look | Expire | Nothing | Survey | Ask | RunRequest
 
 WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 """Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""
 
 decode_operation: Callable[[bytes], Any] = wire_decoder(Operation)
-_decode_ran: Callable[[bytes], Ran] = wire_decoder(Ran)
+decode_ran: Callable[[bytes], Ran] = wire_decoder(Ran)
 decode_fetched: Callable[[bytes], list[Fetched]] = wire_decoder(list[Fetched])
 decode_looked: Callable[[bytes], Looked] = wire_decoder(Looked)
 decode_answered: Callable[[bytes], Answered] = wire_decoder(Answered)
 decode_surveyed: Callable[[bytes], Surveyed] = wire_decoder(Surveyed)
-
-
-def decode_ran(results: bytes) -> Ran:
-    """What a shard has answered to a `Run`.
-
-    A request that was run in place is recorded with its replies as its client gets them, all in one. Asked again, after
-    a change of leaders, a shard answers with that. No reply begins like the encoding of a record does.
-    """
-    if results[:1] < b"\x80":
-        return Ran([results, b""])  # behind it, for however many commands, comes nothing
-    return _decode_ran(results)

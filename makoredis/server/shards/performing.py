@@ -3,13 +3,15 @@
 An operation sees the keyspace of its shard alone, so whoever sends it has made sure that its keys are there.
 """
 
+from collections import Counter
 from collections.abc import Iterable
 from math import inf
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import wire_encode
+from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.batch_messages import Blocked, Result, Stop
 from makoredis.commands.registry import WouldBlock
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
@@ -17,6 +19,7 @@ from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
+from makoredis.server.batching.execute import blocked_of
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.borrowing import difference
@@ -25,7 +28,6 @@ from makoredis.server.shards.operations import (
     REFUSAL,
     Answered,
     Ask,
-    Blocked,
     Expire,
     Fetch,
     Fetched,
@@ -34,14 +36,14 @@ from makoredis.server.shards.operations import (
     Names,
     Ran,
     Run,
-    RunSeries,
+    RunRequest,
     Survey,
     Surveyed,
     decode_operation,
 )
 from makoredis.server.shards.scripts import Bounds
 from makoredis.txn.handover import moved
-from resp.encode import encode, encode_runs
+from resp.encode import encode
 from resp.replies import Error
 
 if TYPE_CHECKING:
@@ -65,8 +67,9 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
     if type(operation) is Run:
         ran = _run_scripts if operation.has_scripts else _run_locked
         return wire_encode(ran(server, access, operation))
-    if type(operation) is RunSeries:
-        return wire_encode(run_series(server, access, operation))
+    if type(operation) is RunRequest:
+        assert server.router is not None
+        return server.router.leader.run_alone(access, operation)
     if type(operation) is Fetch:
         if not operation.no_touch:
             access.note_uses(operation.keys)
@@ -110,7 +113,18 @@ def _run_locked(server: "Server", access: Access, operation: Run) -> Ran:
         if missing:
             access.rollback()
             return Ran([], missing=sorted(missing))
+    if operation.is_pipeline and access.effects:
+        return changed(ran, awaited=_awaited_twice(server, access, operation))
     return ran
+
+
+def _awaited_twice(server: "Server", access: Access, operation: Run) -> list[Name]:
+    """See `Ran.awaited`."""
+    assert server.node.shards is not None
+    awaited = server.node.shards.leader_on(access.space).awaited.names
+    commands = operation.commands if awaited else []
+    counts = Counter((number, key) for number, words in commands for key in server.routes.find(words).row.keys(words))
+    return [name for name, count in counts.items() if count > 1 and name in awaited]
 
 
 def _run_scripts(server: "Server", access: Access, operation: Run) -> Ran:
@@ -138,8 +152,8 @@ def _run_scripts(server: "Server", access: Access, operation: Run) -> Ran:
 def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
     """The results of an operation that cannot be run, or ran into a fault of ours; empty for those who only fetch."""
     operation = decode_operation(encoded)
-    if type(operation) is RunSeries:
-        operation = operation.apart()
+    if type(operation) is RunRequest:
+        return wire_encode(Result(b"", 0, [], Stop.DECLINED))
     if type(operation) is Run:
         return wire_encode(Ran([encode(error, operation.protocol)] * len(operation.commands)))
     if type(operation) is Ask:
@@ -187,9 +201,7 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
         else:
             reply = server.dispatcher.invoke(access, route, words)
         if isinstance(reply, WouldBlock):
-            on_timeout = encode(reply.on_timeout, operation.protocol)
-            blocked = Blocked(list(reply.keys), reply.timeout_ms, on_timeout, reply.argv, bool(reply.wakes_for))
-            reply = None
+            blocked, reply = blocked_of(reply, operation.protocol), None
         replies.append(encode(reply, operation.protocol))
         size += len(replies[-1])
         micros.append(_micros_since(started))
@@ -197,26 +209,6 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
     if access.notices and not access.effects:
         messages += server.pubsub.messages_of(access.notices)  # nothing is logged that could say it
     return Ran(replies, messages, blocked, micros, is_cut)
-
-
-def run_series(server: "Server", access: Access, operation: RunSeries) -> Ran:
-    """Runs equal commands together, or one after the other if something looks at each, or not all go well."""
-    refusal = server.node.full_disk.refusal
-    route = server.series.routes.get(operation.name)
-    if route is not None and route.series is not None and refusal is None and server.series.is_calm():
-        access.is_replica, access.protocol = operation.is_read_only, operation.protocol
-        access.select(operation.database)
-        started = perf_counter()
-        try:
-            replies = route.series(access, *operation.columns)
-        except ClientError:
-            replies = None
-        if replies is not None:
-            encoded = encode_runs(replies, [1] * len(replies), operation.protocol)
-            if sum(map(len, encoded)) <= CUT_BYTES:
-                return Ran(encoded, micros=[_micros_since(started)])
-        access.rollback()
-    return run(server, access, operation.apart(), refusal)
 
 
 def _micros_since(started: float) -> int:

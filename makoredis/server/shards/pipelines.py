@@ -2,7 +2,7 @@
 
 That is what a client sends that shares one connection among all its callers. Each of them would wait for the disks of
 its shards before the next one is run, since a client has one request under way at a time. So those that follow each
-other are one transaction, with a reply for each (docs/adr/0066). Should that touch many keys that they do not name,
+other are one transaction, with a reply for each (docs/adr/0043). Should that touch many keys that they do not name,
 each goes on by itself.
 """
 
@@ -124,11 +124,11 @@ class Pipelines:
                 return requests[:end]
         return requests
 
-    def begin(self, session: "Session", requests: Sequence[list[bytes]], at: int, least: int = 1) -> int:
+    def begin(self, session: "Session", requests: Sequence[list[bytes]], at: int, least: int) -> int:
         """Begins the requests from there on that can be run together. Returns how many; 0: nothing has happened.
 
         Args:
-            least: so many steps would be run together in any case; it has to be more, or a transaction of the client's.
+            least: so many steps would be one request of a batch; it has to be more, and more than one command.
         """
         if session.id in self._alone:
             left = self._alone.pop(session.id) - 1
@@ -139,8 +139,7 @@ class Pipelines:
             return 0
         most = self._most.get(session.id, STEPS_FIRST)
         steps = self._gather(session, requests, at, most) if least < most else []
-        is_multi = len(steps) == 1 and steps[0].is_multi
-        if len(steps) <= least and not is_multi:
+        if len(steps) <= least or (len(steps) == 1 and not steps[0].is_multi):
             return 0
         self.router.begin_together(Together(self.router, session, steps))
         return sum([len(step.requests) for step in steps])

@@ -12,22 +12,32 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, Fatal
-from makoredis.base.ids import ShardId
+from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.batch_messages import (
+    AwaitKeys,
+    BatchAnswered,
+    BatchMessage,
+    ForgetWaiter,
+    SubmitBatch,
+    WakeWaiter,
+)
 from makoredis.cluster.host import nothing
 from makoredis.cluster.shards import Shards
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.data.access import Access
 from makoredis.data.slots import slot_of
+from makoredis.server.batching.batcher import Batcher, Drain
+from makoredis.server.batching.leader import Leader, part_of
+from makoredis.server.batching.request import batchable_commands
 from makoredis.server.commands.cluster import moved
 from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
-from makoredis.server.session import Held, Session
+from makoredis.server.session import Session
 from makoredis.server.shards import everything, pipelines, scripts, searching
 from makoredis.server.shards.borrowing import Values
 from makoredis.server.shards.combining import Combining
 from makoredis.server.shards.definitions import Definitions
-from makoredis.server.shards.direct import Direct, Drain
 from makoredis.server.shards.exec import QueuedCommands
 from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, Reach, divide, locks_on, names_of, reach_of
@@ -73,13 +83,16 @@ class Router:
         self.server = server
         self.shards = shards
         self.slots = shards.slots
-        self.requests = Requests(server, shards)
+        self.requests = Requests(server, shards, partial(part_of, server))
         self.snapshot = SnapshotReads(server, shards)
         self.waiting = Waiting(server, self)
         self.reaches = {name: reach_of(route) for name, route in server.routes.by_name.items()}
         self.combining = Combining(self)
-        self.direct = Direct(self)
         self.pipelines = Pipelines(self)
+        self.leader = Leader(server, shards, batchable_commands(server.routes, self.reaches), self.send)
+        self.batcher = Batcher(server, self.leader, self.requests, self.pipelines)
+        self._inbox: list[BatchMessage] = []
+        """From this node to itself."""
         self.libraries = SameLibraries(server)
         self.definitions = Definitions(self)
         self.unknown: list[searching.Unknown] = []
@@ -96,7 +109,7 @@ class Router:
     def has_more(self, session: Session) -> bool:
         """Whether something is to be done for a client that has shut down its side, other than to wait for keys."""
         if session.blocked is None and session.held:
-            self.direct.drain(session, ())  # of what it waits for, the rest may have to be asked for
+            Drain(session, self.server.reactor.resume)  # of what it waits for, the rest may have to be asked for
         return isinstance(session.blocked, (Drain, Outstanding)) or (session.blocked is None and bool(session.backlog))
 
     # -- one command
@@ -136,7 +149,7 @@ class Router:
     def _read_in_place(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Answers a plain read of a READONLY session from one replica, without a job. Returns whether it has."""
         is_watched = session.tracking is not None or session.no_touch or self.server.notes_misses
-        shard = 0 if is_watched or argv[0] not in self.direct.routes else self.direct.shard_of(route, argv)
+        shard = 0 if is_watched or "blocking" in route.row.flags else self.batcher.shard_of(argv)
         data = self.snapshot.read(session, shard, route, argv) if shard else None
         if data is not None:
             self.requests.reply(session, data)
@@ -209,25 +222,15 @@ class Router:
             self._read_snapshot(job)
         elif job.walks is not None:
             self.combining.begin(job, {shard: divided.get(shard, []) for shard in map(int, self.slots.shards)})
-        elif len(divided) == 1 and job.refusal is None and (run := self._run_of_shard(job, *divided)) is not None:
+        elif len(divided) == 1 and job.refusal is None and (run := self._run_of_shard(job)) is not None:
             shard, names = next(iter(divided.items()))
             self._ask(job, run, shard, names)
         else:
             self.combining.begin(job, divided)
 
-    def _run_of_shard(self, job: Job, shard: int) -> Run | None:
+    def _run_of_shard(self, job: Job) -> Run | None:
         """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
-        return scripts.for_leader(self, job, ShardId(shard)) if job.is_open else job.run
-
-    def begin_batch(self, session: Session, held: Held, run: Run, names: list[Name], *, has_met_locks: bool) -> None:
-        """Plain commands (`direct`) whose keys have moved, or are locked: a job like any other."""
-
-        def finish(ran: Ran | None) -> None:
-            assert ran is not None
-            self.publish(session, ran)
-            self.requests.fill(session, held, ran.replies, ran.micros)
-
-        self.begin(Job(session, run, names, finish, has_met_locks=has_met_locks, held=held))
+        return scripts.for_leader(self, job) if job.is_open else job.run
 
     def begin_together(self, together: Together) -> None:
         """Several requests of one client, as one transaction."""
@@ -248,7 +251,7 @@ class Router:
         locks = locks_on(names, is_exclusive=not job.run.is_read_only)
         part = Part(wire_encode(run), locks, job.watched(names), job.session.seen_ts)
         again = partial(self.again, job)
-        self.requests.ask(job.session, shard, part, lambda results, ts: self._answered(job, results), again, job.held)
+        self.requests.ask(job.session, shard, part, lambda results, ts: self._answered(job, results), again)
 
     def again(self, job: Job) -> None:
         """Some keys are in other shards than was thought. Nothing was done."""
@@ -366,11 +369,36 @@ class Router:
             access.rollback()
             return failed(operation)
 
+    # -- messages of batches and of clients that wait
+
+    def send(self, node: NodeId, message: BatchMessage) -> None:
+        """Sends to any node. What this one says to itself is heard before the turn ends."""
+        if node == self.shards.node:
+            self._inbox.append(message)
+        else:
+            self.shards.send(node, message)
+
+    def peer_message(self, sender: NodeId, message: BatchMessage) -> None:
+        if type(message) is BatchAnswered:
+            self.requests.batch_answered(message)
+        elif type(message) is SubmitBatch:
+            self.leader.take(sender, message)
+        elif type(message) is AwaitKeys:
+            self.leader.register(sender, message)
+        elif type(message) is WakeWaiter:
+            self.waiting.wake(sender, message)
+        elif type(message) is ForgetWaiter:
+            self.leader.forget(message)
+
     # -- the turn
+
+    def _has_work(self) -> bool:
+        is_waiting = self._inbox or self.batcher.batches or self.waiting.woken
+        return bool(is_waiting) or self.leader.has_ready() or self.combining.bundles.has_work()
 
     def end_turn(self) -> None:
         """Hands out answers and asks anew, until nothing is left to do; then tells the world what has become final."""
-        if self.shards.is_at_rest() and not self.combining.bundles.has_work() and not self.waiting.has_work:
+        if self.shards.is_at_rest() and not self._has_work():
             return
         tracking, pubsub = self.server.tracking, self.server.pubsub
         self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns))
@@ -389,13 +417,24 @@ class Router:
         self.requests.end_turn()
         bundles = self.combining.bundles
         while True:
+            self._hear_own()
             if bundles.has_work():
                 bundles.begin()
             self.shards.end_turn()
-            self.waiting.note(self.shards.snapshot.take_touched())
-            voided = self.shards.take_voided()
-            self.direct.ask_again(voided)
-            if not self.requests.take() and not self.waiting.serve() and not voided and not bundles.has_work():
+            self.leader.turn_away(self.shards.take_voided())
+            if not self.requests.take() and not self._has_work():
+                return
+
+    def _hear_own(self) -> None:
+        """Hands on this node's own messages, and runs what follows from them."""
+        while True:
+            inbox, self._inbox = self._inbox, []
+            for message in inbox:
+                self.peer_message(self.shards.node, message)
+            self.leader.serve_waiters()
+            self.waiting.serve()
+            self.batcher.flush()
+            if not self._inbox:
                 return
 
     def tick(self) -> None:
@@ -403,6 +442,8 @@ class Router:
         self.server.oversize.look()
         self.requests.tick()
         self.combining.bundles.tick()
+        self.batcher.multi_shard.begin_due()
+        self.leader.tick()
         self.waiting.tick()
         if self.unknown:
             searching.look_again(self)
@@ -431,5 +472,5 @@ class Router:
     def session_closed(self, session: Session) -> None:
         self.waiting.forget(session)
         self.pipelines.session_closed(session)
-        self.direct.mixed.session_closed(session)
+        self.batcher.session_closed(session)
         self.requests.session_closed(session)

@@ -6,7 +6,7 @@ them. As soon as it wants others, its run is void, and it runs on its client's n
 (`scratch`). That is also where it runs from the start if its caller matters: for users who may not do everything, and
 clients that are told of changes to what they have read.
 
-It is first tried in one transaction with what other clients have sent (`batches`), within narrower bounds.
+It is first tried in a batch (`makoredis.server.batching`), within narrower bounds.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,6 @@ from hashlib import sha1
 from typing import TYPE_CHECKING, Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import ShardId
 from makoredis.base.record import changed
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
@@ -58,6 +57,7 @@ class Bounds:
         self.names = names
         """What was used, or may be."""
         self.is_shared = is_shared
+        self._added: list[Name] = []
         self._are_crossed = False
         self._has_scripts = False
         self._latest = 0.0
@@ -116,23 +116,27 @@ class Bounds:
     def _is_here(self, name: Name) -> bool:
         if name in self.names:
             return True
-        participant, in_place = self.participant, self.participant.in_place
-        if not self.router.direct.has_all(participant, [name[1]]) or in_place.locked([name], is_exclusive=True):
+        in_place = self.participant.in_place
+        if not in_place.is_free([name], is_exclusive=True):
             return False
         if self.is_shared and in_place.awaited_shards([name]):
             return False
         self.names.add(name)
+        self._added.append(name)
         return True
 
+    def take_added(self) -> list[Name]:
+        """The keys that were used without being named, since the last call."""
+        added, self._added = self._added, []
+        return added
 
-def for_leader(router: "Router", job: "Job", shard: ShardId) -> Run | None:
+
+def for_leader(router: "Router", job: "Job") -> Run | None:
     """What a shard's leader is asked for a job whose named keys are all there; None: it had better run on this node."""
     server, session = router.server, job.session
     if not job.names or job.runs > 1 or session.is_restricted() or session.tracking is not None:
         return None
-    leader, _ = router.shards.leaders.of(shard)
-    transport = server.node.transport
-    if leader != router.shards.node and (transport is None or leader not in transport.callers.take_pieces):
+    if server.monitors.sessions:  # they are shown the script's commands
         return None
     commands: list[Command] = []
     for number, argv in job.run.commands:

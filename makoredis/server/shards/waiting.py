@@ -1,334 +1,326 @@
-"""Blocking commands (BLPOP and its kin) where there are several shards.
+"""Blocking commands (BLPOP and its kin) on their client's node. The leader's side is `batching.waiters`.
 
-A request that has to wait is tried, as a transaction like any other, and tried again when one of its keys has changed.
-Every node hears of that when the entry is chosen, because each one follows all shards.
+A command is tried like any other. If all its keys are in one shard, the leader parks it and answers when it has served
+it. Otherwise this node registers with the leaders of its keys, and tries again when one of them wakes it. Nothing is
+polled.
 
-Requests of one node stand in a *line* for each key and type; between nodes there is no order. Those that read streams
-are all tried again. Of those that take elements only the first is, and whoever leaves has the next ones tried: so an
-element costs a few tries however many wait for it. A newcomer that would be behind somebody at all its keys is not
-tried: the first of the line looks for it.
+This node keeps the timeout. To end a parked request it retries it with an operation that does nothing: the leader
+answers from its deduplication table if it has served the request, and never serves it afterwards.
 """
 
-from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import islice
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count
 from typing import TYPE_CHECKING
 
-from makoredis.data.values import List, SortedSet, Stream
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed
+from makoredis.cluster.batch_messages import AwaitKeys, Blocked, ForgetWaiter, Result, Stop, WakeWaiter
+from makoredis.server.batching.waiters import is_exact, queue_of
 from makoredis.server.outage import blocking_seconds
 from makoredis.server.routes import Route
-from makoredis.server.shards.borrowing import Values
-from makoredis.server.shards.job import Job
-from makoredis.server.shards.keys import Name
-from makoredis.server.shards.operations import Blocked, Ran, Run
+from makoredis.server.session import Session
+from makoredis.server.shards.keys import Name, divide
+from makoredis.server.shards.operations import WAS_IT_EXECUTED, Ran
+from makoredis.server.shards.requests import Outstanding
 from makoredis.server.waits import UNBLOCKED
-from makoredis.txn.replica import EVERYTHING_TOUCHED
 from resp.encode import encode
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
-    from makoredis.server.session import Session
     from makoredis.server.shards.router import Router
 
-_KINDS = {"list": List, "sorted_set": SortedSet, "stream": Stream}
-"""By group of commands, what those of them wait for that have a type of their own."""
-_TAKERS = ("list", "sorted_set")
-"""The groups whose commands take what they have waited for."""
-RETRY_SECONDS = 1.0
-"""Whose turn it is, is tried again after this even if nothing has been seen to change."""
+_AS_TIMEOUT = b"timeout"
+"""For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
 
 
 @dataclass(slots=True, eq=False)
-class Waiter:
-    """A request that waits for keys; `Session.blocked` while it is not being tried."""
+class BlockedClient:
+    """A blocking command from its first try to its reply; `Session.blocked` while it is not being tried."""
 
-    session: "Session"
+    session: Session
     route: Route
-    argv: list[bytes]
     asked: list[bytes]
-    """As the client has sent it."""
-    names: list[Name] = field(default_factory=list)
-    """The keys that it stands in line for."""
-    is_silent: bool = False
-    is_caching: bool = False
+    """As the client sent it."""
+    argv: list[bytes]
+    """For the next try."""
+    began: float
+    is_silent: bool
+    is_caching: bool
     """Whether CLIENT CACHING was said of it."""
-    deadline_ms: int = -1
-    """0: never; -1: not known yet."""
-    on_timeout: bytes = b""
-    awaited: list[Name] = field(default_factory=list)
-    """Those of its keys that it waits for."""
-    has_own_type: bool = False
-    """See `Blocked`."""
-    has_looked: bool = False
-    """Whether its keys were found empty since it came. Until then another type is its error, and it cannot time out."""
-    has_met_other_type: bool = False
-    """In its last try."""
+    blocked: Blocked | None = None
+    """What the last try that found nothing has said."""
+    deadline_ms: int = 0
+    """0: never, or not known yet."""
     is_trying: bool = False
-    is_woken: bool = False
-    began: float = 0.0
     tried_at: float = 0.0
+    needs_job: bool = False
+    is_woken: bool = False
+    parked: Outstanding | None = None
+    known_by: dict[int, tuple[int, int] | None] = field(default_factory=dict)
+    """By shard, the leader and term that may have it in a queue; None: the leader still has to be told."""
     micros: int = 0
-    """That all tries took."""
+    """Of all tries."""
     ends_with: bytes | None = None
-    """The reply if the present try finds nothing (CLIENT UNBLOCK, time-out)."""
+    """The reply if the present try finds nothing."""
 
-
-Line = dict[int, Waiter]
-"""By session, in order of arrival."""
+    def names(self) -> list[Name]:
+        """The keys that it waits for."""
+        keys = self.route.row.keys(self.argv) if self.blocked is None else self.blocked.keys
+        return [(self.session.database, key) for key in keys]
 
 
 class Waiting:
-    """All requests of this node's clients that wait for keys."""
+    """All clients of this node that are in a blocking command."""
 
     def __init__(self, server: "Server", router: "Router") -> None:
         self.server = server
         self.router = router
-        self.waiters: dict[int, Waiter] = {}
-        """By session, in order of arrival."""
-        self._lines: dict[Name, dict[str, Line]] = {}
-        """By key and group of commands."""
-        self.has_work = False
-        """Whether `serve` may have something to do."""
+        self.requests = router.requests
+        self.waiters: dict[int, BlockedClient] = {}
+        """By session."""
+        self.woken: list[BlockedClient] = []
+        self._trying: dict[int, BlockedClient] = {}
+        self._times: list[tuple[int, int, int]] = []
+        """A heap of Unix milliseconds, a serial number and a session: when a client may have something due."""
+        self._serials = count()
+        self._leaderships: list[tuple[int, int]] = []
+        """Those with which all registrations were made; empty: some have to be repeated."""
 
-    def start(self, session: "Session", route: Route, argv: list[bytes]) -> None:
-        """Tries a request; it waits if it has to."""
-        waiter = Waiter(session, route, argv, argv, is_silent=session.reply_mode in ("off", "skip"))
-        waiter.began = self.server.node.now()
-        keys = [argv[at] for at, spec in route.row.key_positions(argv) if "INSERT" not in spec.flags]
-        waiter.names = [(session.database, key) for key in dict.fromkeys(keys)]
-        waiter.is_caching = session.tracking is not None and session.tracking.is_caching
-        group = route.row.group
-        lines = [self._lines.setdefault(name, {}).setdefault(group, {}) for name in waiter.names]
-        is_behind = group in _TAKERS and bool(lines) and all(map(_has_rival, lines))
+    def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        """Tries a command; it waits if it has to."""
+        is_silent = session.reply_mode in ("off", "skip")
+        is_caching = session.tracking is not None and session.tracking.is_caching
+        waiter = BlockedClient(session, route, argv, argv, self.server.node.now(), is_silent, is_caching)
         self.waiters[session.id] = waiter
-        for line in lines:
-            line[session.id] = waiter
-        self.router.shards.snapshot.note_keys(True)
-        if is_behind:
-            self._line_up(waiter)
-        else:
-            self._try(waiter)
-
-    def _line_up(self, waiter: Waiter) -> None:
-        """Run as if no key were there, a request says how long it waits, or what is wrong with it. Whether there is
-        one, the first of each line is to find out."""
-        job = self._job_of(waiter)
-        waiter.tried_at = self.server.node.now()
-        self.router.combining.run_alone(job, Values([]))
-        job.finish(job.ran)
-        self.note(waiter.names)
-
-    def _try_again(self, waiter: Waiter) -> None:
-        tracking = waiter.session.tracking
-        if tracking is not None:  # of changes since the last try the client was told, and is told no more
-            tracking.is_caching = waiter.is_caching
-            self.server.tracking.asks(waiter.session, [(waiter.route, waiter.argv)])
-            tracking.is_caching = False
         self._try(waiter)
 
-    def _try(self, waiter: Waiter) -> None:
-        waiter.is_trying, waiter.is_woken, waiter.tried_at = True, False, self.server.node.now()
-        if not waiter.names:
-            self._forget(waiter.session.id)
-        self.router.begin(self._job_of(waiter))
+    # -- tries
 
-    def _job_of(self, waiter: Waiter) -> Job:
-        job = self.router.job_of(waiter.session, waiter.route, waiter.argv, lambda ran: self._tried(waiter, ran))
-        job.run = Run(job.run.protocol, job.run.commands, False, may_block=True, no_touch=job.run.no_touch)
-        return job
+    def _try(self, waiter: BlockedClient) -> None:
+        session = waiter.session
+        self._begin_try(waiter)
+        waiter.is_woken = False
+        if waiter.blocked is not None and session.tracking is not None:
+            # The client was told of the changes since the last try, and would be told of no more.
+            session.tracking.is_caching = waiter.is_caching
+            self.server.tracking.asks(session, [(waiter.route, waiter.argv)])
+            session.tracking.is_caching = False
+        if waiter.needs_job or not self.router.batcher.add_blocking(session, waiter.argv, self._on_result):
+            job = self.router.job_of(session, waiter.route, waiter.argv, partial(self._on_ran, waiter))
+            job.run = changed(job.run, is_read_only=False, may_block=True)
+            self.router.begin(job)
 
-    def _tried(self, waiter: Waiter, ran: Ran | None) -> None:
+    def _begin_try(self, waiter: BlockedClient) -> None:
+        waiter.is_trying, waiter.tried_at = True, self.server.node.now()
+        self._trying[waiter.session.id] = waiter
+
+    def _end_try(self, waiter: BlockedClient) -> None:
+        waiter.is_trying, waiter.parked = False, None
+        self._trying.pop(waiter.session.id, None)
+
+    def _on_ran(self, waiter: BlockedClient, ran: Ran | None) -> None:
         assert ran is not None
-        was_tried, waiter.is_trying = waiter.is_trying, False
+        self._end_try(waiter)
         waiter.micros += sum(ran.micros)
-        session, blocked = waiter.session, ran.blocked
-        is_wrong = ran.replies[0].startswith(b"-WRONGTYPE")
-        stays = is_wrong and waiter.has_looked and waiter.has_own_type and not self._may_serve(waiter)
-        if (blocked is None and not stays) or waiter.session.id not in self.waiters:
-            self.router.publish(session, ran)
+        self.router.publish(waiter.session, ran)
+        if ran.blocked is None:
             self._end(waiter, ran.replies[0])
-            return
-        waiter.has_met_other_type = stays
-        if blocked is not None:
-            self._take_over(waiter, blocked)
-        if was_tried:
-            waiter.has_looked = True
-        if was_tried and waiter.route.row.group in _TAKERS:
-            for line in self._lines_of(waiter):
-                self._tell_others(waiter, line)
-        if waiter.ends_with is not None:
-            self._end(waiter, waiter.ends_with)
-            return
-        self.has_work = self.has_work or waiter.is_woken
+        else:
+            self._on_blocked(waiter, ran.blocked)
+
+    def _on_result(self, outstanding: Outstanding, result: Result, ts: int) -> None:
+        waiter = self.waiters[outstanding.session.id]
+        self._end_try(waiter)
+        if result.count:
+            waiter.micros += sum(max(each, ~each) for each in result.nanos) // 1000
+            if outstanding.part is WAS_IT_EXECUTED and outstanding.attempt == 1:
+                waiter.known_by.pop(outstanding.shard, None)  # the leader has served it from its queue
+            self._end(waiter, result.replies)
+        elif result.blocked is not None:
+            if result.stop == Stop.PARKED:
+                waiter.parked, outstanding.part = outstanding, WAS_IT_EXECUTED
+                waiter.known_by[outstanding.shard] = outstanding.asked
+            self._on_blocked(waiter, result.blocked)
+        elif waiter.ends_with is not None and waiter.blocked is not None:
+            self._give_up(waiter)
+        else:
+            waiter.needs_job = result.stop == Stop.DECLINED
+            self._try(waiter)
+
+    def _on_blocked(self, waiter: BlockedClient, blocked: Blocked) -> None:
+        session = waiter.session
+        if waiter.blocked is None and blocked.timeout_ms:
+            waiter.deadline_ms = self.server.now_ms + blocked.timeout_ms
+            self._look_at(waiter, waiter.deadline_ms)
+        if blocked.again_ms:
+            self._look_at(waiter, blocked.again_ms)
+        waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
         session.blocked = waiter
         session.refresh_special()
-        self.router.requests.flush_late(session)
+        if waiter.ends_with is not None:
+            self.finish(session, waiter.ends_with)
+            return
+        if waiter.parked is None:
+            self._register(waiter, is_renewal=False)
+            waiter.is_woken = waiter.is_woken and not is_exact(waiter.route.row.group)
+        if waiter.is_woken:
+            self.woken.append(waiter)
+        self.requests.flush_late(session)
         if session.has_ended:
             self.server.reactor.resume(session)  # to be closed: it may never see what it waits for
 
-    def _tell_others(self, waiter: Waiter, line: Line) -> None:
-        """A try has found nothing. That of the first counts for all, if nobody has come since it began. One that has
-        met another type says nothing of the others."""
-        is_for_all = not waiter.is_woken and next(iter(line.values())) is waiter
-        for other in line.values():
-            if waiter.has_met_other_type:
-                if not other.has_met_other_type:
-                    self._wake(other)
-            elif is_for_all and not other.has_looked and not other.is_trying:
-                other.has_looked = set(other.names) <= set(waiter.names)
-
-    def _may_serve(self, waiter: Waiter) -> bool:
-        """Whether a key has what it waits for, as far as it shows here. Then another key's type is its error."""
-        kind = _KINDS[waiter.route.row.group]
-        return any(isinstance(value, kind) for _, _, value, _ in self.router.snapshot.values(waiter.awaited))
-
-    def _take_over(self, waiter: Waiter, blocked: Blocked) -> None:
-        if waiter.deadline_ms < 0:
-            waiter.deadline_ms = self.server.now_ms + blocked.timeout_ms if blocked.timeout_ms else 0
-            if waiter.deadline_ms:
-                self.server.timer.wake_at(waiter.deadline_ms)
-        waiter.on_timeout = blocked.on_timeout
-        waiter.awaited = [(waiter.session.database, key) for key in blocked.keys]
-        waiter.has_own_type = blocked.has_own_type
-        if blocked.words is not None:
-            waiter.argv = blocked.words
-
-    def _end(self, waiter: Waiter, reply: bytes) -> None:
-        self._forget(waiter.session.id)
-        self.router.requests.accounts.answered(waiter.session, waiter.route, waiter.asked, reply, waiter.micros)
-        if waiter.is_silent:
-            reply = b""
-        self.router.requests.reply(waiter.session, reply)
-
-    def would_overtake(self, database: int, routes: list[Route], keys: list[bytes]) -> bool:
-        """Whether these commands, run together on these keys, might take what somebody has been waiting for."""
-        return any("blocking" in route.row.flags for route in routes) and any(
-            (database, key) in self._lines for key in keys
-        )
+    def _register(self, waiter: BlockedClient, *, is_renewal: bool) -> None:
+        """Has the leaders of a client's keys wake it. A renewal leaves out those that know of it."""
+        session, router = waiter.session, self.router
+        queue = queue_of(waiter.route.row, waiter.argv)
+        for shard, names in divide(router.slots, waiter.names()).items():
+            asked = self.requests.reachable_leader(ShardId(shard))
+            if asked is None:
+                self._leaderships = []
+            elif not is_renewal or waiter.known_by.get(shard) != asked:
+                who, keys = (router.shards.incarnation, session.id, session.sequence), [key for _, key in names]
+                router.send(NodeId(asked[0]), AwaitKeys(shard, asked[1], *who, session.database, keys, queue))
+            waiter.known_by[shard] = asked
 
     # -- waking
 
-    def note(self, touched: Iterable[Name]) -> None:
-        """Keys have changed."""
-        for name in touched:
-            if name == EVERYTHING_TOUCHED:
-                for waiter in self.waiters.values():
-                    self._wake(waiter)
-            for group, line in self._lines.get(name, {}).items():
-                for waiter in self._whose_turn(group, line):
-                    self._wake(waiter)
-
-    def _wake(self, waiter: Waiter) -> None:
-        waiter.is_woken = self.has_work = True
-
-    def _whose_turn(self, group: str, line: Line) -> Iterator[Waiter]:
-        """The first, unless all may have the same. Nobody holds up the others who is stuck at another of its keys: that
-        may be of another type, or in a shard that is down."""
-        long_ago = self.server.node.now() - self.router.shards.coordinator.prepare_timeout_us / 1e6
-        for waiter in line.values():
-            yield waiter
-            is_stuck = waiter.has_met_other_type or (waiter.is_trying and waiter.tried_at < long_ago)
-            if group in _TAKERS and not is_stuck:
-                return
-
-    def _pass_on(self, group: str, line: Line) -> None:
-        """Somebody has left the line, and there may be more of what it has got. Two are tried for it, so that many
-        elements are handed out in few round trips."""
-        for waiter in islice((waiter for waiter in line.values() if not waiter.is_trying and not waiter.is_woken), 2):
-            self._wake(waiter)
-        for waiter in self._whose_turn(group, line):
+    def wake(self, sender: NodeId, message: WakeWaiter) -> None:
+        """A leader wakes a client."""
+        incarnation, waiter = self.router.shards.incarnation, self.waiters.get(message.session)
+        if message.incarnation != incarnation or waiter is None:
+            session = self.server.by_id.get(message.session) if message.incarnation == incarnation else None
+            sequence = 1 << 62 if session is None else session.sequence
+            self.router.send(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
+        else:
             self._wake(waiter)
 
-    def _lines_of(self, waiter: Waiter) -> list[Line]:
-        return [self._lines[name][waiter.route.row.group] for name in waiter.names]
+    def _wake(self, waiter: BlockedClient) -> None:
+        if not waiter.is_woken and not waiter.is_trying:
+            self.woken.append(waiter)
+        waiter.is_woken = True
 
-    def serve(self) -> bool:
-        """Tries those again whose keys have changed. Returns whether there were any."""
-        if not self.has_work:
+    def serve(self) -> None:
+        """Tries the commands of the woken clients."""
+        woken, self.woken = self.woken, []
+        for waiter in woken:
+            if self.waiters.get(waiter.session.id) is not waiter or waiter.is_trying:
+                continue
+            if waiter.parked is None:
+                self._try(waiter)
+            else:
+                self._recall(waiter, waiter.parked)
+
+    def _recall(self, waiter: BlockedClient, parked: Outstanding) -> None:
+        """Takes a parked request back from its leader."""
+        self._begin_try(waiter)
+        self.requests.recall(parked)
+
+    def peer_connected(self, node: int) -> None:
+        """Messages to and from a node may have been lost."""
+        for waiter in self.waiters.values():
+            if any(asked is not None and asked[0] == node for asked in waiter.known_by.values()):
+                self._wake(waiter)
+
+    def _look_at(self, waiter: BlockedClient, when_ms: int) -> None:
+        if len(self._times) > 2 * len(self.waiters) + 1000:
+            self._times = sorted(each for each in self._times if self._is_awaited(each[0], each[2]))
+        heappush(self._times, (when_ms, next(self._serials), waiter.session.id))
+        self.server.timer.wake_at(when_ms)
+
+    def _is_awaited(self, when_ms: int, session_id: int) -> bool:
+        waiter = self.waiters.get(session_id)
+        if waiter is None:
             return False
-        self.has_work = False
-        ready = [waiter for waiter in self.waiters.values() if waiter.is_woken and not waiter.is_trying]
-        for waiter in ready:
-            self._try_again(waiter)
-        return bool(ready)
-
-    def tick(self) -> None:
-        """Ends what has waited long enough, and tries again what may have been missed."""
-        for waiter in list(self.waiters.values()):
-            if waiter.is_trying and self._has_timed_out(waiter):
-                self.router.requests.give_up(waiter.session)
-            elif 0 < waiter.deadline_ms <= self.server.now_ms:
-                if not waiter.has_looked and not waiter.is_trying:  # there may be enough for all
-                    self._try_again(waiter)
-                if waiter.session.id in self.waiters:
-                    self.finish(waiter.session, waiter.on_timeout)
-        long_ago = self.server.node.now() - RETRY_SECONDS
-        lines = [each for by_group in self._lines.values() for each in by_group.items()]
-        for waiter in [waiter for group, line in lines for waiter in self._whose_turn(group, line)]:
-            if not waiter.is_trying and waiter.tried_at < long_ago and waiter.session.id in self.waiters:
-                self._try_again(waiter)
-
-    def _has_timed_out(self, waiter: Waiter) -> bool:
-        """Whether a try outlasts the command's own timeout because a leader is missing."""
-        now, own = self.server.node.now(), blocking_seconds(waiter.route.row, waiter.asked)
-        is_due = waiter.ends_with is not None or (own is not None and 0 < own <= now - waiter.began)
-        is_long = now - waiter.tried_at >= self.server.failover_seconds()
-        return is_due and is_long and self.router.lacks_leader(waiter.names)
+        return when_ms == waiter.deadline_ms or (waiter.blocked is not None and when_ms == waiter.blocked.again_ms)
 
     def next_deadline_ms(self) -> int | None:
-        """When somebody's time is over."""
-        return min((waiter.deadline_ms for waiter in self.waiters.values() if waiter.deadline_ms > 0), default=None)
+        """When `tick` may have something to do."""
+        return self._times[0][0] if self._times else None
 
-    def key_counts(self) -> tuple[int, int]:
-        """As `Blocking` says them: only XREADGROUP wants to hear that its key is gone."""
-        lines = (by_group.get("stream", {}).values() for by_group in self._lines.values())
-        of_groups = sum(any(waiter.route.name == "XREADGROUP" for waiter in line) for line in lines)
-        return len(self._lines), of_groups
+    def tick(self) -> None:
+        """Ends what has waited long enough, and registers with new leaders."""
+        while self._times and self._times[0][0] <= self.server.now_ms:
+            when_ms, _, session_id = heappop(self._times)
+            if self._is_awaited(when_ms, session_id):
+                waiter = self.waiters[session_id]
+                if when_ms == waiter.deadline_ms:
+                    self.finish(waiter.session, _AS_TIMEOUT)
+                else:
+                    self._wake(waiter)
+        for waiter in [waiter for waiter in self._trying.values() if self._has_timed_out(waiter)]:
+            self.requests.give_up(waiter.session)
+        shards = self.router.shards
+        leaderships = [shards.leaders.of(shard) for shard in shards.slots.shards] if self.waiters else []
+        if leaderships != self._leaderships:
+            self._leaderships = leaderships
+            for waiter in list(self.waiters.values()):
+                if waiter.parked is None and not waiter.is_trying:
+                    self._register(waiter, is_renewal=True)
+
+    def _has_timed_out(self, waiter: BlockedClient) -> bool:
+        """Whether a try outlasts the command's own timeout because a leader is missing."""
+        now = self.server.node.now()
+        if now - waiter.tried_at < self.server.failover_seconds():
+            return False
+        own = blocking_seconds(waiter.route.row, waiter.asked)
+        is_due = waiter.ends_with is not None or (own is not None and 0 < own <= now - waiter.began)
+        return is_due and self.router.lacks_leader(waiter.names())
 
     # -- ends
 
-    def finish(self, session: "Session", reply: bytes) -> None:
-        """Ends a session's waiting, at once or when the present try is over."""
+    def finish(self, session: Session, reply: bytes) -> None:
+        """Ends a client's wait with a reply, unless the present try, or the leader, still serves it."""
         waiter = self.waiters[session.id]
+        waiter.ends_with = waiter.ends_with or reply
         if waiter.is_trying:
-            waiter.ends_with = reply
-            waiter.deadline_ms = 0
+            return
+        if waiter.parked is None:
+            self._give_up(waiter)
         else:
-            self._end(waiter, reply)
+            self._recall(waiter, waiter.parked)
 
-    def unblock(self, session: "Session", *, with_error: bool) -> bool:
+    def unblock(self, session: Session, *, with_error: bool) -> bool:
         """CLIENT UNBLOCK. False: the session does not wait."""
         waiter = self.waiters.get(session.id)
-        if waiter is None or waiter.deadline_ms < 0:
+        if waiter is None or waiter.ends_with is not None or blocking_seconds(waiter.route.row, waiter.asked) is None:
             return False
-        error = self.server.error_reply(UNBLOCKED) if with_error else None
-        self.finish(session, waiter.on_timeout if error is None else encode(error, session.protocol))
+        error = encode(self.server.error_reply(UNBLOCKED), session.protocol) if with_error else None
+        self.finish(session, error or _AS_TIMEOUT)
         return True
 
-    def _forget(self, session_id: int) -> None:
-        waiter = self.waiters.pop(session_id, None)
+    def _give_up(self, waiter: BlockedClient) -> None:
+        assert waiter.ends_with is not None and waiter.blocked is not None
+        self._end(waiter, waiter.blocked.on_timeout if waiter.ends_with is _AS_TIMEOUT else waiter.ends_with)
+
+    def _end(self, waiter: BlockedClient, reply: bytes) -> None:
+        self.forget(waiter.session)
+        self.requests.accounts.answered(waiter.session, waiter.route, waiter.asked, reply, waiter.micros)
+        self.requests.reply(waiter.session, b"" if waiter.is_silent else reply)
+
+    def forget(self, session: Session) -> None:
+        """A client waits no longer, or is gone."""
+        waiter = self.waiters.pop(session.id, None)
         if waiter is None:
             return
-        group = waiter.route.row.group
-        for name, line in zip(waiter.names, self._lines_of(waiter)):
-            del line[session_id]
-            if not line:
-                del self._lines[name][group]
-                if not self._lines[name]:
-                    del self._lines[name]
-            elif group in _TAKERS:
-                self._pass_on(group, line)
-        if not self.waiters:
-            self.router.shards.snapshot.note_keys(False)
+        self._trying.pop(session.id, None)
+        outstanding = self.requests.waiting.get(session.id)
+        if outstanding is not None and outstanding.asked is not None:
+            waiter.known_by[outstanding.shard] = outstanding.asked  # it may be parked by now
+        incarnation = self.router.shards.incarnation
+        for shard, asked in waiter.known_by.items():
+            if asked is not None:
+                self.router.send(NodeId(asked[0]), ForgetWaiter(shard, incarnation, session.id, session.sequence))
 
-    def forget(self, session: "Session") -> None:
-        """A client is gone."""
-        self._forget(session.id)
+    # -- INFO
 
+    def blocked_count(self) -> int:
+        """How many clients have found nothing."""
+        return sum(waiter.blocked is not None for waiter in self.waiters.values())
 
-def _has_rival(line: Line) -> bool:
-    """Whether a try that begins now would be ahead of somebody's, and take an element that is theirs."""
-    for waiter in line.values():
-        if waiter.has_met_other_type or not waiter.is_trying:
-            return not waiter.has_met_other_type
-    return False
+    def key_counts(self) -> tuple[int, int]:
+        """How many keys are waited for, and how many by XREADGROUP, which also wants to hear that a key is gone."""
+        blocked = [waiter for waiter in self.waiters.values() if waiter.blocked is not None]
+        of_groups = {name for waiter in blocked if waiter.route.name == "XREADGROUP" for name in waiter.names()}
+        return len({name for waiter in blocked for name in waiter.names()}), len(of_groups)

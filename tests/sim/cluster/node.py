@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 
 from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.cluster.ahead import LongValues
+from makoredis.cluster.batch_messages import SubmitBatch
 from makoredis.cluster.host import ShardHost, Token
 from makoredis.cluster.inbox import Inbox
 from makoredis.cluster.messages import (
@@ -14,11 +15,9 @@ from makoredis.cluster.messages import (
     Clock,
     PeerMessage,
     QuiescedGroup,
-    SubmitSeries,
     decode_peer_message,
     encode_peer_message,
     lane_of,
-    may_be_passed,
 )
 from makoredis.cluster.node import Node
 from makoredis.cluster.outbox import Outbox
@@ -132,7 +131,7 @@ class SimulatedTransport:
         self.held_at = self.held_last_at = 0.0
         self._lanes: dict[tuple[NodeId, Hashable], int] = {}
         """When the last message of each arrives."""
-        self.callers = SimpleNamespace(came_since=0.0, take_pieces=frozenset(peers), take_batches=set(peers))
+        self.callers = SimpleNamespace(came_since=0.0, take_pieces=frozenset(peers))
         """`came_since`: when the process had its last turn, and read everything."""
         self._arrival: dict[NodeId, int] = dict.fromkeys(peers, 0)
 
@@ -140,7 +139,7 @@ class SimulatedTransport:
         return bool(self.links.get(node))
 
     def send(self, node: NodeId, message: PeerMessage) -> None:
-        has_own_lane = type(message) in (Answers, SubmitSeries) and may_be_passed(message)
+        has_own_lane = type(message) in (Answers, SubmitBatch)
         lane = lane_of(message) or (object() if has_own_lane else None)
         self.send_encoded(node, encode_peer_message(message), lane=lane)
 

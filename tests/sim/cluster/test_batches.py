@@ -6,8 +6,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.shards.batches import REPLY_BYTES_MAX
-from makoredis.server.shards.mixed import WATCHED_MAX
+from makoredis.server.batching.request import LOGGED_BYTES_MAX, WATCHES_MAX
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, is_nothing_kept, last_replies
@@ -182,7 +181,7 @@ def test_a_script_is_known_where_its_client_is(world: SpreadWorld) -> None:
 def test_behind_answers_that_are_too_long_nothing_is_run_in_vain(
     world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world.ask(1, f"SET a {'x' * (REPLY_BYTES_MAX // 2)}")
+    world.ask(1, f"SET a {'x' * (LOGGED_BYTES_MAX // 2)}")
     route, runs = world.node(3).server.routes.by_name["GET"], []
     monkeypatch.setattr(route, "handler", lambda *words, get=route.handler: runs.append(1) or get(*words))
     clients = [world.send(node, "MULTI", "GET a", "INCR {a}0", "EXEC") for _ in range(6)]
@@ -200,11 +199,10 @@ def test_nothing_is_sent_for_a_batch_that_is_declined(world: SpreadWorld) -> Non
 
 def test_who_watches_many_keys_goes_alone(world: SpreadWorld) -> None:
     """To add one after the other would take ever longer."""
-    client = world.send(3, ["WATCH", *(f"{{a}}{number}" for number in range(WATCHED_MAX + 1))])
+    client = world.send(3, ["WATCH", *(f"{{a}}{number}" for number in range(WATCHES_MAX + 1))])
     world.run(50)
     say(client, "WATCH a")
     world.run(50)
-    assert not world.node(3).server.router.direct.mixed._watched_before
     world.ask(1, "SET a 1")
     say(client, "MULTI", "INCR {a}0", "EXEC")
     world.run(50)

@@ -149,7 +149,7 @@ def test_nothing_is_kept_of_equal_requests_that_were_answered_one_by_one(world: 
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
     clients = [world.send(1, f"INCR {{a}}{number}") for number in range(5)]
     world.run(50)
-    under_way = world.node(1).server.router.requests.joint.under_way
+    under_way = world.node(1).server.router.requests.waiting
     assert under_way
     world.participant(3).unlock("somebody")
     world.run(200)

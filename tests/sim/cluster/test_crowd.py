@@ -6,19 +6,19 @@ from typing import Any
 
 import pytest
 
+from makoredis.cluster.batch_messages import Result
 from makoredis.data.access import Access
-from makoredis.server.shards import batches, served_series
+from makoredis.server.batching.batcher import Batcher
+from makoredis.server.batching.execute import Execution
+from makoredis.server.batching.leader import Answer, Leader
 from makoredis.server.shards.borrowing import Borrowing
 from makoredis.server.shards.bundles import Bundles
-from makoredis.server.shards.mixed import MixedSeries
 from makoredis.server.shards.requests import Requests
 from makoredis.server.shards.scratch import Scratch
 from makoredis.server.shards.scripts import Bounds
-from makoredis.server.shards.series_parts import Parts, parts_of
 from makoredis.txn.coordinator import Coordinator, Verdict
 from makoredis.txn.history import History
 from makoredis.txn.locks import LockTable
-from makoredis.txn.output import Reply
 from tests.sim.cluster.crowd import Tagged, Throng, World
 
 SEEDS_MAX = 60
@@ -27,15 +27,15 @@ SEEDS_MAX = 60
 def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) -> None:
     counts: Counter[str] = Counter()
 
-    def counted(*arguments: Any, is_exclusive: bool) -> Parts | None:
-        parts = parts_of(*arguments, is_exclusive=is_exclusive)
-        if parts is not None:
-            counts["parts beside locks"] += bool(parts.locked and parts.free)
-            counts["parts by shards"] += len(parts.free) > 1
-        return parts
+    def counted(leader: Leader, participant: Any, batch: Any, group: Any, alone: Any, **kind: bool) -> None:
+        counts["parts beside locks"] += bool(alone)
+        counts["parts by shards"] += len(group) + len(alone) < sum(
+            each.is_write == kind["is_write"] for each in batch.requests
+        )
+        run_group(leader, participant, batch, group, alone, **kind)
 
-    monkeypatch.setattr(served_series, "parts_of", counted)
-    monkeypatch.setattr(batches, "parts_of", counted)
+    run_group = Leader._run_group
+    monkeypatch.setattr(Leader, "_run_group", counted)
     for kind, seeds in ((World, 12), (Throng, 6), (Tagged, 6)):
         for seed in range(seeds):
             world = kind(seed)
@@ -78,27 +78,29 @@ def _answer_at_once(bundles: Bundles, bundle: Any, results: Any, sound: Any = Bu
     return effects
 
 
-def _answer_part_at_once(answer: served_series.AnswerElsewhere, gate: Any) -> None:
-    if answer.answer.sessions or gate is None or gate.is_open:
-        answer.release()
-    else:
-        gate.waiters.append(answer)
+def _answer_at_no_gate(answer: Answer, gate: Any) -> None:
+    answer.release()
 
 
-def _hand_back_unguarded(mixed: MixedSeries, session: Any, requests: Any, sound: Any = MixedSeries.hand_back) -> None:
-    sound(mixed, session, requests)
-    session.watch_marks.clear()
+def _finish_unguarded(batcher: Batcher, outstanding: Any, result: Any, ts: int, sound: Any = Batcher._finish) -> None:
+    sound(batcher, outstanding, result, ts)
+    if not result.count:
+        outstanding.session.watch_marks.clear()
 
 
 def _is_in_the_shard(bounds: Bounds, name: Any) -> bool:
-    return bounds.router.direct.has_all(bounds.participant, [name[1]])
+    return bounds.participant.space.slot_table.shard_of(name[1]) == bounds.participant.shard
 
 
-def _hand_back_unasked(requests: Any, session: Any, held: Any, shard: int, sound: Any = Requests.ask_batch) -> None:
-    if held.requests[0].commands[0][0] in (b"MULTI", b"EVAL"):
-        requests.server.reactor.defer(partial(requests._batch_answered, session, held, Reply(None, b"", 0)))
+def _is_stale_before(execution: Execution, request: Any) -> bool:
+    return not execution.participant.watches_hold(request.watches)
+
+
+def _retry_under_a_new_id(requests: Any, outstanding: Any, sound: Any = Requests.send) -> None:
+    if outstanding.request is not None and outstanding.attempt:
+        requests.server.reactor.defer(partial(requests.resolve, outstanding, Result(b"", 0, []), 0))
     else:
-        sound(requests, session, held, shard)
+        sound(requests, outstanding)
 
 
 MUTATIONS = {
@@ -110,16 +112,16 @@ MUTATIONS = {
     "answer-bundle-early": (Bundles, "_combine", _answer_at_once),
 }
 OF_SERIES = {
-    "answer-part-early": (served_series.AnswerElsewhere, "wait_at", _answer_part_at_once),
+    "answer-part-early": (Answer, "wait_at", _answer_at_no_gate),
     "series-past-locks": (LockTable, "blocked_keys", lambda *arguments, **kinds: []),
-    "forget-void-part": (served_series.AnswerElsewhere, "turn_away", _nothing),
+    "forget-void-part": (Answer, "turn_away", _nothing),
 }
 OF_BATCHES = {
     "keep-declined-effects": (Access, "rollback_to", _nothing),
-    "watch-past-the-series": (batches.Done, "has_written", lambda *arguments: False),
-    "forget-watches-when-handed-back": (MixedSeries, "hand_back", _hand_back_unguarded),
+    "watch-past-the-series": (Execution, "_is_stale", _is_stale_before),
+    "forget-watches-when-handed-back": (Batcher, "_finish", _finish_unguarded),
     "unnamed-keys-past-locks": (Bounds, "_is_here", _is_in_the_shard),
-    "hand-back-unasked": (Requests, "ask_batch", _hand_back_unasked),
+    "hand-back-unasked": (Requests, "send", _retry_under_a_new_id),
 }
 
 

@@ -5,9 +5,6 @@ from typing import Any
 
 import pytest
 
-from makoredis.base.record import changed
-from makoredis.server.equal_requests import Series
-from makoredis.server.shards import series
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 
@@ -29,7 +26,7 @@ def last_replies(clients: list[Any]) -> list[Any]:
 
 
 def is_nothing_kept(world: SpreadWorld, node: int) -> bool:
-    return not world.node(node).server.router.requests.is_asking()
+    return not world.node(node).server.router.requests.waiting
 
 
 @HERE_AND_ELSEWHERE
@@ -59,16 +56,6 @@ def test_each_key_of_a_command_counts(world: SpreadWorld, node: int) -> None:
     assert last_replies(clients) == ["OK", None, "OK", "OK", "OK"] and leader.pending.executed - before == 2
     leader.unlock("somebody")
     assert world.ask(2, ["MGET", *seconds]) == ["2"] * 5
-
-
-def test_the_keys_of_a_series_are_those_of_its_requests(world: SpreadWorld) -> None:
-    for name, route in world.node(1).server.router.direct.series.routes.items():
-        for count in filter(route.row.accepts, range(2, 9)):
-            requests = [[name, *[b"%d.%d" % (number, at) for at in range(1, count)]] for number in range(3)]
-            keys = series.keys_of(route, Series.of_requests(name, [], [2, 1], requests), 0)
-            each = [route.row.keys(argv) for argv in requests]
-            assert list(keys.column) == [key for own in each for key in own], name
-            assert keys.counts == [2 * len(each[0]), len(each[0])], name
 
 
 @HERE_AND_ELSEWHERE
@@ -144,28 +131,6 @@ def test_equal_writes_with_options_are_one_transaction(world: SpreadWorld, node:
     assert world.participant(3).pending.executed - before == 1
 
 
-def test_an_older_leader_is_sent_different_commands_one_by_one(world: SpreadWorld) -> None:
-    world.node(1).transport.callers.take_batches.clear()
-    before = world.participant(3).pending.executed
-    clients = [world.send(1, request) for request in MIXED]
-    world.run(50)
-    assert last_replies(clients) == MIXED_REPLIES
-    assert world.participant(3).pending.executed - before == 3
-
-
-def test_an_older_node_is_answered_as_a_whole_or_one_by_one(
-    world: SpreadWorld, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    message = Series.message
-    monkeypatch.setattr(Series, "message", lambda *arguments: changed(message(*arguments), takes_parts=False))
-    leader = world.participant(3)
-    assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
-    before = leader.pending.executed
-    clients = [world.send(1, f"INCR {{a}}{number}") for number in range(5)]
-    world.run(50)
-    assert last_replies(clients) == [None, 1, 1, 1, 1] and leader.pending.executed - before == 4
-
-
 @HERE_AND_ELSEWHERE
 def test_synchronous_execution_holds_the_keys_of_a_series_until_it_is_chosen(world: SpreadWorld, node: int) -> None:
     leader, replica = world.participant(3), world.node(3).node.shards.replicas[3]
@@ -195,16 +160,17 @@ def test_all_keys_of_a_command_count(world: SpreadWorld, node: int) -> None:
 
 
 @HERE_AND_ELSEWHERE
-def test_behind_long_answers_the_others_go_alone(world: SpreadWorld, node: int) -> None:
+def test_long_answers_end_a_transaction(world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log keeps the answers. Nothing is run twice for that."""
-    long = "x" * (series.REPLY_BYTES_MAX // 3)
+    monkeypatch.setattr("makoredis.server.batching.request.REPLY_BYTES_MAX", 3000)
+    long = "x" * 1000
     for number in range(5):
         world.ask(1, f"RPUSH a {number}{long}")
     before = world.participant(3).pending.executed
     clients = [world.send(node, f"{name} a") for name in ("LPOP", "RPOP", "LPOP", "RPOP", "LPOP")]
     world.run(200)
     assert sorted(reply[0] for reply in last_replies(clients)) == list("01234")
-    assert world.participant(3).pending.executed - before == 4 and is_nothing_kept(world, node)
+    assert world.participant(3).pending.executed - before == 2 and is_nothing_kept(world, node)
 
 
 @HERE_AND_ELSEWHERE

@@ -106,9 +106,7 @@ def test_a_command_that_older_leaders_do_not_know(name: bytes, arguments: list[b
             server = older.server
             del server.routes.by_name[name.decode()]
             server.routes.direct.pop(name)
-            server.router.direct.routes.pop(name)
-            server.router.direct.series.routes.pop(name, None)
-            server.router.direct.mixed.batches.routes.pop(name)
+            server.router.leader.batchable.pop(name)
     clients = [Client(process) for _ in range(3)]
     for key, client in zip((b"a", b"b", b"c"), clients):
         client.say([name, key, *arguments])
@@ -128,7 +126,7 @@ def test_who_is_told_that_its_request_has_failed_waits_no_more() -> None:
     assert not client.replies and waiting.waiters
     world.isolate(process)
     world.run(40_000)
-    assert client.replies.startswith(b"-CLUSTERDOWN")
+    assert client.replies.startswith(b"-UNKNOWN")
     assert not waiting.waiters
     other.say([b"CLIENT", b"UNBLOCK", b"%d" % client.session.id])
     world.run(100)

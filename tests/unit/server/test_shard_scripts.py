@@ -13,10 +13,10 @@ from tests.unit.server.test_shard_time_series import Client
 APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 
 
-@pytest.fixture(params=["in a series", "alone"])
+@pytest.fixture(params=["in a batch", "alone"])
 def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
     if request.param == "alone":
-        monkeypatch.setattr(server_with_shards.router.direct.mixed, "run", list)  # type: ignore[union-attr]
+        monkeypatch.setattr(server_with_shards.router.batcher, "_measure", lambda *arguments: 0)  # type: ignore[union-attr]
     return Client(server_with_shards)
 
 

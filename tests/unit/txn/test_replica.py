@@ -15,7 +15,7 @@ from makoredis.txn.knowledge import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from makoredis.txn.messages import KeyLock, Part, Watermark
 from makoredis.txn.participant import Participant
 from makoredis.txn.recovery import recover
-from makoredis.txn.replica import EVERYTHING_TOUCHED, STEP_EFFECTS, Replica
+from makoredis.txn.replica import STEP_EFFECTS, Replica
 from makoredis.txn.requests import RequestRecord
 from makoredis.txn.write_times import WriteTimes
 from tests.unit.txn.test_recovery import DEPENDENT, LOST, program, pushed
@@ -170,14 +170,12 @@ def test_a_flush_spares_rows_that_are_newer() -> None:
 
 def test_databases_that_exchange_their_content() -> None:
     replica, knowledge = follower(EntryPayload(1, 60, [pushed(50, b"a")]))
-    replica.note_keys(True)
     replica.take(2, EntryPayload(1, 90, [TransactionRecord(70, [ExchangeDatabases(0, 3)])]), knowledge)
-    assert replica.take_touched() == [EVERYTHING_TOUCHED], "who waits for keys need not wait until it is shown"
     replica.advance_to(60, knowledge)
     assert replica.written.of(3, b"k") < 70
     replica.advance_to(90, knowledge)
     assert elements(replica.space) == [] and replica.space.by_id[3].get(b"k") is not None
-    assert replica.take_touched() == [] and replica.space.exchanged_count == 1
+    assert replica.space.exchanged_count == 1
     assert replica.written.of(3, b"k") == replica.written.of(0, b"other") == 70, "whoever watches any key is told"
     assert [database.id for database in replica.space.databases] == list(range(16))
     undo = ExchangeDatabases(0, 3).apply(replica.space)

@@ -1,0 +1,347 @@
+"""Cuts what clients have sent into requests, and sends each turn's requests off in batches, one per shard.
+
+A session has one request in flight, so its commands take effect in order whichever shards they go to. What it sends
+meanwhile waits in its backlog. A command that cannot be in a request goes to the dispatcher, and from there to the
+router as a job.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.batch_messages import Result, Stop
+from makoredis.server.batching import request as limits
+from makoredis.server.batching.leader import Batch, Leader, message_of
+from makoredis.server.batching.multi_shard import MultiShard
+from makoredis.server.batching.request import (
+    BLOCKING,
+    EXEC,
+    KEYLESS,
+    MULTI,
+    PLAIN,
+    SCRIPT,
+    WATCH,
+    Batchable,
+    Request,
+)
+from makoredis.server.request import ARGUMENTS_MANY
+from makoredis.server.session import Session, Work
+from makoredis.server.shards.pipelines import Pipelines
+from makoredis.server.shards.requests import Outstanding, Requests
+from makoredis.server.shards.scripts import is_unknown, text_of
+from makoredis.txn.messages import WatchedKey
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+CAUTION_SECONDS = 1.0
+"""For this long after a step was declined, the client's scripts are jobs; after a pipeline was split, its requests keep
+to one shard. The next ones would most likely fare the same."""
+
+_SEVERAL: Final = -1
+"""In place of a shard."""
+
+
+class Drain:
+    """A session waits until its replies from the metadata group are out; `Session.blocked` meanwhile."""
+
+    def __init__(self, session: Session, resume: Callable[[Session], None]) -> None:
+        self.session = session
+        self.resume = resume
+        session.blocked = self
+        session.refresh_special()
+        self._wait()
+
+    def _wait(self) -> None:
+        gates = (held.gate for held in reversed(self.session.held))
+        next(gate for gate in gates if gate is not None and not gate.is_open).waiters.append(self)
+
+    def release(self) -> None:
+        """A gate has opened, or the replies wait at other gates now."""
+        session = self.session
+        if session.blocked is not self:
+            return
+        session.release()
+        if session.held:
+            self._wait()
+            return
+        session.blocked = None
+        session.refresh_special()
+        self.resume(session)
+
+
+class Batcher:
+    """The requests of this node's clients."""
+
+    def __init__(self, server: "Server", leader: Leader, requests: Requests, pipelines: Pipelines) -> None:
+        self.server = server
+        self.shards = leader.shards
+        self.batchable = leader.batchable
+        self.leader = leader
+        self.requests = requests
+        self.pipelines = pipelines
+        self.multi_shard = MultiShard(server, self.shards, requests)
+        self.batches: dict[int, list[Outstanding]] = {}
+        """This turn's requests by shard."""
+        self._on_result: Callable[[Outstanding, Result, int], None] = self._finish
+        self._declined: set[int] = set()
+        """Sessions whose next step is a job."""
+        self._cautions: dict[int, tuple[int, float]] = {}
+        """By session, the last `Stop` and until when it counts, monotonic seconds."""
+
+    # -- cutting
+
+    def run(self, work: Iterable[Work]) -> None:
+        """Takes commands, those of one session in order. What it raises concerns the dispatcher's `running`."""
+        dispatcher = self.server.dispatcher
+        for session, commands in work:
+            if session.closed_reason is not None:
+                continue
+            dispatcher.running = session
+            session.last_command = commands[-1]
+            if len(commands[-1]) > ARGUMENTS_MANY:
+                self.server.node.host.space.begins_long(len(commands[-1]))
+            self._take(session, commands)
+
+    def _take(self, session: Session, commands: Sequence[list[bytes]]) -> None:
+        """Takes a session's commands, up to one that has to wait."""
+        server = self.server
+        permitted: Sequence[list[bytes]] = ()
+        at = 0
+        while at < len(commands):
+            if session.held and self._must_drain(commands[at]):
+                session.backlog.extend(commands[at:])
+                Drain(session, server.reactor.resume)
+                return
+            count = 0
+            if not server.is_special and not (session.is_special and session.is_occupied()):
+                if at >= len(permitted):
+                    permitted = self.pipelines.permitted(session, commands, at)
+                count = self._begin(session, permitted, at) if at < len(permitted) else 0
+            if not count:
+                server.dispatcher.process(session, commands[at])
+                if commands[at][0] not in self.batchable:
+                    permitted = ()  # it may have been AUTH
+            at += count or 1
+            if session.blocked is not None or session.close_after_reply:
+                if at < len(commands):
+                    session.backlog.extend(commands[at:])
+                return
+
+    def _must_drain(self, argv: list[bytes]) -> bool:
+        """Only what goes to the metadata group too, such as PUBLISH, need not wait for that group's replies."""
+        server = self.server
+        route = server.routes.by_name.get(argv[0].decode("latin-1").upper())
+        assert server.router is not None
+        return route is None or server.router.takes(route) or route.name in ("MULTI", "EXEC", "WATCH")
+
+    def _begin(self, session: Session, commands: Sequence[list[bytes]], at: int) -> int:
+        """Begins commands that nothing refuses. Returns how many; 0: the first is for the dispatcher."""
+        shards: list[int] = []
+        step_count, caution = 0, self._caution_of(session) if self._cautions else 0
+        if self._declined and session.id in self._declined:
+            self._declined.remove(session.id)
+        elif not (session.is_special and session.has_modes()):
+            step_count = self._measure(session, commands, at, caution, shards)
+        redirects = self.server.node.settings.redirects
+        if at + max(len(shards), 1) < len(commands) and not redirects and caution != Stop.SPLIT:
+            count = self.pipelines.begin(session, commands, at, step_count)
+            if count:
+                return count
+        if not shards or (redirects and self.shards.leaders.of(ShardId(shards[0]))[0] != self.shards.node):
+            return 0
+        request = self._request_of(session, commands[at : at + len(shards)])
+        if shards.count(shards[0]) < len(shards):
+            request.shards = shards
+        self.add(session, request, shards[0] if request.shards is None else _SEVERAL, self._on_result)
+        return len(shards)
+
+    def _measure(
+        self, session: Session, commands: Sequence[list[bytes]], at: int, caution: int, shards: list[int]
+    ) -> int:
+        """Finds the steps from a command on that can be one request. Returns how many they are.
+
+        A request is any steps for one shard, or plain commands that are for one shard each. WATCH is followed by reads
+        only, since its keys' version is that of the whole request.
+
+        Args:
+            shards: gets the shard of each command.
+        """
+        server, table = self.server, self.shards.slots.table
+        # The notifications of one transaction over several shards would be announced shard by shard.
+        may_spread = not (caution == Stop.SPLIT or server.node.settings.redirects or server.config.data.notify_events)
+        is_spread = is_in_multi = is_watch = False
+        shard = size = step_count = whole = 0
+        for place in range(at, min(at + limits.COMMANDS_MAX, len(commands))):
+            argv = commands[place]
+            each = self.batchable.get(argv[0])
+            if each is None or not each.accepts(len(argv)):
+                break
+            for word in argv:
+                size += len(word)
+            if step_count and size > limits.REQUEST_BYTES_MAX:
+                break
+            kind, own = each.kind, shard
+            if kind not in (KEYLESS, MULTI, EXEC):
+                own = table.shard_of(argv[each.only_key]) if each.only_key else table.shard_of_all(each.keys(argv))
+            if kind not in (PLAIN, KEYLESS):
+                if is_spread or not self._may_follow(session, each, argv, place - at, is_in_multi, caution):
+                    break
+                if kind == EXEC and not self._are_watches_in(session, shard):
+                    break
+                may_spread, is_watch = False, is_watch or kind == WATCH
+                is_in_multi = kind == MULTI or (is_in_multi and kind != EXEC)
+            if not own and not (is_in_multi and kind in (MULTI, KEYLESS)):
+                break
+            if (is_watch and (each.is_write or kind == MULTI)) or (shard and own != shard and not may_spread):
+                break
+            is_spread = is_spread or 0 < shard != own
+            shard = own
+            shards.append(own)
+            if not is_in_multi and kind != KEYLESS:
+                step_count, whole = step_count + 1, len(shards)
+        del shards[whole:]
+        if shards and not shards[0]:  # MULTI came first
+            shards[:] = [shards[-1]] * whole
+        return step_count
+
+    def _may_follow(
+        self, session: Session, each: Batchable, argv: list[bytes], place: int, is_in_multi: bool, caution: int
+    ) -> bool:
+        """Whether a command that is not plain may stand at a place of a request."""
+        kind = each.kind
+        if kind == SCRIPT:
+            is_job = caution == Stop.DECLINED or session.is_restricted()
+            return not is_job and not is_unknown(self.server, each.route, argv)
+        if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
+            return place > 0
+        if kind in (MULTI, EXEC):
+            return is_in_multi == (kind == EXEC)
+        return kind != WATCH or place == 0
+
+    def _are_watches_in(self, session: Session, shard: int) -> bool:
+        marks, slots = session.watch_marks, self.shards.slots
+        return not marks or (len(marks) <= limits.WATCHES_MAX and all(slots.shard_of(key) == shard for _, key in marks))
+
+    def _caution_of(self, session: Session) -> int:
+        """The `Stop` that a session has met lately; 0 if none."""
+        stop, until = self._cautions.get(session.id, (0, inf))
+        if until <= self.server.node.now():
+            del self._cautions[session.id]
+            return 0
+        return stop
+
+    def _request_of(self, session: Session, commands: Sequence[list[bytes]]) -> Request:
+        request = Request(session.id, session.database, session.protocol)
+        for argv in commands:
+            each = self.batchable[argv[0]]
+            request.add(each, argv, each.keys(argv))
+            if each.kind == SCRIPT:
+                text = text_of(self.server, each.route, argv)
+                if text is not None and argv[1] not in request.scripts:
+                    request.scripts = {**request.scripts, argv[1]: text}
+            elif each.kind == EXEC and session.watch_marks and not request.watches:
+                request.watch([WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()])
+        return request
+
+    def shard_of(self, argv: list[bytes]) -> int:
+        """The shard of a plain or blocking command's keys; 0 if it is another command, or they are in several."""
+        each = self.batchable.get(argv[0])
+        if each is None or each.kind not in (PLAIN, BLOCKING) or not each.accepts(len(argv)):
+            return 0
+        return self.shards.slots.table.shard_of_all(each.keys(argv))
+
+    def add_blocking(
+        self, session: Session, argv: list[bytes], on_result: Callable[[Outstanding, Result, int], None]
+    ) -> bool:
+        """Makes a blocking command a request that may be parked. False: it has to be a job."""
+        shard = 0 if session.has_modes() else self.shard_of(argv)
+        if shard:
+            self.add(session, self._request_of(session, [argv]), shard, on_result)
+        return bool(shard)
+
+    # -- sending
+
+    def add(
+        self, session: Session, request: Request, shard: int, on_result: Callable[[Outstanding, Result, int], None]
+    ) -> None:
+        """Puts a request into this turn's batch for a shard."""
+        outstanding = self.requests.track(session, request, max(shard, 0), on_result)
+        members = self.batches.get(shard)
+        if members is None:
+            self.batches[shard] = [outstanding]
+        else:
+            members.append(outstanding)
+
+    def flush(self) -> None:
+        """Sends this turn's batches to their leaders."""
+        batches, self.batches = self.batches, {}
+        for shard, members in batches.items():
+            members = [each for each in members if self.requests.is_unsent(each)]
+            if shard == _SEVERAL:
+                self.multi_shard.add(members)
+            elif members:
+                self._send(ShardId(shard), members)
+
+    def _send(self, shard: ShardId, members: list[Outstanding]) -> None:
+        """Without a leader the requests wait, and `Requests` sends each when there is one."""
+        shards, server = self.shards, self.server
+        asked = self.requests.reachable_leader(shard)
+        if asked is None:
+            return
+        leader, term = asked
+        if leader == shards.node:
+            self.leader.run(self._batch_of(shard, members, asked))
+            return
+        shards.replicas[shard].core.wake()  # the leader may be gone unnoticed
+        portions: list[list[Outstanding]] = [[]]
+        size = 0
+        for outstanding in members:
+            own = outstanding.own_request().size()
+            if own > limits.REQUEST_BYTES_MAX:
+                self.requests.send(outstanding)  # a long message may be overtaken, which must delay nobody else
+                continue
+            size += own
+            if size > limits.REQUEST_BYTES_MAX:
+                portions.append([])
+                size = own
+            portions[-1].append(outstanding)
+        for portion in filter(None, portions):
+            shards.send(NodeId(leader), message_of(server, self._batch_of(shard, portion, asked), term))
+            server.forwarding.forwarded_count += 1
+
+    def _batch_of(self, shard: ShardId, members: list[Outstanding], asked: tuple[int, int]) -> Batch:
+        """The first attempt of requests."""
+        after_ts = 0
+        for outstanding in members:
+            outstanding.asked, outstanding.attempt, outstanding.is_unsent = asked, 1, False
+            after_ts = max(after_ts, outstanding.session.seen_ts)
+        requests = [outstanding.own_request() for outstanding in members]
+        return Batch(self.shards.node, self.shards.incarnation, shard, requests, after_ts)
+
+    # -- results
+
+    def _finish(self, outstanding: Outstanding, result: Result, ts: int) -> None:
+        """Sends the replies. The commands that have not run are the session's next ones."""
+        session, request = outstanding.session, outstanding.own_request()
+        count, commands = result.count, request.commands
+        self.requests.accounts.request_answered(session, request, result)
+        if request.watches and any(each.kind == EXEC for each in request.kinds[:count]):
+            session.watch_marks.clear()
+        elif count and request.kinds[0].kind == WATCH and result.replies[:1] == b"+":
+            for key in commands[0][1:]:
+                session.watch_marks.setdefault((request.database, key), ts)
+        if count < len(commands):
+            session.backlog.extendleft(reversed(commands[count:]))
+            if result.stop == Stop.DECLINED:
+                self._declined.add(session.id)
+            if result.stop != Stop.NONE:
+                self._cautions[session.id] = (result.stop, self.server.node.now() + CAUTION_SECONDS)
+        if count:
+            session.judge_answers(len(result.replies), count)
+        self.requests.reply(session, result.replies)
+
+    def session_closed(self, session: Session) -> None:
+        self._declined.discard(session.id)
+        self._cautions.pop(session.id, None)

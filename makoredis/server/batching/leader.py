@@ -1,0 +1,392 @@
+"""A shard's leader takes batches, from its own node and from others, and answers when the results are final.
+
+A batch falls into transactions so that no request waits on another's account:
+
+* Reads of keys on which nothing is pending are answered at once.
+* The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
+* A request that meets a lock, or keys that have moved, is submitted alone, like a retry. It runs through `run_alone`.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.batch_messages import (
+    AwaitKeys,
+    BatchAnswered,
+    BatchMessage,
+    ForgetWaiter,
+    Result,
+    Stop,
+    SubmitBatch,
+    WakeWaiter,
+)
+from makoredis.cluster.shards import Shards, Ticket
+from makoredis.data.access import Access
+from makoredis.server.batching.execute import Execution
+from makoredis.server.batching.request import SCRIPT, Batchable, Request
+from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
+from makoredis.server.shards.keys import locks_on
+from makoredis.server.shards.operations import RunRequest
+from makoredis.server.shards.scripts import library_digests
+from makoredis.txn.gate import Gate, JointGate
+from makoredis.txn.messages import Part
+from makoredis.txn.participant import Participant
+from makoredis.txn.pending import NO_SHARDS
+from makoredis.txn.requests import JointAnswers, RequestRecord
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+Send = Callable[[NodeId, BatchMessage], None]
+"""To any node, this one included."""
+
+
+class Batch:
+    """Requests of one node's clients for one shard."""
+
+    def __init__(self, node: NodeId, incarnation: int, shard: ShardId, requests: list[Request], after_ts: int) -> None:
+        self.node = node
+        self.incarnation = incarnation
+        self.shard = shard
+        self.requests = requests
+        self.after_ts = after_ts
+
+
+def message_of(server: "Server", batch: Batch, term: int) -> SubmitBatch:
+    """A batch as it travels."""
+    scripts: dict[bytes, bytes] = {}
+    has_functions = False
+    for request in batch.requests:
+        if request.scripts:
+            scripts.update(request.scripts)
+        for each in request.kinds:
+            has_functions = has_functions or (each.kind == SCRIPT and each.route.name.startswith("FCALL"))
+    requests = [request.to_message() for request in batch.requests]
+    libraries = library_digests(server) if has_functions else None
+    return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries)
+
+
+def part_of(server: "Server", request: Request, after_ts: int) -> Part:
+    """A request as a transaction of its own."""
+    operation = RunRequest(message_of(server, Batch(NodeId(0), 0, ShardId(0), [request], 0), 0))
+    return Part(wire_encode(operation), locks_on(request.names, is_exclusive=request.is_write), after_ts=after_ts)
+
+
+class Answer:
+    """Results that wait at a gate."""
+
+    def __init__(self, send: Send, node: NodeId, message: BatchAnswered) -> None:
+        self.send = send
+        self.node = node
+        self.message = message
+
+    def wait_at(self, gate: Gate | None) -> None:
+        if gate is None or gate.is_open:
+            self.release()
+        else:
+            gate.waiters.append(self)
+
+    def release(self) -> None:
+        self.send(self.node, self.message)
+
+    def turn_away(self, shards: Shards) -> None:
+        """The gate never opens. The retries find out whether the requests were executed."""
+        message = self.message
+        for session, sequence in zip(message.sessions, message.sequences):
+            shards.turn_away(Ticket(self.node, message.incarnation, session, sequence))
+
+
+class Leader:
+    """The shards that this node leads."""
+
+    def __init__(self, server: "Server", shards: Shards, batchable: Mapping[bytes, Batchable], send: Send) -> None:
+        self.server = server
+        self.shards = shards
+        self.batchable = batchable
+        self.send = send
+        self.waiters: dict[int, Waiters] = {}
+        """By shard. The leadership of each may be over (`tick`)."""
+
+    def serving(self, shard: int) -> Participant | None:
+        """The shard's leader if it is on this node and has its lease."""
+        node = self.server.node
+        if node.now() >= self.shards.tick_due:
+            node.account_time()
+        return self.shards.serving(ShardId(shard)) if shard in self.shards.replicas else None
+
+    # -- batches
+
+    def take(self, sender: NodeId, message: SubmitBatch) -> None:
+        """Runs another node's batch."""
+        shard = ShardId(message.shard)
+        batch = Batch(sender, message.incarnation, shard, self._requests_in(message), message.after_ts)
+        replica = self.shards.replicas.get(shard)
+        if replica is not None and replica.term == message.term:
+            self.run(batch)
+            return
+        for request in batch.requests:
+            self.shards.turn_away(_ticket(batch, request))
+
+    def _requests_in(self, message: SubmitBatch) -> list[Request]:
+        requests = [Request.of_message(each, self.batchable) for each in message.requests]
+        is_outdated = message.libraries is not None and message.libraries != library_digests(self.server)
+        for request in requests if message.scripts or is_outdated else ():
+            request.scripts = message.scripts
+            if is_outdated and any(each.route.name.startswith("FCALL") for each in request.kinds):
+                request.kinds = []  # it is declined
+        return requests
+
+    def run(self, batch: Batch) -> None:
+        """Runs a batch. Each request gets a result, or is turned away."""
+        participant = self.serving(batch.shard)
+        if participant is None or self._needs_jobs():
+            self._submit(batch, batch.requests)
+            return
+        if participant.awaited.ready:
+            self._serve_waiters(participant)
+        in_place, pending = participant.in_place, participant.pending
+        settled: list[Request] = []
+        groups: dict[tuple[bool, frozenset[int]], list[Request]] = {}
+        alone: list[Request] = []
+        for request in batch.requests:
+            if not in_place.is_free(request.names, is_exclusive=request.is_write):
+                alone.append(request)
+            elif not request.is_write and not (len(pending) and pending.seen_on(request.names)):
+                settled.append(request)
+            else:
+                awaited = in_place.awaited_shards(request.names) if pending.has_bound else None
+                shards = NO_SHARDS.union(*awaited.values()) if awaited else NO_SHARDS
+                groups.setdefault((request.is_write, shards), []).append(request)
+        if settled:
+            self._run_group(participant, batch, settled, alone, is_write=False)
+        for is_write, shards in sorted(groups, key=_order):
+            self._run_group(participant, batch, groups[is_write, shards], alone, is_write=is_write)
+        if alone:
+            self._submit(batch, alone)
+
+    def _needs_jobs(self) -> bool:
+        """Whether each command needs a look of its own: for a full disk, its size, or notifications of misses."""
+        server = self.server
+        return server.node.full_disk.refusal is not None or server.notes_misses or server.oversize.is_measured()
+
+    def _submit(self, batch: Batch, requests: list[Request]) -> None:
+        for request in requests:
+            ticket = _ticket(batch, request)
+            if not self.shards.submit(batch.shard, ticket, part_of(self.server, request, batch.after_ts)):
+                self.shards.turn_away(ticket)
+
+    def run_alone(self, access: Access, operation: RunRequest) -> bytes:
+        """Runs a submitted request, which has its locks."""
+        [request] = self._requests_in(operation.batch)
+        if self._needs_jobs():
+            return wire_encode(Result(b"", 0, [], Stop.DECLINED))
+        access.is_replica = not request.is_write
+        participant = self.shards.leader_on(access.space)
+        execution = Execution(self.server, participant, access, None, is_write=request.is_write)
+        result = execution.run(request)
+        access.unnamed = set(execution.names).difference(request.names)
+        return wire_encode(result)
+
+    def _run_group(
+        self, participant: Participant, batch: Batch, requests: list[Request], alone: list[Request], *, is_write: bool
+    ) -> None:
+        """Runs requests in as few transactions as their size allows."""
+        requests = self._admit(participant, batch, requests, alone)
+        while requests:
+            requests = requests[self._run_some(participant, batch, requests, is_write=is_write) :]
+            if requests and is_write and participant.is_synchronous:  # their keys may be locked now
+                self._answer(batch.node, batch.incarnation, requests, [Result(b"", 0, [])] * len(requests), 0, None)
+                return
+
+    def _run_some(self, participant: Participant, batch: Batch, requests: list[Request], *, is_write: bool) -> int:
+        """Runs the first requests as one transaction. Returns how many."""
+        execution = self._begin(participant, is_write=is_write)
+        results = execution.run_equal(requests)
+        tries: dict[int, list[Gate]] = {}
+        if results is None:
+            results = []
+            for request in requests:
+                result = execution.run(request)
+                if result.blocked is not None:
+                    result = self._park(participant, batch, request, result)
+                    execution.waiters = self._waiters_of(participant)
+                if execution.tries:
+                    tries[len(results)] = execution.tries
+                results.append(result)
+                if execution.is_full():
+                    break
+        self._commit(execution, batch, requests[: len(results)], results, tries)
+        return len(results)
+
+    def _admit(
+        self, participant: Participant, batch: Batch, requests: list[Request], alone: list[Request]
+    ) -> list[Request]:
+        """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""
+        admitted: list[Request] = []
+        for request in requests:
+            if participant.is_synchronous and participant.in_place.locked(request.names, is_exclusive=request.is_write):
+                alone.append(request)
+            elif participant.in_place.admit(batch.incarnation, request.session, request.sequence):
+                admitted.append(request)
+        return admitted
+
+    def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
+        server, access = self.server, participant.in_place.access
+        access.now_ms, access.origin = server.now_ms, 0
+        access.notes_new = server.node.host.access.notes_new
+        # A read deletes what has expired only if no other transaction can be reading it.
+        access.is_replica = not is_write and (bool(participant.locks) or not server.expiry.may_delete())
+        waiters = self._waiters_of(participant) if participant.awaited.names else None
+        return Execution(server, participant, access, waiters, is_write=is_write)
+
+    def _commit(
+        self,
+        execution: Execution,
+        batch: Batch,
+        requests: list[Request],
+        results: list[Result],
+        tries: Mapping[int, list[Gate]],
+    ) -> None:
+        """Logs a transaction with its results, and has them wait until they are final.
+
+        Args:
+            tries: by position, what else a result waits for (`Execution.tries`).
+        """
+        participant = execution.participant
+        in_place, names = participant.in_place, execution.names
+        gate: Gate | None
+        if execution.access.effects:
+            participant.clock.observe(batch.after_ts)
+            gate = in_place.commit(names, others=_logged(batch, requests, results) if execution.is_write else None)
+            ts = participant.clock.last
+        else:
+            execution.access.notices = []
+            gate, ts = in_place.gate_of(names), in_place.ts_of(names)
+        for waiter, result in execution.served:
+            assert waiter.request is not None
+            if waiter.request.is_write and gate is not None:
+                in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, result.replies))
+            self._answer(waiter.node, waiter.origin[0], [waiter.request], [result], ts, gate)
+        for at, gates in tries.items():
+            closed = [each for each in (gate, *gates) if each is not None and not each.is_open]
+            held = JointGate(closed) if closed else None
+            self._answer(batch.node, batch.incarnation, [requests[at]], [results[at]], ts, held)
+        if tries:
+            requests = [request for at, request in enumerate(requests) if at not in tries]
+            results = [result for at, result in enumerate(results) if at not in tries]
+        if requests:
+            self._answer(batch.node, batch.incarnation, requests, results, ts, gate)
+
+    def _answer(
+        self, node: NodeId, incarnation: int, requests: list[Request], results: list[Result], ts: int, gate: Gate | None
+    ) -> None:
+        sessions, sequences = [each.session for each in requests], [each.sequence for each in requests]
+        Answer(self.send, node, BatchAnswered(incarnation, ts, sessions, sequences, results)).wait_at(gate)
+
+    def turn_away(self, gates: list[Gate]) -> None:
+        """These gates never open."""
+        for gate in gates:
+            for waiter in gate.waiters:
+                if isinstance(waiter, Answer):
+                    waiter.turn_away(self.shards)
+
+    # -- clients that wait for keys
+
+    def _waiters_of(self, participant: Participant) -> Waiters:
+        waiters = self.waiters.get(participant.shard)
+        if waiters is None or waiters.participant is not participant:
+            if waiters is not None:
+                waiters.dismiss(list(waiters.by_origin.values()))
+            waiters = self.waiters[participant.shard] = Waiters(participant, self.send)
+        return waiters
+
+    def _park(self, participant: Participant, batch: Batch, request: Request, result: Result) -> Result:
+        blocked = result.blocked
+        assert blocked is not None
+        argv = request.commands[0] = blocked.words or request.commands[0]
+        names = [(request.database, key) for key in dict.fromkeys(blocked.keys)]
+        origin, queue = (batch.incarnation, request.session), queue_of(request.kinds[0].route.row, argv)
+        self._waiters_of(participant).add(Waiter(batch.node, origin, request.sequence, names, queue, request))
+        return changed(result, stop=Stop.PARKED)
+
+    def register(self, sender: NodeId, message: AwaitKeys) -> None:
+        """A node wants to be woken."""
+        replica = self.shards.replicas.get(ShardId(message.shard))
+        participant = None if replica is None or replica.term != message.term else replica.participant
+        if participant is None:
+            self.send(sender, WakeWaiter(message.shard, message.incarnation, message.session))
+            return
+        origin, names = (message.incarnation, message.session), [(message.database, key) for key in message.keys]
+        self._waiters_of(participant).add(Waiter(sender, origin, message.sequence, names, message.queue, None))
+
+    def forget(self, message: ForgetWaiter) -> None:
+        waiters = self.waiters.get(message.shard)
+        if waiters is not None:
+            waiters.forget((message.incarnation, message.session), message.sequence)
+
+    def peer_gone(self, node: NodeId) -> None:
+        """A node's clients may be gone, and must not get elements."""
+        for waiters in self.waiters.values():
+            waiters.dismiss([waiter for waiter in waiters.by_origin.values() if waiter.node == node])
+
+    def has_ready(self) -> bool:
+        """Whether `serve_waiters` has something to do."""
+        return bool(self.waiters) and any(waiters.participant.awaited.ready for waiters in self.waiters.values())
+
+    def serve_waiters(self) -> None:
+        """Serves the clients whose keys were changed outside a batch."""
+        for shard, waiters in list(self.waiters.items()):
+            participant = waiters.participant
+            if not participant.awaited.ready:
+                continue
+            if self.serving(shard) is participant and not self._needs_jobs():
+                self._serve_waiters(participant)
+                continue
+            while participant.awaited.ready:
+                ready, participant.awaited.ready = participant.awaited.ready, {}
+                for name in ready:
+                    waiters.serve(name, _decline)
+
+    def _serve_waiters(self, participant: Participant) -> None:
+        execution = self._begin(participant, is_write=True)
+        execution.waiters = self._waiters_of(participant)
+        execution.serve_waiters()
+        self._commit(execution, Batch(NodeId(0), 0, ShardId(participant.shard), [], 0), [], [], {})
+
+    def tick(self) -> None:
+        """Ends the queues of leaderships that are over, and the tries that take too long."""
+        for shard, waiters in list(self.waiters.items()):
+            replica = self.shards.replicas.get(ShardId(shard))
+            if replica is None or replica.participant is not waiters.participant:
+                waiters.dismiss(list(waiters.by_origin.values()))
+                del self.waiters[shard]
+            else:
+                waiters.tick()
+
+
+def _ticket(batch: Batch, request: Request) -> Ticket:
+    return Ticket(batch.node, batch.incarnation, request.session, request.sequence)
+
+
+def _order(group: tuple[bool, frozenset[int]]) -> tuple[bool, int]:
+    """Reads go before writes, and what waits for fewer shards goes first: later groups see what earlier ones do."""
+    return group[0], len(group[1])
+
+
+def _decline(waiter: Waiter, request: Request) -> Stop:
+    return Stop.DECLINED
+
+
+def _logged(batch: Batch, requests: list[Request], results: list[Result]) -> JointAnswers | None:
+    """What the deduplication table keeps. A request of which nothing has run may run on a retry."""
+    sessions: list[int] = []
+    sequences: list[int] = []
+    replies: list[bytes] = []
+    for request, result in zip(requests, results):
+        if result.count:
+            sessions.append(request.session)
+            sequences.append(request.sequence)
+            replies.append(request.logged(result))
+    return JointAnswers(batch.incarnation, sessions, sequences, replies) if sessions else None

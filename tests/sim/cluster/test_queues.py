@@ -1,0 +1,111 @@
+"""Job queues under faults: every element that was pushed is popped exactly once, and no consumer waits beside one."""
+
+from collections import Counter
+from functools import partial
+from random import Random
+
+import pytest
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.txn.in_place import InPlace
+from makoredis.txn.request_table import AskedLast
+from tests.sim.cluster.spread import SpreadWorld, replies
+
+QUEUES = ("a", "{a}2", "c")
+POPS = ("BLPOP a {}", "BLPOP c {}", "BLPOP a {{a}}2 {}", "BLPOP c a {}", "BLMPOP {} 2 {{a}}2 c LEFT")
+SEEDS_MAX = 40
+
+
+class Queues:
+    def __init__(self, seed):
+        self.rng, self.world = Random(seed), SpreadWorld()
+        self.world.message_us = self.rng.choice((100, 2000))
+        for process in self.world.processes.values():
+            process.long_share = self.rng.choice((0, 0.05))
+        self.consumers = [self.world.send(at % 3 + 1, "PING") for at in range(9)]
+        self.asked = [1] * len(self.consumers)
+        self.pushers, self.pushed = [], []
+
+    def consume(self, timeouts):
+        for at, client in enumerate(self.consumers):
+            if len(replies(client)) == self.asked[at]:
+                self.asked[at] += 1
+                client.say(self.rng.choice(POPS).format(self.rng.choice(timeouts)).encode().split())
+
+    def push(self):
+        values = [f"job{len(self.pushed) + at}" for at in range(self.rng.randint(1, 3))]
+        self.pushed += values
+        commands = [f"RPUSH {self.rng.choice(QUEUES)} {value}" for value in values]
+        commands = ["MULTI", *commands, "EXEC"] if self.rng.random() < 0.3 else commands
+        self.pushers.append((self.world.send(self.rng.randint(1, 3), *commands), len(commands)))
+
+    def disturb(self):
+        world, rng = self.world, self.rng
+        one, other = (world.node(number) for number in rng.sample((1, 2, 3), 2))
+        fault = rng.choice(("isolate", "hang up", "hang up", "transfer", "unblock"))
+        if fault == "isolate":
+            world.isolate(one)
+            world.run(rng.choice((100, 1200)))
+            world.isolated = None
+        elif fault == "hang up":
+            one.transport.hang_up(other.id)
+        elif fault == "transfer":
+            one.deliver(partial(self.transfer, one.node.shards.replicas[ShardId(rng.choice((2, 3)))], other.id))
+        else:
+            client = rng.choice(self.consumers)
+            world.send(client.process.id, f"CLIENT UNBLOCK {client.session.id}")
+
+    @staticmethod
+    def transfer(replica, node):
+        if replica.is_serving() and not replica.core.is_transferring():
+            replica.transfer_leadership(NodeId(node))
+
+    def run(self):
+        world, rng = self.world, self.rng
+        for _ in range(60):
+            self.consume(("0", "0.003", "0.02"))
+            world.run(rng.choice((0, 1, 3)))
+            if rng.random() < 0.6:
+                self.push()
+                world.run(rng.choice((0, 1, 1, 5)))
+            if rng.random() < 0.25:
+                self.disturb()
+        world.run(4000)
+        for _ in range(10):
+            self.consume(("0",))
+            world.run(100)
+        world.run(1500)
+        self.check()
+
+    def check(self):
+        assert all(len(replies(client)) == count for client, count in self.pushers), "a push has no reply"
+        left = {queue: self.world.ask(1, f"LRANGE {queue} 0 -1") for queue in QUEUES}
+        answers = [reply for client in self.consumers for reply in replies(client)[1:] if reply is not None]
+        errors = [reply for reply in answers if isinstance(reply, Exception)]
+        popped = [reply[1] for reply in answers if reply not in errors]
+        found = Counter(value if isinstance(value, str) else value[0] for value in popped + sum(left.values(), []))  # noqa: RUF017
+        assert not found - Counter(self.pushed), "an element was popped twice"
+        unknown = sum(str(error).startswith("UNKNOWN") for error in errors)
+        assert len(self.pushed) - len(found) <= unknown, "an element is lost"
+        for process in self.world.processes.values():
+            for waiter in process.server.router.waiting.waiters.values():
+                assert not any(left[key.decode()] for _, key in waiter.names()), "a consumer waits beside an element"
+
+
+@pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 300))])
+def test_each_element_is_popped_once(seed):
+    Queues(seed).run()
+
+
+MUTATIONS = {
+    "forget-served-waiter": (InPlace, "add_answer", lambda *arguments: None),
+    "serve-recalled-waiter": (AskedLast, "is_last", lambda *arguments: True),
+}
+
+
+@pytest.mark.parametrize("name", MUTATIONS)
+def test_a_broken_rule_is_noticed(name, monkeypatch):
+    monkeypatch.setattr(*MUTATIONS[name])
+    with pytest.raises(AssertionError, match="an element is lost"):
+        for seed in range(SEEDS_MAX):
+            Queues(seed).run()
