@@ -505,7 +505,7 @@ class Participant:
 
     def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
         """Whether none of these keys was written since."""
-        return all(self.written.of(watch.db, watch.key) <= watch.as_of for watch in watches)
+        return all(self.written.is_unchanged(watch.db, watch.key, watch.as_of, self.space) for watch in watches)
 
     def changes_since(self, db: int, key: bytes, ts: int) -> tuple[int, list[Change]] | None:
         """What leads from a key's state at some timestamp to the present one, for a node whose snapshot was at `ts`.

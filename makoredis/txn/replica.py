@@ -10,6 +10,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable, Mapping
 
 from makoredis.base.record import record
+from makoredis.data.effects import Delete
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.checkpoint import ShardCheckpoint
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
@@ -132,6 +133,8 @@ class Replica:
             if self.rows or ts <= self.rows_ts:
                 apply_unless_included(self.space, effect, ts, self.rows, self.rows_ts)
             else:
+                if type(effect) is Delete and self.space.by_id[effect.db].is_expired(effect.key, ts // 1000):
+                    self.space.expired_count += 1  # the log does not say why a key was deleted
                 effect.apply(self.space)
         self.written.note(transaction.effects, ts)
         if self.space.changes is not None:

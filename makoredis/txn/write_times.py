@@ -15,7 +15,8 @@ whole shard was changed, it is everything.
 from collections.abc import Iterable, Mapping, Sized
 from typing import Final
 
-from makoredis.data.effects import AssignSlots, Effect
+from makoredis.data.effects import AssignSlots, Effect, ExchangeDatabases
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 
 WRITES_MAX = 200_000
@@ -39,13 +40,15 @@ def _count(by_database: Mapping[int, Sized]) -> int:
 class WriteTimes:
     """Timestamps of last writes by database and key."""
 
-    __slots__ = ("_changed", "_latest", "_old", "_runs", "_young", "floor")
+    __slots__ = ("_changed", "_exchange", "_latest", "_old", "_runs", "_young", "floor")
 
     def __init__(self, floor: int = 0) -> None:
         self.floor = floor
         self._young: dict[int, dict[bytes, int]] = {}
         """By database and key. Pairs of both would take twice the time, on every replica for every write."""
         self._old: dict[int, dict[bytes, int]] = {}
+        self._exchange: tuple[int, ExchangeDatabases, WriteTimes] | None = None
+        """If the last change of the whole shard was SWAPDB: its timestamp, and the times before it."""
         self._latest = 0
         """Of all that were noted."""
         self._runs: list[tuple[int, int, int]] = []
@@ -65,6 +68,27 @@ class WriteTimes:
             ts = max(ts or 0, self._handed_over(position_of(key)))
         return self.floor if ts is None or ts < self.floor else ts
 
+    def is_unchanged(self, db: int, key: bytes, ts: int, space: Keyspace) -> bool:
+        """Whether a key is certainly as it was at a timestamp. SWAPDB changes only the keys of its two databases."""
+        if self.of(db, key) <= ts:
+            return True
+        if self._exchange is None:
+            return False
+        exchanged_ts, effect, before = self._exchange
+        both = (effect.first, effect.second) if db in (effect.first, effect.second) else ()
+        for each in both or (db,):
+            is_written = key in self._young.get(each, _NONE) or self.of(each, key) > exchanged_ts
+            if is_written or before.of(each, key) > ts or (both and space.by_id[each].get(key) is not None):
+                return False
+        return True
+
+    def _note_whole(self, effect: Effect, ts: int) -> None:
+        before = WriteTimes(self.floor)
+        before._young, before._old, before._runs = self._young, self._old, self._runs
+        self.forget(ts)
+        if isinstance(effect, ExchangeDatabases):
+            self._exchange = (ts, effect, before)
+
     def _handed_over(self, position: int) -> int:
         return max((ts for first, last, ts in self._runs if first <= position <= last), default=0)
 
@@ -78,7 +102,7 @@ class WriteTimes:
         for effect in effects:
             key = effect.key
             if key is None:
-                self.forget(ts)
+                self._note_whole(effect, ts)
                 db = -1
                 continue
             if effect.db != db:
@@ -104,12 +128,14 @@ class WriteTimes:
             self.floor = max(self.floor, runs.pop(0)[2])
 
     def _age(self) -> None:
+        self._exchange = None
         if self._old:
             self.floor = max(self.floor, *[max(times.values()) for times in self._old.values()])
         self._old, self._young = self._young, {}
 
     def forget(self, ts: int) -> None:
         """All keys count as written at `ts`."""
+        self._exchange = None
         self._young, self._old, self._runs, self._changed = {}, {}, [], None
         self.floor = max(self.floor, ts)
 

@@ -36,12 +36,7 @@ NODES = {
 }
 
 SHARDS = {
-    "what only reads may not change a value": (
-        "test_hyperloglog.py::test_cases",
-        "test_hyperloglog.py::test_random",
-        "test_random_long.py::test_found[SORT makes a skip list",
-    ),
-    "SWAPDB fails every WATCH": ("test_introspection.py::test_a_swapped_database_touches_watched_keys",),
+    "SORT works on a copy, whose encoding alone changes": ("test_random_long.py::test_found[SORT makes a skip list",),
     "messages and notifications are in different logs": ("test_pubsub.py::test_story[notifications: between",),
     "invalidations come shard by shard, some in vain": ("test_tracking.py::test_story",),
 }

@@ -6,7 +6,7 @@ from makoredis.base.errors import ClientError
 from makoredis.cluster.full_disk import DISK_FULL_TEXT
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.server.divided import LateCaching, foreseen
-from makoredis.server.routes import FLUSHES, NO_REPLY, OF_SCRIPT_CACHE, Route
+from makoredis.server.routes import FLUSHES, NO_REPLY, Route
 from makoredis.server.shards.keys import Name, Reach, names_of, wants_names
 from makoredis.server.shards.operations import Ran
 from resp.encode import encode
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from makoredis.server.shards.router import Router
 
 
-_OF_ALL_NODES = ("scripting", "search")
-"""What they change or read is no part of the shards."""
 _REFUSED = encode(Error(DISK_FULL_TEXT), 2)
 """The reply of a command that may not write because of a full disk."""
 
@@ -57,7 +55,7 @@ class QueuedCommands:
                 self._add(route, argv, seen.database)
             elif route.name == "SCRIPT|LOAD":
                 router.server.dispatcher.call_own(session, route, argv)  # for the EVALSHA behind it
-            elif route.is_data and route.row.group in _OF_ALL_NODES and route.name not in OF_SCRIPT_CACHE:
+            elif router.definitions.are_changed_by(route):
                 raise ClientError(f"ERR {route.name.replace('|', ' ')} cannot be part of a transaction with keys yet")
 
     def _add(self, route: Route, argv: list[bytes], database: int) -> None:
