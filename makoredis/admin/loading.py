@@ -40,7 +40,7 @@ class Loading:
     def __init__(self, config: Config) -> None:
         self.web: Web | None = None
         self._config = config
-        self._progress = "opening the data directory"
+        self._progress = "reading the data directory"
         self._started = int(time.time())
         self._listeners: dict[socket.socket, bool] = {}
         """With whether clients speak TLS there."""
