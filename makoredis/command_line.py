@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from makoredis.admin import examples, follow, rdb_tool
+from makoredis.admin import examples, first_start, follow, rdb_tool
 from makoredis.admin.check_config import describe
 from makoredis.admin.container import volume_or
 from makoredis.admin.data_path import directory_in_use, expanded
@@ -131,7 +131,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
             raise ConfigError(f"--{lines[0][0].decode()} is for one node; add --node NAME, or set it in {path}")
     for line in lines:
         redis_conf.take(line, "command line")
-    options.users, options.renamed = redis_conf.users, redis_conf.renamed
+    options.redis_conf = redis_conf
     for name, value in redis_conf.parameters.items():
         if name not in OWN_KEYS:
             file.parameters[name] = value
@@ -215,7 +215,10 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     except (BadValue, BadTls) as error:
         raise ConfigError(f"{file.path}: parameters: {error}") from None
     config.file = options.config
-    config.users, config.renamed = options.users, options.renamed
+    config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed
+    config.stated = [*file.parameters, *options.redis_conf.passed_over]
+    if file.path is None:
+        first_start.take_place_of_redis(config, options.redis_conf)
     return config
 
 
@@ -377,6 +380,7 @@ def _start(
     listeners = _listen(config, loading)
     try:
         with loading:
+            first_start.load_redis_files(config, settings, loading.report)
             memory = MemoryMeter()
             node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings)
             server = Server(config, node, memory)

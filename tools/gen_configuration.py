@@ -66,6 +66,11 @@ MEANINGS = {
     "acl-pubsub-default": "Which channels a new user may use.",
     "aclfile": "File of users, read at start, and by `ACL LOAD` and `ACL SAVE`.",
     "acllog-max-len": "Entries that `ACL LOG` keeps.",
+    "aof-load-truncated": "Whether the first start accepts an append-only file whose last command is cut off.",
+    "appenddirname": "Where the first start looks for Redis's append-only files. They are never written.",
+    "appendfilename": "Their name.",
+    "appendfsync": "`always` makes the durability `sync`; another value returns to the configured one. One node only.",
+    "appendonly": "Whether the first start prefers the append-only file to the dump. The log cannot be switched later.",
     "bf-error-rate": "How often a Bloom filter errs that was not created by `BF.RESERVE`.",
     "bf-expansion-factor": "How many times larger its next sub-filter is when it is full; 0 = it does not grow.",
     "bf-initial-size": "For how many items it is made.",
@@ -83,7 +88,8 @@ MEANINGS = {
     "cluster-announce-tls-port": "Likewise for `announce_tls_port`.",
     "daemonize": "The server goes on in the background once it is ready. Not where systemd has started it.",
     "databases": "How many databases `SELECT` knows.",
-    "dir": "The data directory; the file says it as the node's `dir`.",
+    "dbfilename": "The RDB file that a server with a redis.conf loads at its first start, and writes when it saves.",
+    "dir": "The data directory, a node's `dir` in the file; in a redis.conf, the directory of Redis's files. Fixed.",
     "durability": "makoredis's own: `sync`, `interval` or `memory`; a key of the file's, as above.",
     "enable-debug-command": "Who may use `DEBUG`.",
     "enable-module-command": "Who may use `MODULE` (there are no modules to load).",
@@ -113,6 +119,7 @@ MEANINGS = {
     "replica-announce-ip": "The same as `cluster-announce-ip`, which goes first.",
     "replica-announce-port": "The same as `cluster-announce-port`, which goes first.",
     "requirepass": "Password of the default user.",
+    "save": "Save points: `BGSAVE` after so many seconds and writes. With a redis.conf the default is Redis's.",
     "set-max-intset-entries": _ENCODING,
     "set-max-listpack-entries": _ENCODING,
     "set-max-listpack-value": _ENCODING,
@@ -164,7 +171,6 @@ MEANINGS = {
 ONLY_SHOWN = {
     "hz": "INFO shows it",
     "repl-backlog-size": "INFO shows it",
-    "save": "checkpoints follow the size of the log (`checkpoint_log_bytes`)",
 }
 """Parameters that the code looks at without doing what Redis does with them, each with what is the case instead."""
 
@@ -210,9 +216,9 @@ parameters](#rediss-parameters) there are `include`, `user` and `rename-command`
 * `save ""` without an append-only file is `memory`;
 * anything else is `sync`: nothing acknowledged is lost.
 
-`replicaof`, `cluster-enabled` and `loadmodule` are refused, each with what there is in its place. The data is in
-`makoredis-data` below `dir`, and it is not Redis's: `makoredis import dump.rdb` takes that over, and
-`makoredis follow HOST:PORT` [that of a running Redis](operations.md#taking-over-a-running-redis).
+`replicaof`, `cluster-enabled` and `loadmodule` (but for Redis 8's own modules) are refused. The data is in
+`makoredis-data` below `dir`. The first start [loads Redis's files](moving-from-redis.md) from `dir`. Directives of
+other versions of Redis and of Valkey are accepted, and the log names those that have no effect.
 """
 
 PARAMETERS_HEAD = """\

@@ -5,6 +5,7 @@ time, consumers without pending entries, delivery counts and times, and the cach
 """
 
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -83,13 +84,20 @@ def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Call
             raise Refused(error_text(reply))
     if not isinstance(payload, bytes) or not isinstance(deadline_ms, int):
         return "missing"
-    value = restore(payload)
-    if _content(value) != _content(entry.value):
+    now_ms = time.time_ns() // 1_000_000
+    value, original = (_without_expired_fields(each, now_ms) for each in (restore(payload), entry.value))
+    if _content(value) != _content(original):
         return "another value"
     if compared(max(0, deadline_ms)) != compared(entry.deadline_ms):
         return "another deadline"
-    ours, theirs = ({field: compared(at) for field, at in field_deadlines(v).items()} for v in (value, entry.value))
+    ours, theirs = ({field: compared(at) for field, at in field_deadlines(v).items()} for v in (value, original))
     return "" if ours == theirs else "other deadlines of fields"
+
+
+def _without_expired_fields(value: Value, now_ms: int) -> Value:
+    """Valkey's COPY leaves those out without sending HDEL. Here they go when the deadlines are released."""
+    expired = [field for field, at in field_deadlines(value).items() if released(at) <= now_ms]
+    return value.without(expired) if expired and isinstance(value, Hash) else value
 
 
 def _content(value: Value) -> tuple[str, object]:

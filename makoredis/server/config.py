@@ -1,10 +1,12 @@
 """What the parameters with a meaning here do when they are set."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from makoredis.base import console
 from makoredis.base.console import Console
 from makoredis.base.tls import BadTls, Tls, TlsSettings
 from makoredis.commands.time_series.options import POLICIES, parse_compactions
@@ -12,7 +14,8 @@ from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
 from makoredis.server.admission import room_for_clients
 from makoredis.server.listeners import Places
-from makoredis.server.parameters import PARAMETERS, BadValue, ParameterTable, memory_bytes
+from makoredis.server.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
+from makoredis.server.persistence import Persistence
 from resp.parser import RequestLimits
 
 if TYPE_CHECKING:
@@ -35,6 +38,13 @@ class Config:
     def __init__(self, table: ParameterTable | None = None) -> None:
         self.table = ParameterTable() if table is None else table
         self.data = DataConfig()
+        self.directory = self.table["dir"]
+        """The data directory."""
+        self.redis_directory: Path | None = None
+        """Where `dump.rdb` is, if the server stands in for a Redis (`admin.first_start`). `dir` shows this one then."""
+        self.stated: list[str] = []
+        """The names of the parameters and directives that the configuration gives."""
+        self._named_unused: set[str] = set()
         self.file: str | None = None
         """The file that CONFIG REWRITE writes; None without one."""
         self.users: list[list[bytes]] = []
@@ -58,7 +68,6 @@ class Config:
         port, tls_port = table.integer("port"), table.integer("tls-port")
         hosts = table["bind"].split() if port or tls_port or not table["unixsocket"] else []
         self.places = Places(hosts, port, tls_port)
-        self.directory = table["dir"]
         self.durability = table["durability"]
         self.databases = table.integer("databases")
         self.maxclients = table.integer("maxclients")
@@ -136,14 +145,24 @@ class Config:
         table.hooks["maxclients"] = _make_room
         table.hooks["loglevel"] = set_log_level
         table.hooks["masterauth"] = lambda value: server.node.set_secret(value.encode("utf-8", "surrogateescape"))
-        table.hooks["save"] = _save_points
         table.hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
         table.hooks["latency-tracking-info-percentiles"] = _percentiles
         table.hooks["slowlog-max-len"] = lambda value: server.slowlog_resize(int(value))
+        Persistence(server).attach()
+        self._name_unused(self.stated)
+
+    def _name_unused(self, names: Iterable[str]) -> None:
+        """Logs which of them have no effect, each once in the life of the process."""
+        canonical = {ALIASES.get(name.lower(), name.lower()) for name in names} - self._named_unused
+        unused = sorted(name for name in canonical if name not in PARAMETERS or PARAMETERS[name].is_unused)
+        self._named_unused.update(unused)
+        if unused:
+            console.log("warning", f"without effect in makoredis: {', '.join(unused)}")
 
     def set_many(self, pairs: list[tuple[str, str]]) -> None:
         """CONFIG SET. Raises: ClientError."""
         self.table.set_many(pairs)
+        self._name_unused(name for name, _ in pairs)
         self._refresh()
         self.on_change()
 
@@ -259,13 +278,6 @@ def format_notify(mask: int) -> str:
     else:
         text = "".join(letter for letter in "g$lshzxetd" if mask & events.LETTERS[letter])
     return text + "".join(letter for letter in "KEmn" if mask & events.LETTERS[letter])
-
-
-def _save_points(value: str) -> str:
-    words = value.split()
-    if len(words) % 2 or any(not word.isdigit() for word in words) or any(int(word) < 1 for word in words[::2]):
-        raise BadValue("Invalid save parameters")
-    return " ".join(words)
 
 
 def _percentiles(value: str) -> str:

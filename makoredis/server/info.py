@@ -209,6 +209,7 @@ def _persistence(server: "Server") -> Lines:
         "disk_writes": node.disk.write_count,
         "disk_last_write_usec": int(node.disk.last_write_seconds * 1_000_000),
         "disk_free_bytes": node.store.space.free_bytes(),
+        **server.saves.info(),
     }
 
 

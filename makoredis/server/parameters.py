@@ -1,7 +1,8 @@
 """The parameters of CONFIG GET and CONFIG SET: all that Redis 7.2 shows, and makoredis's own.
 
 `parameters.json` says of each its kind, default and limits. A parameter that means something here has a hook in
-`makoredis.server.config`; any other is checked, stored and echoed, because clients and tools set it and look at it.
+`makoredis.server.config`; any other is checked, stored and echoed, because clients and tools set it and look at it,
+and the log names it as having no effect.
 """
 
 import json
@@ -39,6 +40,8 @@ class Parameter:
     got) or protected (only with enable-protected-configs)."""
     is_hidden: bool
     """Not shown for a pattern, only when its name is said: what programs that set back all they got don't expect."""
+    is_unused: bool
+    """Setting it has no effect."""
 
     def normalise(self, value: str) -> str:
         """The value as CONFIG GET shows it.
@@ -142,6 +145,20 @@ def _compactions(parameter: Parameter, value: str) -> str:
     return value
 
 
+def _file_name(parameter: Parameter, value: str) -> str:
+    if "/" in value or value in ("", ".", ".."):
+        raise BadValue(f"{parameter.name} can't be a path, just a filename")
+    return value
+
+
+def _save_points(parameter: Parameter, value: str) -> str:
+    words = value.split()
+    are_numbers = all(word.isascii() and word.isdigit() for word in words)
+    if len(words) % 2 or not are_numbers or any(int(word) < 1 for word in words[::2]):
+        raise BadValue("Invalid save parameters")
+    return " ".join(words)
+
+
 def _text(parameter: Parameter, value: str) -> str:
     return value
 
@@ -158,6 +175,8 @@ _NORMALISE: dict[str, Callable[[Parameter, str], str]] = {
     "shutdown_flags": _shutdown_flags,
     "amount": _amount,
     "compactions": _compactions,
+    "file_name": _file_name,
+    "save_points": _save_points,
     "text": _text,
 }
 
@@ -187,6 +206,7 @@ def _load() -> tuple[dict[str, Parameter], dict[str, str]]:
             tuple(row.get("choices", ())),
             row.get("access", "mutable"),
             row.get("hidden", False),
+            row.get("unused", False),
         )
     return parameters, aliases
 

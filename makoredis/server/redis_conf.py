@@ -10,6 +10,7 @@ from makoredis.base.errors import printable
 from makoredis.base.files import replace_file
 from makoredis.base.yaml_text import as_utf8
 from makoredis.commands.table import TABLE
+from makoredis.server.directives import BUILT_IN_MODULES, MODULE_PREFIXES, PASSED_OVER, SYNONYMS
 from makoredis.server.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable
 from resp.inline import quote_word, split_words
 
@@ -21,11 +22,13 @@ _LISTS = (*_GATHERED, "bind", "latency-tracking-info-percentiles", "oom-score-ad
 """Several words, which Redis reads as several arguments."""
 _REFUSED = {
     "cluster-enabled": "conf/3shard.yml describes a cluster of makoredis",
-    "loadmodule": "there are no modules",
+    "loadmodule": "there are no modules, but for those of Redis 8, which are built in",
     "replicaof": "conf/3replica.yml describes replicas; makoredis follow HOST:PORT takes over a running Redis",
 }
 """Directives that nobody would want to be passed over, with what there is in their place."""
-_DIRECTIVES = {*PARAMETERS, *ALIASES, *_REFUSED, "include", "rename-command", "user"} - {*OWN_KEYS, "http-port"}
+_NAMES = {**ALIASES, **SYNONYMS}
+_DIRECTIVES = {*PARAMETERS, *_NAMES, *PASSED_OVER, *_REFUSED, "include", "rename-command", "user"}
+_DIRECTIVES -= {*OWN_KEYS, "http-port"}
 """What the command line takes as Redis's does. The others are options of makoredis."""
 _PLAIN = re.compile(rb"[\w.:/@%+-]+")
 """What needs no quotes."""
@@ -45,9 +48,13 @@ class RedisConf:
         """For each line that begins with `user`: the name, and the rules."""
         self.renamed: dict[str, str] = {}
         """Commands that get another name, or none (empty), in capitals."""
+        self.passed_over: list[str] = []
+        """Directives that are no parameters here, and have no effect."""
+        self.has_file = False
 
     def read(self, name: str) -> None:
         """A file, or standard input (`-`). Raises: ConfigError."""
+        self.has_file = True
         try:
             text = sys.stdin.buffer.read() if name == STDIN else Path(name).read_bytes()
         except OSError as error:
@@ -66,7 +73,7 @@ class RedisConf:
             place: where it stands, for errors.
         """
         said, values = printable(words[0]).lower(), words[1:]
-        name, value = ALIASES.get(said, said), b" ".join(values).decode("utf-8", "surrogateescape")
+        name, value = _NAMES.get(said, said), b" ".join(values).decode("utf-8", "surrogateescape")
         if name == "include" and values:
             for path in sorted(glob(value)) or [value]:
                 self.read(path)
@@ -74,6 +81,8 @@ class RedisConf:
             self.users.append(values)
         elif name == "rename-command" and len(values) == 2:
             self._rename(*(printable(word).upper() for word in values), place=place)
+        elif values and _is_passed_over(name, values):
+            self.passed_over.append(name)
         elif name in _REFUSED and value != "no":
             raise ConfigError(f"{place}: {said} is not supported: {_REFUSED[name]}")
         elif name.endswith(":"):
@@ -105,6 +114,12 @@ class RedisConf:
         return "memory" if said.get("save") == "" else None
 
 
+def _is_passed_over(name: str, values: list[bytes]) -> bool:
+    if name == "loadmodule":
+        return Path(printable(values[0])).name in BUILT_IN_MODULES
+    return name in PASSED_OVER or (name.startswith(MODULE_PREFIXES) and name not in PARAMETERS)
+
+
 def rewrite(name: str, table: ParameterTable, users: list[bytes]) -> None:
     """CONFIG REWRITE: what has changed takes the place of what stands there, or comes to the end. Comments stay.
 
@@ -115,7 +130,7 @@ def rewrite(name: str, table: ParameterTable, users: list[bytes]) -> None:
     there = RedisConf()
     there.read(name)
     changed = {
-        each: _line(each, table[each])
+        each: directive_line(each, table[each])
         for each, parameter in PARAMETERS.items()
         if parameter.access in ("mutable", "protected")
         and each != "dir"  # the file says what the data directory is in
@@ -144,10 +159,11 @@ def _directive(line: bytes) -> str:
     """The canonical name of what a line is about; empty for none."""
     words = _words(line)
     said = printable(words[0]).lower() if words else ""
-    return ALIASES.get(said, said)
+    return _NAMES.get(said, said)
 
 
-def _line(name: str, value: str) -> bytes:
+def directive_line(name: str, value: str) -> bytes:
+    """A parameter as a line of a file."""
     said = value.encode("utf-8", "surrogateescape")
     is_plain = _PLAIN.fullmatch(said) if name not in _LISTS else said
     return name.encode() + b" " + (said if is_plain else quote_word(said))

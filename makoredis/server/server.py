@@ -41,6 +41,7 @@ from makoredis.server.reactor import Reactor
 from makoredis.server.redaction import redacted
 from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route, Routes
+from makoredis.server.saves import Saves
 from makoredis.server.scripting import NO_REPLICAS, OUT_OF_MEMORY, Scripting
 from makoredis.server.series import SeriesRunner
 from makoredis.server.session import Session
@@ -53,7 +54,7 @@ from makoredis.server.timer import Timer
 from makoredis.server.tracking import TrackingTable
 from makoredis.server.waits import Waits
 from makoredis.server.watches import WatchTable
-from resp.replies import OK, Error
+from resp.replies import Error
 
 LATE_US = 10_000
 """Behind a request that took longer, the time of the turn is too old for others."""
@@ -107,6 +108,7 @@ class Server:
         self.indexing = Indexing(self)
         self.timer = Timer(self)
         self.checkpoint_waiters: list[Session] = []
+        self.saves = Saves(self)
         self.migrations = 0
         """Under way."""
         self.copies = FullCopies()
@@ -448,21 +450,22 @@ class Server:
 
         One that is under way already may not hold all of it, so another follows.
         """
-        self.node.keepers.request()
+        self.saves.request()
         self.checkpoint_waiters.append(session)
         session.blocked = self.checkpoint_waiters
         session.refresh_special()
 
     def answer_saves(self) -> None:
         """Lets those go on who wait for a checkpoint that is on the disk now."""
-        if self.checkpoint_waiters and not self.node.keepers.is_busy():
+        self.saves.tick()
+        if self.checkpoint_waiters and not self.saves.is_busy():
             waiters = self.checkpoint_waiters[:]
             self.checkpoint_waiters.clear()
             for session in waiters:
                 if session.closed_reason is None:
                     session.blocked = None
                     session.refresh_special()
-                    self.dispatcher.answer_late(session, OK)
+                    self.dispatcher.answer_late(session, self.saves.outcome())
                     self.reactor.resume(session)
 
     def request_stop(self, *, saves: bool) -> None:
@@ -495,4 +498,5 @@ class Server:
         self.listeners.close_unix()
         self.reactor.close_all()
         self.node.close(saves=self.saves_at_stop)
+        self.saves.close()
         self.reactor.epoll.close()  # the node's connections to its peers are in it until then

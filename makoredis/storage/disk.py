@@ -89,6 +89,7 @@ class _Command(Enum):
     RECOVER = "recover"
     SYNC = "sync"
     """The loop has written something that is to be synced within the interval."""
+    SYNC_NOW = "sync now"
     CLOSE = "close"
 
 
@@ -208,6 +209,11 @@ class DiskThread(Generic[T]):
         completed = self._completed  # to which the thread appends
         return [completed.popleft() for _ in range(len(completed))]
 
+    def set_durability(self, durability: Durability) -> None:
+        """For the writes from now on. What `interval` has left unsynced is synced at once."""
+        self._is_synced = durability is not Durability.INTERVAL
+        self._queue.put(_Command.SYNC_NOW)
+
     def recover(self) -> None:
         """Asks for an attempt to leave FULL: gives up the ballast, opens the store anew, writes what was kept.
 
@@ -259,7 +265,7 @@ class DiskThread(Generic[T]):
                 self._recover()
             if self.state is DiskState.RUNNING:
                 self._write_all()
-                self._sync_if_due(now=command is _Command.CLOSE)
+                self._sync_if_due(now=command in (_Command.CLOSE, _Command.SYNC_NOW))
         except DiskFull as error:
             self.failure = error
             self.state = DiskState.FULL

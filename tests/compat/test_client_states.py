@@ -141,8 +141,8 @@ def test_refusals(makoredis_server: ServerProcess, request_line: str, text: str)
         client.execute_command(*request_line.split())
 
 
-def test_replicaof_no_one_is_what_it_is_already(makoredis_server: ServerProcess) -> None:
-    with makoredis_server.client() as client:
+def test_replicaof_no_one_is_what_it_is_already(new_server: ServerFactory) -> None:
+    with new_server().start().client() as client:
         assert client.execute_command("REPLICAOF", "NO", "ONE") in (True, b"OK")
 
 

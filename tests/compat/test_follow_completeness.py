@@ -56,6 +56,7 @@ def test_renewed_deadlines_lose_nothing(makoredis_server: ServerProcess, client:
         renew("second", 600_000)
         wait_for(lambda: time.time() * 1000 > first_deadline, "the first deadline has passed")
         process.send_signal(signal.SIGCONT)
+        real.client_pause(600_000, all=False)
         status, text = stop(process, log)
         assert status == 0, text
         for key in keys:

@@ -36,7 +36,7 @@ def time_(server: "Server", session: Session) -> Reply:
 
 @session_command("LASTSAVE", "Returns the Unix timestamp of the last successful save to disk.")
 def lastsave(server: "Server", session: Session) -> Reply:
-    return int(server.node.keepers.finished_at() or server.started)
+    return server.saves.last_save()
 
 
 @session_command("SAVE", "Synchronously saves the database(s) to disk.")
@@ -51,7 +51,7 @@ def bgsave(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"SCHEDULE"):
         raise SYNTAX_ERROR
     _refuse_if_full(server)
-    server.node.keepers.request()
+    server.saves.request()
     return Simple(b"Background saving started")
 
 
@@ -77,6 +77,8 @@ def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
         raise ClientError("ERR No shutdown in progress.")
     if b"SAVE" in words and b"NOSAVE" in words:
         raise SYNTAX_ERROR
+    if b"SAVE" in words:
+        server.saves.request()
     server.request_stop(saves=b"NOSAVE" not in words)
     return NO_REPLY
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.full_copy import COPIES_MAX, FullCopies, FullCopy
+from makoredis.server.info_cluster import is_slave
 from makoredis.server.migration import Bell
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.session import Session
@@ -66,6 +67,8 @@ def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, 
 @session_command("REPLICAOF", "Configures a server as replica of another, or promotes it to a master.")
 def replicaof(server: "Server", session: Session, host: bytes, port: bytes) -> Reply:
     if (host.lower(), port.lower()) == (b"no", b"one"):
+        if is_slave(server):
+            raise ClientError("ERR REPLICAOF NO ONE does not promote a follower: the replicas elect their leader")
         return OK
     raise ClientError(f"ERR REPLICAOF is not supported: {_HOW}")
 
@@ -98,7 +101,7 @@ def sync(server: "Server", session: Session) -> Reply:
     copy = FullCopy(
         session,
         theirs,
-        server.config.table.values["dir"],
+        server.config.directory,
         server.config.table.values["redis-version"].encode(),
         session.id in copies.functions_only,
         bell.ring,

@@ -1,0 +1,248 @@
+"""Started from a redis.conf, makoredis loads the files of a real redis-server, and writes the dump that it names."""
+
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from threading import Event, Thread
+
+import pytest
+import redis
+
+from makoredis.admin.first_start import take_place_of_redis
+from makoredis.data.rdb.file import Entry, read_file
+from makoredis.server.config import Config
+from makoredis.server.redis_conf import RedisConf
+from resp.encode import encode_command
+from tests.cluster.processes import wait_for
+from tests.compat.test_follow_completeness import LATE, VALKEY
+from tests.compat.test_rdb_tool import LIBRARY, SEARCH, real_server
+from tests.conftest import ServerFactory
+from tests.forked_process import start_forked
+from tests.server_process import ServerProcess
+
+
+class InPlaceOfRedis(ServerProcess):
+    """`makoredis redis.conf`, whose `dir` is the folder."""
+
+    def start(self, *, wait: bool = True) -> ServerProcess:
+        self._starts += 1
+        self._process = start_forked([*self.arguments, "--port", "0"], self.log_path)
+        if wait:
+            self.wait_until_ready()
+        return self
+
+
+Configured = Callable[..., ServerProcess]
+
+
+@pytest.fixture
+def configured(tmp_path: Path) -> Iterator[Configured]:
+    """Makes servers from lines of a redis.conf, or from other arguments. Not started yet."""
+    servers: list[ServerProcess] = []
+
+    def make(*lines: str, arguments: tuple[str, ...] = ()) -> ServerProcess:
+        (tmp_path / "redis.conf").write_text("\n".join([f"dir {tmp_path}", *lines]))
+        servers.append(InPlaceOfRedis(tmp_path, arguments=arguments or [str(tmp_path / "redis.conf")]))
+        return servers[-1]
+
+    yield make
+    for server in servers:
+        server.kill()
+
+
+def commands(*lines: str) -> bytes:
+    return b"".join(encode_command(line.encode().split()) for line in lines)
+
+
+def strings_in(path: Path) -> dict[bytes, object]:
+    with path.open("rb") as file:
+        return {item.key: item.value for item in read_file(file) if isinstance(item, Entry)}
+
+
+def saved(client: redis.Redis) -> None:
+    client.bgsave()
+    wait_for(lambda: not client.info("persistence")["rdb_bgsave_in_progress"], "the dump is written")
+
+
+def test_a_dump_goes_there_and_back(configured: Configured, tmp_path: Path) -> None:
+    with real_server(tmp_path) as real:
+        real.pipeline().set("text", 1, pxat=LATE).rpush("list", 1, 2).select(3).sadd("set", 1).select(0).execute()
+        real.function_load(LIBRARY)
+        real.save()
+    server = configured("maxmemory 1", 'rename-command RESTORE ""', "list-max-ziplist-entries 512", "hz 20").start()
+    assert f"loaded 3 keys from {tmp_path}/dump.rdb" in server.output
+    client = server.client()
+    assert client.config_get("dir", "save") == {"dir": str(tmp_path), "save": "3600 1 300 100 60 10000"}
+    client.config_set("maxmemory", 0, "hz", 30, "activedefrag", "no")
+    client.config_set("activedefrag", "no")
+    named = [line.partition("without effect in makoredis: ")[2] for line in server.read_output().splitlines()]
+    assert list(filter(None, named)) == ["hz, list-max-ziplist-entries", "activedefrag"]
+    client.pipeline().delete("list").set("new", 2).execute()
+    saved(client)
+    assert client.info("persistence")["rdb_changes_since_last_save"] == 0
+    assert set(strings_in(tmp_path / "dump.rdb")) == {b"text", b"set", b"new"}
+    client.set("last", 3)
+    server.kill()
+    client = server.start().client()
+    assert "loaded" not in server.output and client.get("last") == b"3"
+    assert server.stop() == 0
+    assert [path.name for path in tmp_path.glob("*.rdb*")] == ["dump.rdb"]
+    with real_server(tmp_path) as real:
+        assert real.mget("text", "new", "last") == [b"1", b"2", b"3"] and real.pexpiretime("text") == LATE
+        assert real.fcall("hello", 0) == b"hello" and real.info("keyspace")["db3"]["keys"] == 1
+
+
+def test_an_append_only_directory_is_loaded(configured: Configured, tmp_path: Path) -> None:
+    with real_server(tmp_path, appendonly="yes", appendfsync="always", aof_timestamp_enabled="yes") as real:
+        real.set("stale", 1)
+        real.save()
+        real.pipeline().delete("stale").set("base", 1).select(3).set("other", 1).select(0).execute()
+        real.bgrewriteaof()
+        wait_for(lambda: not (tmp_path / "appendonlydir" / "appendonly.aof.1.base.rdb").exists(), "it is rewritten")
+        real.pipeline().hset("renewed", "f", 1).pexpire("renewed", 300).set("expired", 1, px=300).execute()
+        passed = time.time() + 0.3
+        real.pipeline().hset("renewed", "f", 1).pexpireat("renewed", LATE).incr("base").execute()
+    wait_for(lambda: time.time() > passed, "the first deadline has passed")
+    with next((tmp_path / "appendonlydir").glob("*.incr.aof")).open("ab") as file:
+        file.write(commands("MULTI", "SET unfinished 1") + b"*1\r\n$4\r\nEX")
+    stale = (tmp_path / "dump.rdb").read_bytes()
+    server = configured("appendonly yes").start()
+    assert "ends inside a command or transaction" in server.output
+    client = server.client()
+    assert sorted(client.keys()) == [b"base", b"renewed"] and server.client(db=3).get("other") == b"1"
+    assert (client.get("base"), client.hgetall("renewed"), client.pexpiretime("renewed")) == (b"2", {b"f": b"1"}, LATE)
+    client.save()
+    assert [path.read_bytes() for path in tmp_path.glob("dump.rdb.not-loaded-*")] == [stale]
+    assert b"base" in strings_in(tmp_path / "dump.rdb")
+
+
+def test_a_load_that_is_killed_begins_again(configured: Configured, tmp_path: Path) -> None:
+    """The file is one of Redis 6: a preamble, then commands. `--dir` is Redis's directory."""
+    writes = commands("PEXPIREAT text 1000", "PERSIST text", "bump count") + commands("INCR count") * 5000
+    (tmp_path / "appendonly.aof").write_bytes(VALKEY.read_bytes() + writes)
+    server = configured(arguments=("--dir", str(tmp_path), "--rename-command", "INCR", "bump")).start(wait=False)
+    address = tmp_path / "makoredis-data" / "loading" / "address"
+    wait_for(lambda: address.read_text(), "the load is under way")
+    server.kill()
+    assert not (tmp_path / "makoredis-data" / "identity.json").exists()
+    client = server.start().client()
+    assert "loaded 7 keys and 5,003 later commands" in server.output
+    assert client.execute_command("bump", "count") == 5002 and client.pexpiretime("text") == -1
+    assert not address.parent.exists()
+
+
+@pytest.mark.parametrize(
+    ("names", "stands_in"),
+    [
+        ([], False),
+        (["dump.rdb"], True),
+        (["dump.rdb", "makoredis-data/identity.json"], False),
+        (["makoredis-data/identity.json", "makoredis-data/redis-files.json"], True),
+    ],
+)
+def test_without_a_configuration_the_first_start_decides(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, names: list[str], stands_in: bool
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("makoredis-data").mkdir()
+    for name in names:
+        Path(name).touch()
+    config = Config()
+    take_place_of_redis(config, RedisConf())
+    assert (config.redis_directory, config.directory) == (tmp_path if stands_in else None, "./makoredis-data")
+
+
+MANIFEST = "appendonlydir/appendonly.aof.manifest"
+
+
+@pytest.mark.parametrize(
+    ("files", "reason"),
+    [
+        ({"dump.rdb": VALKEY.read_bytes()[:-20]}, "it ends too early"),
+        ({"appendonly.aof": commands("SET a 1", "GRAPH.QUERY g x")}, "GRAPH.QUERY, which Redis has executed, fails"),
+        ({"appendonly.aof": commands("SET a 1")[:-3]}, "ends inside a command"),
+        ({"appendonlydir/appendonly.aof.1.incr.aof": b""}, "no appendonly.aof.manifest"),
+        ({MANIFEST: b"file gone.aof seq 1 type i\n"}, "No such file"),
+        ({MANIFEST: b"file ../redis.conf seq 1 type i\n"}, "line 1 does not name a file"),
+    ],
+)
+def test_what_cannot_be_loaded_stops_the_start(
+    configured: Configured, tmp_path: Path, files: dict[str, bytes], reason: str
+) -> None:
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_bytes(content)
+    output = configured("aof-load-truncated no").start_refused()
+    assert "cannot load" in output and reason in output and "Traceback" not in output
+    assert not (tmp_path / "makoredis-data" / "identity.json").exists()
+    assert {name: (tmp_path / name).read_bytes() for name in files} == files
+
+
+def test_a_dump_that_came_later_is_reported_and_kept(configured: Configured, tmp_path: Path) -> None:
+    server = configured("save 1 1").start()
+    server.kill()
+    shutil.copy(SEARCH, tmp_path / "dump.rdb")
+    client = server.start().client()
+    assert f"not loaded, because this is not the first start: {tmp_path}/dump.rdb" in server.output
+    client.execute_command("FT.CREATE", "index", "SCHEMA", "title", "TEXT")
+    client.pipeline().hset("hash", "title", "v").hpexpireat("hash", LATE, "title").execute()
+    wait_for(lambda: b"hash" in strings_in(tmp_path / "dump.rdb"), "the save point is reached")
+    assert [path.read_bytes() for path in tmp_path.glob("dump.rdb.not-loaded-*")] == [SEARCH.read_bytes()]
+    server.kill()
+    shutil.rmtree(tmp_path / "makoredis-data")
+    client = server.start().client(protocol=2)
+    assert client.hpexpiretime("hash", "title") == [LATE] and client.execute_command("FT._LIST") == [b"index"]
+
+
+def test_a_dump_is_of_one_moment_or_fails(configured: Configured, tmp_path: Path) -> None:
+    server = configured('save ""').start()
+    client, is_over = server.client(), Event()
+    client.mset({f"account:{number}": 0 for number in range(3000)})
+
+    def transfer() -> None:
+        other, number = server.client(), 0
+        while not is_over.is_set():
+            number += 1
+            other.pipeline().incr(f"account:{number % 3000}").decr(f"account:{number * 7 % 3000}").execute()
+
+    thread = Thread(target=transfer)
+    thread.start()
+    try:
+        wait_for(lambda: client.get("account:1") != b"0", "transfers are under way")
+        client.save()
+    finally:
+        is_over.set()
+        thread.join()
+    balances = [int(value) for value in strings_in(tmp_path / "dump.rdb").values()]
+    assert len(balances) == 3000 and any(balances) and sum(balances) == 0
+    before, in_the_way = (tmp_path / "dump.rdb").read_bytes(), tmp_path / f"temp-{server.pid}.rdb"
+    os.mkdir(in_the_way)
+    with pytest.raises(redis.ResponseError, match=r"dump\.rdb cannot be written"):
+        client.save()
+    assert client.info("persistence")["rdb_last_bgsave_status"] == "err"
+    assert (tmp_path / "dump.rdb").read_bytes() == before
+    with pytest.raises(redis.ResponseError, match="started without a log"):
+        client.config_set("appendonly", "yes")
+
+
+def test_appendfsync_changes_the_durability(configured: Configured) -> None:
+    client = configured("appendonly yes", "enable-protected-configs yes").start().client()
+    for value, durability in (("everysec", "interval"), ("always", "sync"), ("everysec", "interval")):
+        client.config_set("appendfsync", value)
+        client.set("key", value)
+        assert client.info("persistence")["durability"] == client.config_get("durability")["durability"] == durability
+    with pytest.raises(redis.ResponseError, match="only change at start"):
+        client.config_set("dir", "elsewhere")
+
+
+def test_save_points_keep_a_server_without_a_log(new_server: ServerFactory) -> None:
+    server = new_server(durability="memory").start()
+    client = server.client()
+    client.set("key", 1)
+    client.config_set("save", "1 1")
+    wait_for(lambda: not client.info("persistence")["rdb_changes_since_last_save"], "the save point is reached")
+    wait_for(lambda: not client.info("persistence")["rdb_bgsave_in_progress"], "the checkpoint is written")
+    server.kill()
+    assert server.start().client().get("key") == b"1"
