@@ -1,8 +1,11 @@
 """Pipelines of plain commands for several shards: those of many clients share one two-phase commit.
 
 Each shard runs its commands in the same order of clients, so the transaction equals the pipelines one after the other.
-Only requests for the same set of shards go together, so that none waits for a shard that it does not need. While one
-group of writes is in flight the next one collects, since the two would often want the same keys.
+Requests wait in *lanes*, and each lane of writes has one group in flight, since two would often want the same keys:
+
+* Only requests for the same set of shards share a lane, so that none waits for a shard that it does not need.
+* A group first tries its locks. Requests that name a key which was locked lately have a lane of their own, whose groups
+  queue for their locks. So a hot key changes hands once per group, and holds up only the clients that want it.
 """
 
 from collections.abc import Iterator, Mapping
@@ -29,23 +32,22 @@ GROUP_COMMANDS_MAX = 1024
 """Of one transaction; more clients go into the next one."""
 GROUP_BYTES_MAX = 2 * 1024 * 1024
 """The same for their arguments."""
-QUEUE_SECONDS_MAX = 0.05
+QUEUE_SECONDS_MAX = 0.25
 """Writes wait this long for the group before them."""
-TENTATIVE_MAX = 3
-"""A group drops the clients that meet locks this often; then it waits for its locks."""
+CONTENDED_SECONDS = 1.0
+"""The keys that were locked are forgotten this often."""
 
-_Kind = tuple[frozenset[int], int, bool]
-"""What the requests of a group have in common: shards, protocol, and whether they write."""
+_Lane = tuple[frozenset[int], int, bool, bool]
+"""Shards, protocol, whether the requests write, and whether they queue for locks."""
 
 
 class Group:
     """The requests of one transaction."""
 
-    def __init__(self, kind: _Kind, members: list[Outstanding], declined: int) -> None:
-        self.kind = kind
+    def __init__(self, lane: _Lane, members: list[Outstanding], began: float) -> None:
+        self.lane = lane
         self.members = members
-        self.declined = declined
-        """How often these requests have met locks."""
+        self.began = began
         self.awaited: set[Name] = set()
         """See `Ran.awaited`."""
 
@@ -57,74 +59,77 @@ class MultiShard:
         self.server = server
         self.shards = shards
         self.requests = requests
-        self._queued: dict[_Kind, list[Outstanding]] = {}
-        self._writing: dict[_Kind, tuple[Group, float]] = {}
-        """The latest group of writes in flight, and when it began."""
+        self._queued: dict[_Lane, list[Outstanding]] = {}
+        self._writing: dict[_Lane, Group] = {}
+        """The latest group of writes in flight."""
+        self._contended: set[tuple[int, bytes | None]] = set()
+        self._contended_until = 0.0
 
     def add(self, members: list[Outstanding]) -> None:
         """Takes a turn's requests."""
+        if self._contended and self.server.node.now() > self._contended_until:
+            self._contended.clear()
         for outstanding in members:
-            request = outstanding.own_request()
-            kind = (frozenset(request.shards or ()), request.protocol, request.is_write)
-            self._queued.setdefault(kind, []).append(outstanding)
+            self._queue(outstanding, must_wait=False)
         self.begin_due()
+
+    def _queue(self, outstanding: Outstanding, *, must_wait: bool) -> None:
+        request = outstanding.own_request()
+        must_wait = must_wait or not self._contended.isdisjoint(request.names)
+        lane = (frozenset(request.shards or ()), request.protocol, request.is_write, must_wait)
+        self._queued.setdefault(lane, []).append(outstanding)
 
     def begin_due(self) -> None:
         """Begins the groups that need not wait any longer."""
         now = self.server.node.now()
-        for kind, queued in list(self._queued.items()):
-            while queued and (kind not in self._writing or now - self._writing[kind][1] > QUEUE_SECONDS_MAX):
+        for lane, queued in list(self._queued.items()):
+            while queued and (lane not in self._writing or now - self._writing[lane].began > QUEUE_SECONDS_MAX):
                 count = _group_size(queued)
-                group = Group(kind, queued[:count], 0)
+                members = [each for each in queued[:count] if each.session.closed_reason is None]
                 del queued[:count]
-                self._begin(group, is_ahead=True)
+                if members:
+                    self._begin(Group(lane, members, now))
             if not queued:
-                del self._queued[kind]
+                del self._queued[lane]
 
-    def _begin(self, group: Group, *, is_ahead: bool) -> None:
-        """
-        Args:
-            is_ahead: whether further writes of its kind wait for it.
-        """
-        group.members = [each for each in group.members if each.session.closed_reason is None]
-        if not group.members:
-            return
-        is_write = group.kind[2]
-        if is_write and is_ahead:
-            self._writing[group.kind] = (group, self.server.node.now())
+    def _begin(self, group: Group) -> None:
+        _, _, is_write, must_wait = group.lane
+        if is_write:
+            self._writing[group.lane] = group
         self.shards.coordinator.begin(
             SharedTicket(partial(self._finished, group)),
             _parts_of(group),
             is_read_only=not is_write,
             combine=partial(_check_waiters, group) if is_write else None,
-            is_tentative=len(group.members) > 1 and group.declined < TENTATIVE_MAX,
+            is_tentative=not must_wait,
+            is_ordered=must_wait,
         )
 
     def _finished(self, group: Group, result: Finished) -> None:
-        is_ahead = group.kind in self._writing and self._writing[group.kind][0] is group
-        if is_ahead:
-            del self._writing[group.kind]
+        if self._writing.get(group.lane) is group:
+            del self._writing[group.lane]
         if result.verdict is Verdict.DONE:
             self._answer(group, {shard: decode_ran(each) for shard, each in result.results.items()}, result.ts)
         elif result.verdict is Verdict.DECLINED:
-            self._divide(group, {(lock.db, lock.key) for lock in result.blocked}, is_ahead)
+            self._divide(group, {(lock.db, lock.key) for lock in result.blocked})
         else:
             for outstanding in group.members:
                 self.requests.settle(outstanding, result)
         self.begin_due()
 
-    def _divide(self, group: Group, locked: set[tuple[int, bytes | None]], is_ahead: bool) -> None:
+    def _divide(self, group: Group, locked: set[tuple[int, bytes | None]]) -> None:
         """Nothing was done. The requests that were in the way go on apart from the others."""
-        waiting: list[Outstanding] = []
-        free: list[Outstanding] = []
+        if locked and not self._contended:
+            self._contended_until = self.server.node.now() + CONTENDED_SECONDS
+        self._contended |= locked
+        is_explained = bool(group.awaited) or any(
+            not locked.isdisjoint(each.own_request().names) for each in group.members
+        )
         for outstanding in group.members:
-            names = outstanding.own_request().names
-            if not group.awaited.isdisjoint(names):
-                self.requests.resolve(outstanding, Result(b"", 0, [], Stop.SPLIT), 0)
+            if group.awaited.isdisjoint(outstanding.own_request().names):
+                self._queue(outstanding, must_wait=not is_explained)
             else:
-                (free if group.awaited or (locked and locked.isdisjoint(names)) else waiting).append(outstanding)
-        self._begin(Group(group.kind, free, group.declined + 1), is_ahead=is_ahead)
-        self._begin(Group(group.kind, waiting, TENTATIVE_MAX), is_ahead=False)
+                self.requests.resolve(outstanding, Result(b"", 0, [], Stop.SPLIT), 0)
 
     def _answer(self, group: Group, ran: Mapping[int, Ran], ts: int) -> None:
         """Only reads can be cut short: a request then ends before its first command without a reply."""
@@ -155,7 +160,7 @@ def _group_size(queued: list[Outstanding]) -> int:
 
 
 def _parts_of(group: Group) -> dict[int, Part]:
-    shards, protocol, is_write = group.kind
+    shards, protocol, is_write, _ = group.lane
     commands: dict[int, list[Command]] = {shard: [] for shard in sorted(shards)}
     names: dict[int, dict[Name, None]] = {shard: {} for shard in shards}
     written: set[int] = set()
