@@ -30,6 +30,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.server.config import Config
 from makoredis.server.reactor import Reactor
 from makoredis.server.server import Server
+from makoredis.storage.disk import Durability
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, load_hard_states, load_log
 from makoredis.txn.executor import Executor
@@ -246,6 +247,7 @@ class SimulatedNode(Node):
     def __init__(self, process: "Process", settings: NodeSettings) -> None:
         self.settings = settings
         self.is_replicated = True
+        self.durability = Durability.SYNC
         self.incarnation = process.rng.getrandbits(62)
         self.transport: Any = process.transport
         self.quiescence = Quiescence(settings.id, settings.max_staleness_seconds)
