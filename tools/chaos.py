@@ -1,4 +1,4 @@
-"""Real nodes, real faults: clients append, read and transfer while nodes are killed, stopped and cut off.
+"""Real nodes, real faults: clients write, read, subscribe and cache while nodes are killed, stopped and cut off.
 
     python -m tools.chaos [--seconds N] [--seed S] [--history FILE]      for N seconds, then checks everything
     python -m tools.chaos shards [--seconds N] [--seed S] [--history F]  the same with three shards (conf/3shard.yml)
@@ -20,6 +20,7 @@ from random import Random
 
 from tests.certificates import Authority
 from tests.cluster import shards_chaos
+from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts, write_history
 
@@ -109,7 +110,11 @@ def run(
     rng = Random(seed)
     if quiesce_ms:
         settings["quiesce_ms"] = quiesce_ms
-    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), proxied=True, **settings).start() as cluster:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Cluster(Path(folder), proxied=True, **settings).start() as cluster,
+        Listening(cluster, seed) as listening,
+    ):
         open_accounts(cluster)
         appenders = [Appender(node, rng.getrandbits(32)) for node in cluster.nodes for _ in range(2)]
         bankers = [Banker(node, rng.getrandbits(32)) for node in cluster.nodes]
@@ -119,9 +124,12 @@ def run(
         faults, count, end = Faults(cluster, rng), 0, time.monotonic() + seconds
         while time.monotonic() < end:
             time.sleep(rng.uniform(0.2, 2))
+            if time.monotonic() > end - seconds / 2:
+                listening.cover_keys()
             if quiesce_ms and rng.random() < 0.5:
                 for client in clients:
                     client.rests_until = time.monotonic() + quiesce_ms / 1000 + rng.uniform(0, 4)
+                listening.rests_until = clients[0].rests_until
                 time.sleep(quiesce_ms / 1000 + rng.uniform(0, 1))
             what = faults.one()
             count += 1
@@ -130,11 +138,12 @@ def run(
                 print(f"{time.strftime('%H:%M:%S')} {what}; {answers} answers", flush=True)
         for client in clients:
             client.stop()
+        heard = listening.check()
         if history is not None:
             write_history(history, appenders)
         operations = check_appends(cluster, appenders)
         answers = sum(client.done for client in clients)
-        return f"{count} faults, {operations} transactions, {answers} answers: all is well"
+        return f"{count} faults, {operations} transactions, {answers} answers, {heard}: all is well"
 
 
 def failover(count: int, quiesce_ms: int = 0, **settings: object) -> list[float]:

@@ -24,7 +24,6 @@ from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Entry, EntryKind, Role, SnapshotMetadata
 from makoredis.data.access import Access
-from makoredis.data.effects import FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op
@@ -147,6 +146,10 @@ class LogOwner:
         """Whether followers are not told yet what is chosen (`Raft.defer_commit`)."""
         self.is_overfull = False
         """Whether something was taken back since somebody looked, because it was more than one entry may have."""
+        self.has_skipped = False
+        """Whether a snapshot has replaced part of the log since somebody looked: that part is never announced."""
+        self.read_barrier: ReadState | None = None
+        """The last read index with a negative context, which is that of a `barrier`."""
         self._serves_from = Index(0)
         """Leader: nothing may run before everything up to here is applied."""
 
@@ -185,6 +188,9 @@ class LogOwner:
 
     def _carry_out(self, ready: Ready) -> None:
         """Messages that may leave at once, then the write with what depends on it, then snapshots."""
+        for state in ready.read_states:
+            if state.context < 0:
+                self.read_barrier = state
         if ready.messages:
             self.send(self.shard, list(ready.messages))
         if ready.must_sync:
@@ -246,8 +252,6 @@ class ShardHost(LogOwner):
         """The last of this leader's quorum rounds (`confirm`) that was answered."""
         self._rounds = 0
         self._confirmations: list[ReadState] = []
-        self.announcements: list[Announcement] = []
-        """What else is to be announced, beside what entries say."""
 
     def step(self, sender: NodeId, message: Message) -> None:
         self.serves_until = 0.0
@@ -320,7 +324,7 @@ class ShardHost(LogOwner):
 
     def perform(self) -> list[Announcement]:
         """Does everything that the core has ready. Returns what has become final and is to be announced."""
-        announcements, self.announcements = self.announcements, []
+        announcements: list[Announcement] = []
         core = self.core
         if not self.executor.is_replicated:
             if self.writes_directly:
@@ -446,9 +450,7 @@ class ShardHost(LogOwner):
         executor.version += 1
         self.applied_index = metadata.index
         self.log_size.clear()
-        # Whoever keeps copies of keys has to forget them all.
-        flushes = [FlushDatabase(database.id) for database in space.by_id]
-        self.announcements.append(Announcement(flushes, [], [], 0, executor.version, None))
+        self.has_skipped = True
 
     def last_index(self) -> Index:
         """The entry of the last transaction whose effects are in memory; nothing of this turn may have run yet."""

@@ -19,7 +19,6 @@ from makoredis.consensus.messages import Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Entry, EntryKind, Role, SnapshotMetadata
-from makoredis.data.effects import Effect, FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import ShardLog
 from makoredis.txn.entries import TransactionRecord, decode_payload
@@ -93,10 +92,7 @@ class ShardReplica(LogOwner):
         old = self._following()
         new = loader.replica(self.snapshot.knowledge)
         new.reports = old.reports
-        if new.reports:
-            # Whoever keeps copies of keys has to forget them all.
-            flushes: list[Effect] = [FlushDatabase(database.id) for database in new.space.by_id]
-            new.applied.append(TransactionRecord(new.ts, flushes))
+        self.has_skipped = True
         new.space.note_uses_like(old.space)
         new.version += old.version
         # A checkpoint may begin before what this node's other shards show, and hold the rest in undecided transactions.
@@ -260,11 +256,13 @@ class ShardReplica(LogOwner):
     def _confirmed(self, ready: Ready) -> None:
         """Hands on what a quorum has said."""
         for context in ready.failed_reads:
-            self._rounds.pop(context)[0].held.is_wanted = True
+            if context > 0:
+                self._rounds.pop(context)[0].held.is_wanted = True
         for state in ready.read_states:
-            participant, number = self._rounds.pop(state.context)
-            if participant is self.participant:
-                participant.confirmed(number)
+            if state.context > 0:
+                participant, number = self._rounds.pop(state.context)
+                if participant is self.participant:
+                    participant.confirmed(number)
 
     def _perform(self, ready: Ready) -> None:
         self.serving = None

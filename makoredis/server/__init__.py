@@ -10,7 +10,7 @@ about:
 * who gets in: `listeners`, `doors`, `admission`; `acl`, `acl_user`, `acl_selector`, `acl_arguments`, `acl_categories`,
   `acl_log`, `acl_unnamed`
 * who waits: `blocking`, `watches`, `waits`, `pause`, `unblocking`, `long_requests`
-* what clients are told unasked: `pubsub`, `interests`, `tracking`, `monitors`, `switches`
+* what clients are told unasked: `feed`, `pubsub`, `interests`, `tracking`, `monitors`, `switches`
 * scripts: `scripting`; search: `indexing`; copies of keys: `migration`, `full_copy`
 * memory and time: `memory`, `eviction`, `victims`, `expiry`, `timer`; what the log does not take: `oversize`
 * parameters: `parameters`, `config`, `config_file`, `redis_conf`, `directives`

@@ -258,6 +258,8 @@ class Dispatcher:
         if server.pause.holds(session, route, argv):
             server.pause.park(session, argv)
             return
+        if server.feed.holds(session, route, argv):
+            return
         session.reply_mode_waiting = session.reply_mode
         self.call(session, route, argv)
         self.after_reply(session)
@@ -523,6 +525,8 @@ class Dispatcher:
         else:
             session.own_messages = messages
         if session.tracking is not None:
+            if isinstance(reply, WouldBlock):
+                session.tracking.reads.clear()  # it gets nothing to keep
             tracking.has_run(session, effects, version)
         if not has_effects and tracking.sessions:
             self._note_flush(session, requests)

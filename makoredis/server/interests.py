@@ -5,24 +5,33 @@ Every node tells all others how many of its clients listen to what: all of it wh
 turn's end what has changed. Messages go to all nodes with the log, so only these numbers rest on it, and which
 notifications there are. It may be out of date: a subscription counts elsewhere a moment after it was
 confirmed, and so does `notify-keyspace-events`, which every node has for its own clients.
+
+Two things that another node does for this node's subscribers end with the connection to it, so `feed` closes them then:
+
+* It notes the classes of notifications that this node wants, beyond those of its own `notify-keyspace-events`.
+* With several shards it *relays* what its clients' transactions and scripts publish, after these have committed.
 """
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
+from makoredis.cluster.barrier import logs_of
 from makoredis.cluster.messages import Listeners
 from makoredis.commands.glob import Matcher, matcher
+from makoredis.data import events
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
-CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS = range(4)
+CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS, RELAYS = range(5)
 
 Interest = tuple[int, bytes]
 """One of the kinds above, and a name."""
 OWN_EVENTS: Interest = (EVENTS, b"")
 """Has a mask of `makoredis.data.events` classes instead of a count."""
+HAS_RELAYED: Interest = (RELAYS, b"")
+"""Is 1 once the node has executed a transaction whose messages are relayed."""
 
 
 class Interests:
@@ -35,6 +44,11 @@ class Interests:
         self._elsewhere: dict[NodeId, dict[Interest, int]] = {}
         self._matchers: dict[bytes, Matcher] = {}
         """Of the other nodes' patterns."""
+        self._has_relayed = False
+        self._configured: dict[NodeId, int] = {}
+        """The `notify-keyspace-events` of each node as it was told last, kept when the node is gone."""
+        self._situation: tuple[list[int], list[NodeId]] | None = None
+        """The terms of all groups and the unreachable nodes at the last `check_leaders`."""
 
     def count(self, channel: bytes, is_sharded: bool) -> int:
         """How many clients of other nodes would get a message, as often as they would."""
@@ -69,7 +83,7 @@ class Interests:
         """Tells everybody what has changed."""
         transport = self.server.node.transport
         changed, self.changed = self.changed, set()
-        if transport is not None:
+        if transport is not None and changed:
             message = Listeners(False, [(*each, self._own(each)) for each in sorted(changed)])
             for node in transport.links:
                 transport.send(node, message)
@@ -82,14 +96,23 @@ class Interests:
             *((PATTERN, name) for name in pubsub.patterns),
             *((SHARD_CHANNEL, name) for name in pubsub.shard_channels),
             OWN_EVENTS,
+            HAS_RELAYED,
         ]
         if transport is not None:
             transport.send(node, Listeners(True, [(*each, self._own(each)) for each in own]))
+
+    def note_relay(self) -> None:
+        """A transaction that is executed here publishes something that no shard's log delivers."""
+        if not self._has_relayed:
+            self._has_relayed = True
+            self.changed.add(HAS_RELAYED)
 
     def _own(self, interest: Interest) -> int:
         kind, name = interest
         if kind == EVENTS:
             return self.server.config.notify_events
+        if kind == RELAYS:
+            return int(self._has_relayed)
         pubsub = self.server.pubsub
         if kind == PATTERN:
             return len(pubsub.patterns[name].subscribers) if name in pubsub.patterns else 0
@@ -107,14 +130,38 @@ class Interests:
                 known[kind, name] = count
             else:
                 known.pop((kind, name), None)
+        self._configured[sender] = known.get(OWN_EVENTS, 0)
+        if message.is_all:  # a connection is new
+            self._check_notes([sender])
         self._find_patterns()
         self._find_events()
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is known of a node any more."""
+        if self._has_relayed or any(HAS_RELAYED in known for known in self._elsewhere.values()):
+            self.server.feed.close_subscribers(f"node {node} may not have relayed all messages of its transactions")
         if self._elsewhere.pop(node, None):
             self._find_patterns()
             self._find_events()
+
+    def check_leaders(self) -> None:
+        """A node that has become unreachable may still lead, and one that is unreachable may have been elected."""
+        node = self.server.node
+        if not self.server.config.notify_events or node.transport is None:
+            self._situation = None
+            return
+        unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
+        situation: tuple[list[int], list[NodeId]] = ([log.term for log in logs_of(node)], unreachable)
+        if self._situation is not None and situation != self._situation:
+            self._check_notes(unreachable)
+        self._situation = situation
+
+    def _check_notes(self, peers: Iterable[NodeId]) -> None:
+        """These nodes may have executed transactions without knowing which notifications this one wants."""
+        wanted = self.server.config.notify_events & ~(events.KEYSPACE | events.KEYEVENT)
+        for peer in peers:
+            if wanted & ~self._configured.get(peer, 0):
+                self.server.feed.close_notified(f"node {peer} was out of touch and has another notify-keyspace-events")
 
     def _find_events(self) -> None:
         wanted = 0

@@ -157,6 +157,7 @@ class PubSub:
 
     def messages_of(self, notices: Notices) -> list[Message]:
         """Notices as what is published, for clients of any node."""
+        self.interests.note_relay()
         return list(_as_messages(notices, self.server.config.data.notify_events))
 
     def _in_order(self, notices: Notices, messages: Messages) -> Iterator[Message]:

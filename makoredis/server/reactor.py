@@ -386,7 +386,7 @@ class Reactor:
 
     def _has_more(self, session: Session) -> bool:
         """Whether requests of a client that has shut down its side will go on by themselves."""
-        if session.blocked is self.server.long_requests:
+        if session.blocked is self.server.long_requests or session.blocked is self.server.feed:
             return True
         router = self.server.router
         if router is not None:

@@ -21,6 +21,7 @@ from makoredis.server.config import Config
 from makoredis.server.dispatch import Dispatcher
 from makoredis.server.eviction import Eviction
 from makoredis.server.expiry import ActiveExpiry
+from makoredis.server.feed import Feed
 from makoredis.server.forwarding import Forwarding
 from makoredis.server.full_copy import FullCopies
 from makoredis.server.indexing import Indexing
@@ -90,6 +91,7 @@ class Server:
         self.long_requests = LongRequests(self)
         self.oversize = Oversize(self)
         self.pubsub = PubSub(self)
+        self.feed = Feed(self)
         self.switches = Switches(self)
         self.tracking = TrackingTable(self)
         self.acl = AccessControl(self)
@@ -157,6 +159,7 @@ class Server:
         if self.router is not None and self.router.batcher.batches:
             self.router.batcher.flush()
         self.node.long_values.end_turn()
+        self.feed.ask()
         self.announce()
         if self.node.is_replicated:
             self._end_replicated_turn()
@@ -164,6 +167,8 @@ class Server:
             self.oversize.hang_up()
         if self.router is not None:
             self.router.end_turn()
+        if self.node.is_replicated:
+            self.feed.end_turn()
         if self.tracking.sessions:
             self.tracking.end_turn()
         if self.waits.waiting:
@@ -175,10 +180,9 @@ class Server:
 
     def announce(self) -> None:
         """Proposes what was executed, and tells what has become final to those who want to know."""
-        for announcement in self.node.end_turn():
-            self.pubsub.announce(announcement)
-            if self.tracking.sessions:
-                self.tracking.announce(announcement)
+        announcements = self.node.end_turn()
+        if announcements:
+            self.feed.deliver(announcements)
 
     def _end_replicated_turn(self) -> None:
         """What clients wait for is asked again or goes on, until nothing of it makes work for the shard."""
@@ -363,6 +367,7 @@ class Server:
         if self.node.is_replicated:
             self.forwarding.session_closed(session)
         self.pubsub.forget(session)
+        self.feed.forget(session)
         if session.id in self.backups:
             self.backups.pop(session.id).close()
         self.copies.forget(session)

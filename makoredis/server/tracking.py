@@ -6,7 +6,8 @@ again. A broadcasting client is told of every change of keys with its prefixes, 
 Invalidations follow from the effects of *final* transactions (`Announcement`), so that nobody forgets a value for a
 change that never took place. A read may show a change before it is final (its reply waits, the change's announcement
 comes later): what was read is remembered with the number of the last transaction before, and an older one's
-announcement doesn't invalidate it.
+announcement doesn't invalidate it. A client may hold the results of several reads of a key (HGET of two fields), so the
+first and the last of them are remembered: a change between the two is told, and the key stays tracked.
 
 A client hears of its own changes right behind the reply of the request that made them.
 """
@@ -32,6 +33,9 @@ _TOLD_ALL_MAX = 64
 
 CHANNEL = b"__redis__:invalidate"
 """Where a client of RESP2 hears of another client's keys."""
+
+Readers = dict[int, tuple[int, int]]
+"""By session, the numbers of the last transactions before its first and its last read of a key."""
 
 
 class Tracking:
@@ -86,7 +90,7 @@ class Tracking:
         self.reread_ts = 0
         """Of which request `reread` are; 0 while it is being asked."""
         self.provisional: list[bytes] = []
-        """Those of the script that is being run there, as far as they were not remembered before."""
+        """Those of the script or blocking command that is being run there that were not remembered before."""
         self.script_reads = True
         """Whether that script has called a command that reads."""
         self.own: list[bytes | None] = []
@@ -118,8 +122,8 @@ class TrackingTable:
 
     def __init__(self, server: "Server") -> None:
         self.server = server
-        self.keys: OrderedDict[bytes, dict[int, int]] = OrderedDict()
-        """By key, the sessions that have read it, each with the number of the last transaction before."""
+        self.keys: OrderedDict[bytes, Readers] = OrderedDict()
+        """By key, the sessions that have read it."""
         self.item_count = 0
         self.prefixes: dict[bytes, Prefix] = {}
         self.sessions: dict[int, Session] = {}
@@ -227,7 +231,7 @@ class TrackingTable:
         if readers is None:
             readers = self.keys[key] = {}
         self.item_count += id not in readers
-        readers[id] = version
+        readers[id] = (readers[id][0] if id in readers else version, version)
 
     # -- the same where there are several shards: what was read is known when the answer has come
 
@@ -235,6 +239,9 @@ class TrackingTable:
         """Notes what a client is about to be answered. The commands take effect together, so the change of a key that
         they also read has the timestamp of that read."""
         tracking = _wishes(session)
+        if self.server.waits_for_keys(session):  # its last attempt gave it nothing to keep
+            self._forget_keys(session, tracking.provisional)
+        tracking.provisional = []
         tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
         tracking.may_change, tracking.meanwhile = False, {}
         if not tracking.caches():
@@ -270,7 +277,8 @@ class TrackingTable:
             readers = self.keys.get(key)
             if readers is None or session.id not in readers:
                 continue
-            readers[session.id] = ts - (tracking.may_change and key in tracking.stale)
+            seen = ts - (tracking.may_change and key in tracking.stale)
+            readers[session.id] = (min(readers[session.id][0] or seen, seen), seen)
             if tracking.meanwhile.get(key, 0) > ts:
                 self._forget(key, readers, session.id)
                 self._send(session, [key])
@@ -284,7 +292,10 @@ class TrackingTable:
         keys, tracking.provisional = tracking.provisional, []
         if not tracking.script_reads:
             tracking.reread.clear()
-        for key in () if tracking.script_reads else keys:
+            self._forget_keys(session, keys)
+
+    def _forget_keys(self, session: Session, keys: Iterable[bytes]) -> None:
+        for key in keys:
             readers = self.keys.get(key)
             if readers is not None and session.id in readers:
                 self._forget(key, readers, session.id)
@@ -338,16 +349,22 @@ class TrackingTable:
         readers = self.keys.get(key)
         if readers is None:
             return
-        for id, seen in list(readers.items()):
-            if seen >= version:
+        for id, (first, last) in list(readers.items()):
+            if first >= version:
                 continue
             session = self.sessions.get(id)
+            if session is not None and last >= version:
+                is_told = self._hears_of(session, id == author)
+                readers[id] = (last if is_told else version, last)
+                if is_told:
+                    self._send(session, [key])
+                continue
             if session is not None and self._waits_for_answer(session, key, version):
                 continue
             if session is not None and id == author:
                 tracking = _wishes(session)
                 if tracking.rereads(key, version):
-                    readers[id] = version
+                    readers[id] = (version, version)
                     self._send(session, [key])
                     continue
                 if tracking.no_loop and key in tracking.reading:
@@ -370,7 +387,7 @@ class TrackingTable:
         tracking.meanwhile[key] = max(version, tracking.meanwhile.get(key, 0))
         return True
 
-    def _forget(self, key: bytes, readers: dict[int, int], id: int) -> None:
+    def _forget(self, key: bytes, readers: Readers, id: int) -> None:
         del readers[id]
         self.item_count -= 1
         if not readers:
@@ -398,9 +415,12 @@ class TrackingTable:
         is_told = version in self._told_all
         forgotten: set[int] = set()
         for key, readers in list(self.keys.items()):
-            for id, seen in list(readers.items()):
+            for id, (first, last) in list(readers.items()):
                 session = self.sessions.get(id)
-                if seen < version and (session is None or not self._waits_for_answer(session, key, version)):
+                if first < version <= last:
+                    readers[id] = (last, last)
+                    forgotten.add(id)
+                elif last < version and (session is None or not self._waits_for_answer(session, key, version)):
                     self._forget(key, readers, id)
                     forgotten.add(id)
         if not is_told:

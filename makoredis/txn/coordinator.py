@@ -132,6 +132,7 @@ class _Transaction:
     """While it is preparing, the lowest that it will be: participants may have been told so."""
     vector: Vector = field(default_factory=dict)
     effects: list[tuple[int, list[Effect]]] = field(default_factory=list)
+    notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
     sending_us: int = 0
     """How long a commit with them may be on its way."""
 
@@ -226,6 +227,10 @@ class Coordinator:
     def lacking(self, id: TransactionId) -> list[KeyLock]:
         """The locks that an attempt was prepared without, which has all its votes."""
         return [lock for vote in self._by_id[id].votes.values() for lock in vote.lacking]
+
+    def notify(self, notices: list[tuple[int, bytes, bytes, int]]) -> None:
+        """For a `combine` that is running: the notices of the effects that it returns, to be logged with them."""
+        self._by_id[self.combined].notices = notices
 
     def suspect(self, silent: frozenset[int]) -> None:
         """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
@@ -428,7 +433,7 @@ class Coordinator:
                 self._abort(transaction)
                 self._pause(transaction)
                 return
-            self.combined = transaction.id
+            self.combined, transaction.notices = transaction.id, []
             combined = transaction.combine({shard: vote.results for shard, vote in votes.items()})
         if combined is None:
             self._abort(transaction)
@@ -474,10 +479,10 @@ class Coordinator:
 
     def _send_commits(self, transaction: _Transaction) -> None:
         transaction.resend_us = self._resend_us(transaction) + transaction.sending_us
-        vector = to_wire(transaction.vector)
+        vector, effects, notices = to_wire(transaction.vector), transaction.effects, transaction.notices
         for shard, vote in sorted(transaction.votes.items()):
             if shard not in transaction.committed:
-                commit = Commit(transaction.id, self.node, vote.epoch, transaction.ts, vector, transaction.effects)
+                commit = Commit(transaction.id, self.node, vote.epoch, transaction.ts, vector, effects, notices)
                 self._messages.append((shard, commit))
 
     def _settle(self, transaction: _Transaction) -> None:

@@ -21,6 +21,8 @@ class CrossShard(Wire):
     """Its vector: shard, epoch, timestamp."""
     effects: list[tuple[int, list[Effect]]] = field(default_factory=list)
     """All participants', by shard, if its coordinator worked them out: for one that has missed the commit."""
+    notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
+    """Those of all these effects. The record of the lowest shard announces them."""
 
 
 class ClosedEpochs(Wire):

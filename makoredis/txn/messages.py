@@ -131,6 +131,8 @@ class Commit(Wire, tag=4):
     effects: list[tuple[int, list[Effect]]]
     """By shard, if the coordinator worked them out from the results; empty: those of the prepared operations. All
     shards', so that a participant can tell another its part when the coordinator is dead."""
+    notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
+    """Those of all these effects (`Access.notices`)."""
 
 
 class Committed(Wire, tag=5):
@@ -174,6 +176,7 @@ class Answer(Wire, tag=9):
     ts: int
     vector: WireVector
     effects: list[tuple[int, list[Effect]]]
+    notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
 
 
 class Refusal(IntEnum):

@@ -81,6 +81,7 @@ class Outcome:
     ts: int
     vector: Vector
     effects: list[tuple[int, list[Effect]]]
+    notices: list[tuple[int, bytes, bytes, int]]
 
 
 class Refusals:
@@ -327,11 +328,12 @@ class TwoPhaseCommit:
         participant.want(decision.ts)
         by_shard = dict(decision.effects)
         effects = by_shard.get(self.shard, []) if by_shard else transaction.effects
-        cross = CrossShard(id, decision.vector, decision.effects)
-        record_ = TransactionRecord(decision.ts, effects, None, [] if by_shard else transaction.notices, [], cross)
+        notices = (decision.notices if self.shard == min(by_shard) else []) if by_shard else transaction.notices
+        cross = CrossShard(id, decision.vector, decision.effects, decision.notices)
+        record_ = TransactionRecord(decision.ts, effects, None, notices, [], cross)
         item = participant.append(PendingTransaction(record_, vector))
         participant.shared_ts = max(participant.shared_ts, decision.ts)
-        self.outcomes[id] = Outcome(decision.ts, vector, decision.effects)
+        self.outcomes[id] = Outcome(decision.ts, vector, decision.effects, decision.notices)
         if participant.is_synchronous:
             item.lock_owner = id
             del self.prepared[id]
@@ -388,8 +390,8 @@ class TwoPhaseCommit:
         transaction, outcome = self.prepared.get(message.id), self.outcomes.get(message.id)
         answer = Answer(message.id, self.shard, Fate.ABORTED, 0, [], [])
         if outcome is not None:
-            vector = to_wire(outcome.vector)
-            answer = Answer(message.id, self.shard, Fate.COMMITTED, outcome.ts, vector, outcome.effects)
+            vector, effects = to_wire(outcome.vector), outcome.effects
+            answer = Answer(message.id, self.shard, Fate.COMMITTED, outcome.ts, vector, effects, outcome.notices)
         elif transaction is not None:
             self._freeze(transaction)
             answer = Answer(message.id, self.shard, Fate.FROZEN, 0, [], [])

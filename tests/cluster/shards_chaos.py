@@ -4,6 +4,7 @@ import time
 from pathlib import Path
 from random import Random
 
+from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.shards_workload import (
     ACCOUNTS,
@@ -165,7 +166,10 @@ def run(
     Raises: AssertionError when anything was lost, done twice, or seen that could not be.
     """
     rng = Random(seed)
-    with Cluster(folder, 3, proxied=True, **SETTINGS, **settings).start() as cluster:
+    with (
+        Cluster(folder, 3, proxied=True, **SETTINGS, **settings).start() as cluster,
+        Listening(cluster, seed) as listening,
+    ):
         open_accounts(cluster)
         close_ring(cluster)
         work = Workload(cluster, seed)
@@ -173,8 +177,10 @@ def run(
         faults, end = Faults(cluster, rng), time.monotonic() + seconds
         while time.monotonic() < end:
             time.sleep(rng.uniform(0.2, 2))
+            if time.monotonic() > end - seconds / 2:
+                listening.cover_keys()
             if lull_seconds and rng.random() < 0.5:
-                work.rests_until = time.monotonic() + lull_seconds + rng.uniform(0, 4)
+                work.rests_until = listening.rests_until = time.monotonic() + lull_seconds + rng.uniform(0, 4)
                 time.sleep(lull_seconds + rng.uniform(0, 1))
             what = faults.one(kinds)
             if not is_quiet:
@@ -182,13 +188,13 @@ def run(
             assert not work.wrong, work.wrong[:3]
         wait_for(lambda: work.wrong or has_done_enough(work), "there is something to be checked", ANSWER_SECONDS)
         work.stop()
+        heard = listening.check()
         check_end(cluster, work)
         if history is not None:
             history.write_text(work.history.jsonl(), encoding="utf-8")
     check_history(work)
-    return (
-        f"{faults.count} faults, {work.done}, errors {work.errors}, longest {work.longest_seconds:.1f} s: all is well"
-    )
+    done = work.done | heard
+    return f"{faults.count} faults, {done}, errors {work.errors}, longest {work.longest_seconds:.1f} s: all is well"
 
 
 def check_end(cluster: Cluster, work: Workload) -> None:

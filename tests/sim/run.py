@@ -2,7 +2,8 @@
 
 Runs both worlds of transactions over several shards (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those
 whose every reply is `foretold`, and those whose clients all want the same keys, with several shards (`crowd`, `throng`,
-`tagged`) and with one (`chaos`, here `replicas`). Says how to repeat what fails.
+`tagged`) and with one (`chaos`, here `replicas`); and those with subscribers and caching clients (`listening`).
+Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
 
@@ -11,10 +12,16 @@ import sys
 import time
 from collections.abc import Callable
 
-from tests.sim.cluster import chaos, crowd, foretold
+from tests.sim.cluster import chaos, crowd, foretold, listening
 from tests.sim.txn.run import Simulation
 
-SERVERS = {"foretold": foretold.World, "crowd": crowd.World, "throng": crowd.Throng, "tagged": crowd.Tagged}
+SERVERS = {
+    "foretold": foretold.World,
+    "crowd": crowd.World,
+    "throng": crowd.Throng,
+    "tagged": crowd.Tagged,
+    "listening": listening.World,
+}
 KINDS = ("model", "cluster", *SERVERS, "replicas")
 
 

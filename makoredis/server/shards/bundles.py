@@ -261,9 +261,10 @@ class Bundles:
         if scratch.missing:
             self._grow(bundle, scratch.missing, is_in_wave=is_in_wave)
             return None
-        if not self.server.oversize.takes(scratch.effects):
+        if not self.server.oversize.takes((scratch.effects, scratch.notices)):
             _dissolve(bundle)
             return None
+        self.shards.coordinator.notify(scratch.notices)
         owners = {key: shard for (_, key), shard in bundle.owners.items()}
         return scratch.effects_by_shard(owners.__getitem__, ())
 

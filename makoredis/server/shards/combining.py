@@ -105,9 +105,11 @@ class Combining:
         scratch = self.run_alone(job, values, surveys.values())
         if job.missing:
             return None
-        if not self.server.oversize.takes(scratch.effects):  # every shard that takes part logs it whole
+        if not self.server.oversize.takes((scratch.effects, scratch.notices)):  # each shard logs it whole
             job.fail(self.server.error_reply(TOO_LARGE))
             return {}
+        if not job.run.is_read_only:
+            self.router.shards.coordinator.notify(scratch.notices)
         return scratch.effects_by_shard(self._owner(shards, surveys), results)
 
     def run_alone(self, job: Job, values: Values, surveys: Iterable[Surveyed] = ()) -> Scratch:

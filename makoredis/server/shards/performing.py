@@ -206,6 +206,8 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
         size += len(replies[-1])
         micros.append(_micros_since(started))
     messages = [(channel, message, is_sharded) for channel, message, is_sharded, _ in access.messages]
+    if messages:
+        server.pubsub.interests.note_relay()
     if access.notices and not access.effects:
         messages += server.pubsub.messages_of(access.notices)  # nothing is logged that could say it
     return Ran(replies, messages, blocked, micros, is_cut)

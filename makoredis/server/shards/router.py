@@ -403,14 +403,15 @@ class Router:
         tracking, pubsub = self.server.tracking, self.server.pubsub
         self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns))
         self._end_turn()
+        announcements = []
         for final in self.shards.take_final():
             record = final.record
             origin = final.origin or self.shards.author_of(record)
-            announcement = Announcement(record.effects, record.notices, [], origin, record.ts, record.request)
-            pubsub.announce(announcement)
-            if tracking.sessions:
-                tracking.announce(announcement)
-        if self.shards.snapshot.is_behind or self.server.node.host.may_propose():
+            announcements.append(Announcement(record.effects, record.notices, [], origin, record.ts, record.request))
+        is_waiting = self.server.feed.merge(announcements, self.shards.snapshot.ts)
+        if is_waiting:
+            self.shards.freshness.hurry(self.server.node.now())
+        if (is_waiting and announcements) or self.shards.snapshot.is_behind or self.server.node.host.may_propose():
             self.server.reactor.defer(nothing)  # the next turn goes on with it
 
     def _end_turn(self) -> None:

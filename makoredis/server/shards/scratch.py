@@ -248,6 +248,7 @@ class Scratch:
         self._are_borrowed = values.are_borrowed
         self._undo = [effect.apply(self.space) for effect in values.changes]
         self.effects: list[Effect] = []
+        self.notices: list[tuple[int, bytes, bytes, int]] = []
 
     def _survey(self, surveys: Iterable[Surveyed]) -> dict[int, int]:
         """Makes databases whole of which all names are known. Returns the sizes of the others, if they are known."""
@@ -281,8 +282,7 @@ class Scratch:
             ran = run(self.server, self.access, operation, refusal, seconds_max)
             assert self.access.has_looked(), "a command has changed a key without looking at it"
             if self.access.effects:
-                # What the shards log are the effects, so whoever asked says what else there is to hear.
-                ran.messages.extend(self.server.pubsub.messages_of(self.access.notices))
+                self.notices += self.access.notices
             self.effects += self.access.effects
             self._undo += self.access.undo
             self.access.undo = []

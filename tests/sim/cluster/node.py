@@ -421,6 +421,8 @@ class Process:
         server.end_turn()
         server.reactor.flush()
         self.transport.callers.came_since = self.node.now()
+        if server.reactor._resumed:
+            self.deliver(lambda: None)  # the next turn follows at once
 
     @staticmethod
     def _run_read(reactor: Reactor) -> None:

@@ -1,0 +1,253 @@
+"""The feed of final changes, as this node's subscribers and caching clients get it (docs/adr/0072).
+
+A subscriber gets every message and notification that was published after it subscribed, once and in order, and none
+from before. A caching client gets every invalidation. Where the node cannot keep this, it closes the connection.
+
+* Nothing from before: a request that subscribes waits for a read barrier (`cluster.barrier`).
+* In order: the logs of several shards are merged by timestamp, as far as the node's snapshot shows them.
+* No silent gap: listeners are closed when a replica skips part of its log for a snapshot, when the node is no member,
+  when the feed is older than `max_staleness_ms`, and when another node may have left something out (`interests`).
+
+The events of a Sentinel (`+switch-master`) come from this node itself, so they neither wait nor have gaps.
+"""
+
+import re
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain, takewhile
+from typing import TYPE_CHECKING
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.barrier import Barrier, logs_of
+from makoredis.server.routes import Route
+from makoredis.server.session import Session
+from makoredis.txn.executor import Announcement
+from resp.replies import Error
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+LOOK_SECONDS = 0.1
+"""How often membership and staleness are checked while anybody listens."""
+NO_FEED = Error(b"CLUSTERDOWN this node does not receive the cluster's messages; subscribe at another node")
+
+_SUBSCRIBES = frozenset(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))
+_SENTINEL_EVENT = re.compile(rb"[+-][a-z][a-z-]*")
+_LITERAL_START = re.compile(rb"[^*?[\\]*")
+_KEYSPACE_PREFIX = b"__key"
+
+
+class Feed:
+    """Delivers final transactions, and decides who may begin to listen and who has to stop."""
+
+    def __init__(self, server: "Server") -> None:
+        self.server = server
+        self._waiting: dict[Session, float] = {}
+        """Sessions that wait to subscribe, each with the time since which none of its replies has been pending."""
+        self._barrier: Barrier | None = None
+        self._barrier_count = 0
+        self._covered: dict[Session, list[list[bytes]]] = {}
+        """The requests that had arrived when the barrier began."""
+        self._admitted: dict[Session, dict[int, list[bytes]]] = {}
+        """By session and identity, the requests whose barrier is reached."""
+        self._unordered: list[Announcement] = []
+        """Notifications that wait for the other shards, by timestamp."""
+        self._listening_since = 0.0
+        self._look_at = 0.0
+
+    # -- subscribing
+
+    def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Whether a request subscribes and has to wait for a barrier. If so, it is kept in the session's backlog."""
+        if not (route.name in _SUBSCRIBES or route.name == "EXEC") or not self.server.node.is_replicated:
+            return False
+        if self._admitted.get(session, {}).pop(id(argv), None) is not None:
+            return False
+        if all(_SENTINEL_EVENT.fullmatch(name) for name in self._names(session, argv)):
+            return False
+        session.blocked = self
+        session.backlog.appendleft(argv)
+        session.refresh_special()
+        self._waiting[session] = self.server.node.now()
+        return True
+
+    def _command(self, argv: list[bytes]) -> str:
+        """The name of a request's command, which the configuration may have renamed; empty if it is not valid."""
+        try:
+            return self.server.routes.find(argv).name
+        except ClientError:
+            return ""
+
+    def _names(self, session: Session, argv: list[bytes]) -> list[bytes]:
+        """The channels and patterns of a request that subscribes, or of those in the transaction that EXEC runs."""
+        if len(argv) > 1:
+            return argv[1:]
+        return [name for route, queued in session.multi or () if route.name in _SUBSCRIBES for name in queued[1:]]
+
+    def forget(self, session: Session) -> None:
+        """A session is closed."""
+        self._waiting.pop(session, None)
+        self._covered.pop(session, None)
+        self._admitted.pop(session, None)
+
+    def ask(self) -> None:
+        """Before a turn's end: begins a barrier for the sessions that wait, or keeps the present one going."""
+        if not self._waiting:
+            return
+        if not self._covered:
+            self._begin_barrier()
+        if self._barrier is not None:
+            self._barrier.ask()
+
+    def _begin_barrier(self) -> None:
+        """A session is left for a later barrier while its earlier requests, a PUBLISH for example, are under way."""
+        server = self.server
+        self._barrier, names = None, list[bytes]()
+        for session in self._waiting:
+            if not _has_pending(session):
+                first, *rest = session.backlog
+                requests = [first, *takewhile(lambda argv: self._command(argv) in _SUBSCRIBES, rest)]
+                self._covered[session] = requests
+                names += [name for argv in requests for name in self._names(session, argv)]
+        if self._covered:
+            server.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
+            covers_keys = bool(server.config.data.notify_events) and any(map(_may_be_of_keys, names))
+            self._barrier_count += 1
+            self._barrier = Barrier(server.node, self._barrier_count, covers_keys=covers_keys)
+
+    def _admit(self) -> None:
+        covered, self._covered, self._barrier = self._covered, {}, None
+        for session, requests in covered.items():
+            self._admitted[session] = {id(argv): argv for argv in requests}
+            self._release(session)
+            self.server.reactor.resume(session)
+
+    def _release(self, session: Session) -> None:
+        del self._waiting[session]
+        self._covered.pop(session, None)
+        session.blocked = None
+        session.refresh_special()
+
+    def _give_up(self, now: float, *, is_member: bool) -> None:
+        """Closes those that wait in vain. Client libraries subscribe again after a lost connection, not an error."""
+        for session, since in list(self._waiting.items()):
+            if _has_pending(session):
+                self._waiting[session] = now
+            elif not is_member or now - since > self.server.config.request_timeout_seconds:
+                session.close_after_reply = True
+                self._release(session)
+                session.send_reply(NO_FEED)
+                session.want_flush()
+
+    # -- delivering
+
+    def deliver(self, announcements: Iterable[Announcement]) -> None:
+        """Final transactions of one log, in its order."""
+        self._check_gaps()
+        pubsub, tracking = self.server.pubsub, self.server.tracking
+        for announcement in announcements:
+            pubsub.announce(announcement)
+            if tracking.sessions:
+                tracking.announce(announcement)
+
+    def merge(self, announcements: Sequence[Announcement], complete_ts: int) -> bool:
+        """Final transactions of several logs, whose versions are timestamps. Invalidations leave at once.
+
+        Args:
+            complete_ts: every transaction up to here has been handed in.
+
+        Returns: whether notifications wait for that to rise.
+        """
+        if not announcements and not self._unordered:
+            return False
+        self._check_gaps()
+        if self.server.tracking.sessions:
+            for announcement in announcements:
+                self.server.tracking.announce(announcement)
+        unordered = self._unordered
+        unordered += [each for each in announcements if each.notices]
+        unordered.sort(key=_version)
+        count = bisect_right(unordered, complete_ts, key=_version)
+        for announcement in unordered[:count]:
+            self.server.pubsub.announce(announcement)
+        del unordered[:count]
+        return bool(unordered)
+
+    # -- gaps
+
+    def end_turn(self) -> None:
+        """After a turn's deliveries."""
+        node = self.server.node
+        self._check_gaps()
+        if self._barrier is not None and self._barrier.is_reached() and node.has_replica():
+            self._admit()
+        now = node.now()
+        if now >= self._look_at:
+            self._look_at = now + LOOK_SECONDS
+            self._look(now)
+
+    def _look(self, now: float) -> None:
+        node, pubsub = self.server.node, self.server.pubsub
+        if self._waiting:
+            self._give_up(now, is_member=node.has_replica())
+        if not (pubsub.channels or pubsub.patterns or pubsub.shard_channels or self.server.tracking.sessions):
+            self._listening_since = now
+        elif not node.has_replica():
+            self.close_all("this node has no replica")
+        elif now - max(self._listening_since, self._complete_at(now)) > node.settings.max_staleness_seconds:
+            self._listening_since = now
+            self._unordered.clear()
+            self.close_all("this node has not been up to date for max_staleness_ms")
+
+    def _complete_at(self, now: float) -> float:
+        """Everything that was final at this time has been delivered; monotonic seconds."""
+        node = self.server.node
+        at = now if node.host.is_leader else node.inbox.recency.at(node.host.applied_index)
+        return at if node.shards is None else min(at, node.shards.freshness.at())
+
+    def _check_gaps(self) -> None:
+        """Before anything is delivered, so that nobody gets what follows a gap."""
+        for log in logs_of(self.server.node):
+            if log.has_skipped:
+                log.has_skipped = False
+                self.close_all("a snapshot has replaced part of the log")
+        self.server.pubsub.interests.check_leaders()
+
+    def close_all(self, reason: str) -> None:
+        """The feed has a gap: closes subscribers and caching clients."""
+        self._close(reason, lambda session: session.tracking is not None or _subscribes(session))
+
+    def close_subscribers(self, reason: str) -> None:
+        """Messages may be missing."""
+        self._close(reason, _subscribes)
+
+    def close_notified(self, reason: str) -> None:
+        """Keyspace notifications may be missing."""
+        self._close(reason, lambda session: any(map(_may_be_of_keys, chain(session.channels, session.patterns))))
+
+    def _close(self, reason: str, is_concerned: Callable[[Session], bool]) -> None:
+        sessions = list(filter(is_concerned, self.server.by_id.values()))
+        for session in sessions:
+            self.server.reactor.close(session, reason)
+        if sessions:
+            self.server.log("warning", f"closed {len(sessions)} subscribed or caching connections: {reason}")
+
+
+def _subscribes(session: Session) -> bool:
+    """Whether a session listens to anything that comes from a log."""
+    names = chain(session.channels, session.patterns, session.shard_channels)
+    return not all(map(_SENTINEL_EVENT.fullmatch, names))
+
+
+def _may_be_of_keys(name: bytes) -> bool:
+    """Whether a channel or a pattern may get keyspace notifications."""
+    literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIX)])[0]
+    return literal == _KEYSPACE_PREFIX or (literal != name and _KEYSPACE_PREFIX.startswith(literal))
+
+
+def _has_pending(session: Session) -> bool:
+    return bool(session.held) or session.out_gate is not None
+
+
+def _version(announcement: Announcement) -> int:
+    return announcement.version
