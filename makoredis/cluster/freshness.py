@@ -18,6 +18,8 @@ FOLLOW_SECONDS = 0.25
 """How old the snapshot may be while somebody looks at it: as often idle shards are asked to let it go on."""
 HURRY_SECONDS = 0.02
 """The same while transactions have to make up for what it lacks."""
+KEEP_UP_SECONDS = 0.005
+"""The same while clients get invalidations or notifications. Each time may cost every idle shard an entry."""
 WATCHED_SECONDS = 2.0
 """So long after a client has read it, others are expected to."""
 
@@ -30,6 +32,7 @@ class Freshness:
         self.read_at = -inf
         """When a client last read it."""
         self._recency = Recency()
+        self._wanted_ts = 0
         self._followed_at = 0.0
         """When idle shards were last asked to follow."""
 
@@ -50,6 +53,20 @@ class Freshness:
         if now - self._followed_at >= HURRY_SECONDS:
             self._have_followed(now)
 
+    def keep_up(self, now: float) -> float | None:
+        """Has the snapshot follow the latest watermark closely, since clients are told of what it shows.
+
+        Returns: in how many seconds to call again; 0 if the shards were asked now; None if there is nothing to ask.
+        """
+        knowledge = self.shards.knowledge
+        highest = max([ts for _, ts in knowledge.watermarks.values()], default=0)
+        if highest <= knowledge.global_ts or knowledge.global_ts < self._wanted_ts:
+            return None
+        if now < self._followed_at + KEEP_UP_SECONDS:
+            return self._followed_at + KEEP_UP_SECONDS - now
+        self._have_followed(now)
+        return 0.0
+
     def _is_watched(self, now: float) -> bool:
         """Whether somebody here is told of what the snapshot shows, or reads it."""
         return self.shards.reports or now - self.read_at < WATCHED_SECONDS
@@ -58,7 +75,7 @@ class Freshness:
         """Has the shards go on whose watermarks hold up the others'."""
         self._followed_at = now
         watermarks = self.shards.knowledge.watermarks
-        highest = max((ts for _, ts in watermarks.values()), default=0)
+        highest = self._wanted_ts = max((ts for _, ts in watermarks.values()), default=0)
         for shard in self.shards.replicas:
             if watermarks.get(shard, (0, 0))[1] < highest:
                 self._want(shard, highest)

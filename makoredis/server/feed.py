@@ -51,7 +51,7 @@ class Feed:
         self._admitted: dict[Session, dict[int, list[bytes]]] = {}
         """By session and identity, the requests whose barrier is reached."""
         self._unordered: list[Announcement] = []
-        """Notifications that wait for the other shards, by timestamp."""
+        """Transactions that wait for the other shards, by timestamp."""
         self._listening_since = 0.0
         self._look_at = 0.0
 
@@ -150,28 +150,21 @@ class Feed:
             if tracking.sessions:
                 tracking.announce(announcement)
 
-    def merge(self, announcements: Sequence[Announcement], complete_ts: int) -> bool:
-        """Final transactions of several logs, whose versions are timestamps. Invalidations leave at once.
+    def merge(self, announcements: Sequence[Announcement], complete_ts: int) -> None:
+        """Final transactions of several logs, whose versions are timestamps.
 
         Args:
             complete_ts: every transaction up to here has been handed in.
 
-        Returns: whether notifications wait for that to rise.
         """
         if not announcements and not self._unordered:
-            return False
-        self._check_gaps()
-        if self.server.tracking.sessions:
-            for announcement in announcements:
-                self.server.tracking.announce(announcement)
-        unordered = self._unordered
-        unordered += [each for each in announcements if each.notices]
+            return
+        unordered, has_caches = self._unordered, bool(self.server.tracking.sessions)
+        unordered += [each for each in announcements if has_caches or each.notices]
         unordered.sort(key=_version)
         count = bisect_right(unordered, complete_ts, key=_version)
-        for announcement in unordered[:count]:
-            self.server.pubsub.announce(announcement)
-        del unordered[:count]
-        return bool(unordered)
+        complete, self._unordered = unordered[:count], unordered[count:]
+        self.deliver(complete)
 
     # -- gaps
 

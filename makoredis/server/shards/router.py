@@ -9,6 +9,7 @@
 import traceback
 from collections.abc import Callable
 from functools import partial
+from math import ceil
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, Fatal
@@ -91,6 +92,8 @@ class Router:
         self.pipelines = Pipelines(self)
         self.leader = Leader(server, shards, batchable_commands(server.routes, self.reaches), self.send)
         self.batcher = Batcher(server, self.leader, self.requests, self.pipelines)
+        self._is_due = False
+        """Whether `_keep_up` waits for its time."""
         self._inbox: list[BatchMessage] = []
         """From this node to itself."""
         self.libraries = SameLibraries(server)
@@ -398,7 +401,7 @@ class Router:
 
     def end_turn(self) -> None:
         """Hands out answers and asks anew, until nothing is left to do; then tells the world what has become final."""
-        if self.shards.is_at_rest() and not self._has_work():
+        if self.shards.is_at_rest() and not self._has_work() and not self._is_due:
             return
         tracking, pubsub = self.server.tracking, self.server.pubsub
         self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns))
@@ -408,11 +411,20 @@ class Router:
             record = final.record
             origin = final.origin or self.shards.author_of(record)
             announcements.append(Announcement(record.effects, record.notices, [], origin, record.ts, record.request))
-        is_waiting = self.server.feed.merge(announcements, self.shards.snapshot.ts)
-        if is_waiting:
-            self.shards.freshness.hurry(self.server.node.now())
-        if (is_waiting and announcements) or self.shards.snapshot.is_behind or self.server.node.host.may_propose():
+        self.server.feed.merge(announcements, self.shards.snapshot.ts)
+        self._is_due = False
+        if tracking.sessions or (self.shards.reports and self.server.config.notify_events):
+            self._keep_up()
+        if self.shards.snapshot.is_behind or self.server.node.host.may_propose():
             self.server.reactor.defer(nothing)  # the next turn goes on with it
+
+    def _keep_up(self) -> None:
+        seconds = self.shards.freshness.keep_up(self.server.node.now())
+        if seconds:
+            self.server.timer.wake_at(self.server.now_ms + ceil(1000 * seconds))
+        elif seconds is not None:
+            self.server.reactor.defer(nothing)  # a shard that is led here may have to propose
+        self._is_due = bool(seconds)
 
     def _end_turn(self) -> None:
         self.requests.end_turn()

@@ -54,3 +54,18 @@ def test_monitor_shows_the_commands_of_a_script_on_another_leaders_key(world):
     world.run(10)
     world.ask(1, ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "a"])
     assert [line.split("] ")[1] for line in replies(monitor) if " lua]" in line] == ['"INCR" "a"']
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+@pytest.mark.parametrize("listens", ["PSUBSCRIBE __keyspace*", "CLIENT TRACKING ON BCAST", "CLIENT TRACKING ON"])
+def test_changes_are_announced_in_order_and_soon(world, node, listens):
+    keys = ["a", "b", "c", "{b}2", "{a}2", "{c}2"]
+    world.ask(node, "CONFIG SET notify-keyspace-events KA" if listens.startswith("PSUB") else "PING")
+    listener = world.send(node, "HELLO 3", listens, ["MGET", *keys])
+    world.run(1500)
+    before = len(replies(listener))
+    for key in keys:
+        world.ask(1, f"SET {key} 1")
+    world.run(20)
+    pushes = replies(listener)[before:]
+    assert [push[2].split(":")[1] if len(push) == 4 else push[1][0] for push in pushes] == keys
