@@ -1,4 +1,4 @@
-"""`makoctl slots`, `reshard` and `rebalance`: which shard has which slots, and moving them.
+"""`makoctl slots`, `reshard`, `rebalance`, `add-shard` and `remove-shard`: shards, and which slots each has.
 
 The cluster moves slots itself once it has been told (`MAKO MOVE`). So a tool that is stopped, or a node that dies,
 leaves nothing half done: the move goes on, and the same command given again shows how far it is.
@@ -13,7 +13,7 @@ from makoredis.admin.wire import Refused
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
 
-COMMANDS = ("slots", "reshard", "rebalance")
+COMMANDS = ("slots", "reshard", "rebalance", "add-shard", "remove-shard")
 BAR_WIDTH = 40
 
 Facts = dict[str, Any]
@@ -54,6 +54,8 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     rebalance = add("rebalance", "give all shards equally many slots")
     rebalance.add_argument("--dry-run", action="store_true", help="print the plan and do nothing")
     rebalance.add_argument("--only", metavar="SHARDS", help="have no slots in shards but these: 1,2,4")
+    add("add-shard", "add a shard without slots; `rebalance` gives it some")
+    add("remove-shard", "move a shard's slots to the others, and remove it").add_argument("shard", type=int)
 
 
 def _slot(text: str) -> int:
@@ -67,6 +69,10 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
 
     Raises: Failure, Refused.
     """
+    if options.command == "add-shard":
+        return _add_shard(client, options)
+    if options.command == "remove-shard":
+        return _remove_shard(client, options)
     facts: Facts = client.call("MAKO", "SLOTS")
     if options.command == "slots":
         return {**facts, "text": text(facts)}
@@ -88,6 +94,49 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
     if not options.no_wait:
         facts = _wait(client, sum(move.count for move in moves), is_shown=not options.json)
     return {**facts, "text": text(facts)}
+
+
+def _add_shard(client: Caller, options: argparse.Namespace) -> Facts:
+    status = client.call("MAKO", "STATUS")
+    # Without a recorded set the cluster refuses, or is about to record the shards that it has.
+    shard = status["shard_set"]["next"] if status["shard_set"] else len(status["shards"]) + 1
+    client.call("MAKO", "ADDSHARD", str(shard))
+    if options.no_wait:
+        return {"shard": shard, "text": f"shard {shard} is being added"}
+    _wait_for_set(client, lambda known: shard < known["next"] and shard not in known["adding"], "the shard is starting")
+    return {"shard": shard, "text": f"shard {shard} is added; `makoctl rebalance` gives it slots"}
+
+
+def _remove_shard(client: Caller, options: argparse.Namespace) -> Facts:
+    shard, known = options.shard, client.call("MAKO", "STATUS")["shard_set"]
+    if known and shard != known["removing"]:
+        _check_shard(str(shard), known["shards"])
+    client.call("MAKO", "REMOVESHARD", str(shard))
+    if options.no_wait:
+        return {"shard": shard, "text": f"shard {shard} is being removed"}
+
+    def slots_left() -> int:
+        return sum(each["slots"] for each in client.call("MAKO", "SLOTS")["shards"] if each["id"] == shard)
+
+    def is_empty(left: int) -> bool:
+        if total and not options.json:
+            print("\r" + bar(max(0, total - left), total), end="" if left else "\n", file=sys.stderr, flush=True)
+        return not left
+
+    total = slots_left()
+    client.wait_for(slots_left, is_empty, "slots are still on their way")
+    _wait_for_set(client, lambda known: shard not in (*known["shards"], known["removing"]), "the shard is closing")
+    facts: Facts = client.call("MAKO", "SLOTS")
+    return {**facts, "shard": shard, "text": f"shard {shard} is removed\n{text(facts)}"}
+
+
+def _wait_for_set(client: Caller, condition: Callable[[Facts], bool], what: str) -> None:
+    """Waits until a shard set that meets a condition is committed."""
+
+    def is_done(status: Facts) -> bool:
+        return not status["is_changing"] and status["shard_set"] is not None and condition(status["shard_set"])
+
+    client.wait_for(lambda: client.call("MAKO", "STATUS"), is_done, what)
 
 
 def _wait(client: Caller, total: int, *, is_shown: bool) -> Facts:
@@ -125,7 +174,7 @@ def _check_shard(word: str, known: Sequence[int]) -> None:
 
 
 def _chosen(facts: Facts, only: str | None) -> list[int]:
-    known = [shard["id"] for shard in facts["shards"]]
+    known = [shard["id"] for shard in facts["shards"] if shard["id"] != facts.get("removing")]
     if only is None:
         return known
     named = only.split(",")

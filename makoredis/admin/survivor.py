@@ -14,8 +14,10 @@ from pathlib import Path
 
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
-from makoredis.base.ids import Index, NodeId, Term
-from makoredis.cluster.members import located
+from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.cluster.groups import SOLE_SHARD, stored_set, stored_shards
+from makoredis.cluster.members import located, notes_of, numbered, with_shards
+from makoredis.cluster.shard_set import refounded
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -26,7 +28,7 @@ from makoredis.consensus.types import (
 )
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.engine import Ops
-from makoredis.storage.log import hard_state_op, load_hard_states, load_log
+from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
 
@@ -71,23 +73,36 @@ def _name_of(path: Path, node: NodeConfig) -> str:
 
 def _sole_member_ops(store: Store, node: NodeConfig) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
-    members, addresses = Configuration(voters=(NodeId(node.id),)), {node.id: (node.host, node.peer_port)}
-    alone = located(members, addresses, store.identity.format_version)
+    own, states = NodeId(node.id), load_hard_states(store.engine)
+    groups = {shard: _stored_group(store, shard) for shard in (SOLE_SHARD, *stored_shards(store.engine))}
+    # A blank replica has no data to lose: the shard is founded again.
+    groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
+    alone = located(Configuration(voters=(own,)), {node.id: (node.host, node.peer_port)}, store.identity.format_version)
+    logged = [notes_of(present).shard_set for _, present in groups.values()]
+    sets = [each for each in (*logged, stored_set(store.engine)) if each is not None]
+    if sets:
+        newest = max(sets, key=lambda each: each.version)
+        missing = [int(shard) for shard in newest.replicated() if shard not in groups]
+        alone = numbered(Configuration(), with_shards(alone, refounded(newest, missing, own)))
     ops: Ops = []
-    for shard, state in load_hard_states(store.engine).items():
-        loaded = load_log(store.engine, shard)
-        metadata = StateTable(store.engine, shard).checkpoint.metadata
-        assert metadata is not None, "the first start has written one"
-        present = metadata.configuration
-        for entry in loaded.entries:
-            if entry.kind == EntryKind.CONFIGURATION and entry.index > metadata.index:
-                present = decode_configuration(entry.payload)
-        if NodeId(node.id) not in present.members() or NodeId(node.id) in present.witnesses:
+    for shard, (log, present) in groups.items():
+        if own not in present.members() or own in present.witnesses:
             raise Fatal(f"--alone: node {node.name} has no data: it was a witness, or no member")
         if present.members() == alone.members():
             continue
-        term = Term(state.term + 1)
-        index = Index(loaded.log.last_index + 1)
-        ops += loaded.log.append_ops([Entry(term, index, EntryKind.CONFIGURATION, encode_configuration(alone))])
-        ops.append(hard_state_op(shard, HardState(term, NodeId(node.id), state.commit)))
+        state = states.get(shard, HardState())
+        term, index = Term(state.term + 1), Index(log.last_index + 1)
+        ops += log.append_ops([Entry(term, index, EntryKind.CONFIGURATION, encode_configuration(alone))])
+        ops.append(hard_state_op(shard, HardState(term, own, state.commit)))
     return ops
+
+
+def _stored_group(store: Store, shard: ShardId) -> tuple[ShardLog, Configuration]:
+    """A group's log, and the last configuration on the disk."""
+    loaded = load_log(store.engine, shard)
+    metadata = StateTable(store.engine, shard).checkpoint.metadata
+    present = Configuration() if metadata is None else metadata.configuration
+    for entry in loaded.entries:
+        if entry.kind == EntryKind.CONFIGURATION and (metadata is None or entry.index > metadata.index):
+            present = decode_configuration(entry.payload)
+    return loaded.log, present

@@ -42,6 +42,11 @@ class Announcer:
         """A watermark has moved."""
         self._watermarks[shard] = watermark
 
+    def forget(self, shard: ShardId) -> None:
+        """A shard has no replica here any more."""
+        self._watermarks.pop(shard, None)
+        self._told.pop(shard, None)
+
     def tick(self, now: float) -> None:
         """Repeats what was announced, now and then."""
         for shard, watermark in list(self._watermarks.items()):

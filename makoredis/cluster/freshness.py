@@ -96,6 +96,7 @@ class Freshness:
 
     def wanted(self, message: Advance) -> None:
         """A node waits for a shard that is led here."""
-        participant = self.shards.replicas[ShardId(message.shard)].participant
+        replica = self.shards.replicas.get(ShardId(message.shard))
+        participant = None if replica is None else replica.participant
         if participant is not None and participant.is_serving:
             participant.want(message.ts)

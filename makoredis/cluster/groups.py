@@ -1,18 +1,20 @@
 """From a node's disk to the groups that it takes part in: their cores as of their logs, and what drives them."""
 
+import time
 from collections.abc import Callable, Sequence
 from random import Random, SystemRandom
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import record
-from makoredis.cluster.host import Disk, ShardHost
+from makoredis.cluster.host import Disk, ShardHost, Written, nothing
 from makoredis.cluster.joint_disk import JointDisk
 from makoredis.cluster.loading import Progress, leftovers
-from makoredis.cluster.members import located, preferred_leader
+from makoredis.cluster.members import located, preferred_leader, with_shards
 from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shard_checkpointer import ShardCheckpointer
 from makoredis.cluster.shard_loading import load_replica
+from makoredis.cluster.shard_set import ShardSet, decode_set, first_set
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
@@ -20,7 +22,8 @@ from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, Entry, HardState, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.disk import Durability
-from makoredis.storage.layout import FORMAT_VERSION
+from makoredis.storage.engine import Ops, Reader
+from makoredis.storage.layout import FORMAT_VERSION, SHARD_SET_KEY, key_shard, table_range, unseal
 from makoredis.storage.log import ShardLog, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
@@ -63,21 +66,34 @@ class GroupLoader:
         self.disk = disk
         self.settings = settings
         self.send = send
+        self.rng: Random = SystemRandom()
+        """Seeds the groups' generators."""
+        self.now: Callable[[], float] = time.monotonic
         self.gather_seconds = 0.0
         if durability is Durability.SYNC:
             self.gather_seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
     def initialise(self, table: StateTable) -> None:
-        """First start: an empty checkpoint says who the first members are, so that a file that is edited later does not
-        change them behind the cluster's back."""
+        """First start: an empty checkpoint of each group says who the first members and which the first shards are,
+        so that a file that is edited later does not change them behind the cluster's back.
+
+        Args:
+            table: the metadata group's.
+        """
         if table.checkpoint.metadata is None:
-            ops = table.writer().finish(SnapshotMetadata(Index(0), Term(0), self._first_members()), b"")
+            members = self._first_members()
+            ops = _empty_checkpoint(table, members)
+            for shard in range(1, self.settings.shards + 1) if self.settings.shards > 1 else ():
+                ops += _empty_checkpoint(StateTable(self.store.engine, ShardId(shard)), members)
             self.store.write_ops(ops, sync=True)
 
     def _first_members(self) -> Configuration:
         settings = self.settings
         members = Configuration(voters=settings.members, witnesses=settings.witnesses)
-        return located(members, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
+        members = located(members, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
+        if settings.shards == 1 or not settings.members:
+            return members
+        return with_shards(members, first_set(settings.shards, settings.first_shards, version=1))
 
     def sweep(self, table: StateTable) -> None:
         """Deletes what interrupted checkpoints have left."""
@@ -87,21 +103,35 @@ class GroupLoader:
     def host(self, table: StateTable, executor: Executor) -> ShardHost:
         """The group that there always is."""
         core, log, entries = self._core(SOLE_SHARD, table, None)
-        rng = Random(SystemRandom().getrandbits(64))
+        rng = Random(self.rng.getrandbits(64))
         host = ShardHost(SOLE_SHARD, core, executor, log, self.disk, self.send, rng)
+        host.now = self.now
         host.note_log(entries, table.checkpoint.index)
         host.writes_directly = self.settings.shards == 1
         host.gathering.seconds = self.gather_seconds
         return host
 
     def shard(
-        self, shards: Shards, shard: ShardId, disk: JointDisk, space: Keyspace, program: Program, progress: Progress
+        self,
+        shards: Shards,
+        table: StateTable,
+        disk: JointDisk,
+        space: Keyspace,
+        program: Program,
+        progress: Progress,
+        members: Configuration | None,
     ) -> LoadedShard:
-        """One of several shards, which takes its place in the node's snapshot."""
-        settings, table = self.settings, StateTable(self.store.engine, shard)
-        self.initialise(table)
+        """One of several shards, which takes its place in the node's snapshot.
+
+        Args:
+            members: the first ones of a replica that is created now; None: it is on the disk.
+        """
+        settings, shard = self.settings, table.shard
         shards.snapshot.local[shard] = load_replica(self.store.engine, table, space, shards.knowledge, progress)
-        self.sweep(table)
+        if members is None:
+            self.sweep(table)
+        else:
+            disk.submit(_empty_checkpoint(table, members), Written(nothing))
         metadata = table.checkpoint.metadata
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
@@ -117,6 +147,8 @@ class GroupLoader:
             shards.rng,
             settings.max_clock_offset_ms * 1000,
         )
+        replica.note_configuration(metadata.configuration)
+        replica.now = self.now
         replica.writes_directly = True
         replica.is_synchronous = settings.is_synchronous
         replica.reads_by_quorum = not settings.lease_reads
@@ -155,9 +187,24 @@ class GroupLoader:
                     snapshot_chunk_bytes=SNAPSHOT_CHUNK_BYTES,
                 ),
             ),
-            Random(SystemRandom().getrandbits(64)),
+            Random(self.rng.getrandbits(64)),
             hard_state,
             loaded.entries,
             table.checkpoint.metadata,
         )
         return core, loaded.log, loaded.entries
+
+
+def stored_shards(reader: Reader) -> list[ShardId]:
+    """The shards that have a replica on a disk, without the metadata group."""
+    return [key_shard(key) for key, _ in reader.scan(*table_range(b"m")) if key_shard(key) != SOLE_SHARD]
+
+
+def stored_set(reader: Reader) -> ShardSet | None:
+    """The shard set that a node has used last; None before it has known a recorded one."""
+    row = reader.get(SHARD_SET_KEY)
+    return None if row is None else decode_set(unseal(SHARD_SET_KEY, row, reader.place))
+
+
+def _empty_checkpoint(table: StateTable, members: Configuration) -> Ops:
+    return table.writer().finish(SnapshotMetadata(Index(0), Term(0), members), b"")

@@ -29,6 +29,13 @@ class Keepers:
         self._logged.append(shard)
         self._of_shards.append((checkpointer, snapshots))
 
+    def remove(self, shard: LogOwner) -> None:
+        """Stops those of a shard whose replica is destroyed."""
+        self._logged.remove(shard)
+        found = next(each for each in self._of_shards if each[0].replica is shard)
+        self._of_shards.remove(found)
+        found[1].close()
+
     def tick(self, log_bytes_max: int, disk: DiskState, *, is_refusing: bool) -> None:
         """Goes on with what is under way, and begins a checkpoint of each group whose log is longer than that.
 

@@ -88,7 +88,9 @@ class Leaders:
 
         A node that is no member, or lags, knows it from the leader's announcements.
         """
-        replica = self.replicas[shard]
+        replica = self.replicas.get(shard)
+        if replica is None:
+            return 0, 0
         announced = self._announcers.get(shard, (0, 0))
         if announced[1] > replica.term:
             return announced

@@ -13,12 +13,14 @@ goal last, once every shard has: so it says what was asked for until all of it i
 node that is no member of it any more is a member nowhere.
 """
 
+from bisect import bisect_left
 from collections.abc import Collection, Mapping
 from functools import lru_cache
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
+from makoredis.cluster.shard_set import ShardSet
 from makoredis.consensus.membership import check_target
 from makoredis.consensus.types import Configuration
 
@@ -40,6 +42,8 @@ class Notes(Wire):
     """By shard, who shall lead it, if somebody has said so."""
     format: int = 1
     """In which the cluster writes its data (`storage.layout`): all members read it."""
+    shard_set: ShardSet | None = None
+    """Which shards there are; None: not recorded."""
 
 
 _NO_NOTES = Notes()
@@ -161,6 +165,13 @@ def in_format(current: Configuration, format: int) -> Configuration:
     return _noted(current, changed(notes_of(current), format=format))
 
 
+def with_shards(current: Configuration, shard_set: ShardSet) -> Configuration:
+    """With another shard set."""
+    notes = notes_of(current)
+    pins = {shard: node for shard, node in notes.pinned.items() if not shard_set.is_removed(shard)}
+    return _noted(current, changed(notes, shard_set=shard_set, pinned=pins))
+
+
 def step_to_goal(current: Configuration, caught_up: Collection[NodeId]) -> Configuration | None:
     """The next configuration on the way to the goal; None if there is nothing to do, or not yet.
 
@@ -224,13 +235,19 @@ def preferred_leader(configuration: Configuration, shard: int, *, is_spread: boo
         return NodeId(named)
     if not able:
         return None
-    return able[(shard - 1) % len(able) if is_spread else 0]
+    return able[_rank(configuration, shard) % len(able) if is_spread else 0]
 
 
 def spread_pins(configuration: Configuration, shards: Collection[int]) -> dict[int, int]:
     """Who shall lead which of these shards so that every node leads about as many."""
     able = _able_to_lead(configuration)
-    return {shard: int(able[(shard - 1) % len(able)]) for shard in shards if able}
+    return {shard: int(able[_rank(configuration, shard) % len(able)]) for shard in shards if able}
+
+
+def _rank(configuration: Configuration, shard: int) -> int:
+    """How many shards have a lower number."""
+    shard_set = notes_of(configuration).shard_set
+    return shard - 1 if shard_set is None else bisect_left(shard_set.shards, shard)
 
 
 def _able_to_lead(configuration: Configuration) -> list[NodeId]:

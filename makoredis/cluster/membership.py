@@ -39,6 +39,7 @@ class Group(Protocol):
     core: Raft
     is_leader: bool
     leader: NodeId | None
+    applied_index: Index
     is_overfull: bool
     synced: SyncedIndex
 
@@ -181,6 +182,12 @@ class Membership(GroupMembership):
         """The leader of a shard says which configuration its shard has followed to its goal."""
         self._followed[shard] = max(number, self._followed.get(shard, 0))
 
+    def forget(self, shard: ShardId) -> None:
+        """A shard has no replica here any more."""
+        del self.shards[shard]
+        self.statuses.pop(shard, None)
+        self._followed.pop(shard, None)
+
     def change(self, target: Configuration) -> Index:
         """Proposes another configuration.
 
@@ -215,12 +222,15 @@ class Membership(GroupMembership):
     def _next(self, status: Status) -> Configuration | None:
         """The next step to the goal; the last one not before all shards are there."""
         current = status.configuration
-        number = notes_of(current).number
-        if any(self._followed.get(shard, 0) < number for shard in self.shards):
-            return None
-        target = step_to_goal(current, _caught_up(status))
-        if target is None and not notes_of(current).goal:
+        notes = notes_of(current)
+        if not notes.goal:
             target = next_format(current, self.node, self.formats())
+        elif notes.shard_set is not None and notes.shard_set.founding:
+            return None  # a node that is removed and repaired must not find itself among the founders
+        elif any(self._followed.get(shard, 0) < notes.number for shard in self.shards):
+            return None
+        else:
+            target = step_to_goal(current, _caught_up(status))
         return None if target is None else numbered(current, target)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Hashable
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.batch_messages import BatchMessage
 from makoredis.cluster.lanes import LONG_BEGINS
+from makoredis.cluster.shard_set import ShardSet
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.txn.messages import Part, Watermark
@@ -198,6 +199,8 @@ class Announced(Wire, tag=22):
     """What the leader of a shard makes known of its log."""
 
     watermark: Watermark
+    set_version: int
+    """Of the newest shard set that the sender knows to exist."""
 
 
 class Submit(Wire, tag=23):
@@ -313,6 +316,14 @@ class SessionsClosed(Wire, tag=45):
     sessions: list[tuple[int, int]]
 
 
+class ShardSetNews(Wire, tag=60):
+    """The sender's shard set. A node that has a newer one answers with that (`cluster.resizing`)."""
+
+    known: ShardSet
+    proposed: ShardSet | None = None
+    """For the metadata leader: the next step of a removal."""
+
+
 ShardPeerMessage = (
     ToShard
     | ToCoordinator
@@ -325,6 +336,7 @@ ShardPeerMessage = (
     | ReplicaCount
     | CloseSessions
     | SessionsClosed
+    | ShardSetNews
 )
 PeerMessage = (
     Hello

@@ -8,9 +8,11 @@ A batch is bounded by `BATCH_KEYS` and `BATCH_BYTES` (one key is always taken), 
 Slots without keys go in one batch with those around them. A large value is with the other nodes before its batch begins
 (`makoredis.cluster.ahead`), so that others wait for neither locks nor logs while it is on its way. A key that is more
 than an entry of the log may have stays where it is; all others go.
+
+A draining shard (`shard_set`) sets goals for whatever it still has, and every shard drops its goals towards one.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -19,12 +21,13 @@ from makoredis.base.ids import ShardId
 from makoredis.base.record import record
 from makoredis.cluster.lanes import AHEAD_BYTES
 from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.slots import SlotMap
 from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_goals import Goal
-from makoredis.data.slot_table import HASH_BITS
+from makoredis.data.slot_table import HASH_BITS, SlotTable
 from makoredis.txn.coordinator import Coordinator, Finished
-from makoredis.txn.handover import batch, batch_effects, content, keys_in, next_run, reach, runs_left
+from makoredis.txn.handover import aim, batch, batch_effects, content, keys_in, next_run, reach, runs_left
 from makoredis.txn.messages import Part
 
 if TYPE_CHECKING:
@@ -55,7 +58,9 @@ class Mover:
         self,
         replicas: dict[ShardId, ShardReplica],
         submit_own: Callable[[ShardId, Part], None],
+        slots: SlotMap,
     ) -> None:
+        self.slots = slots
         self.replicas = replicas
         self.submit_own = submit_own
         self.batches = 0
@@ -77,10 +82,12 @@ class Mover:
         self._ticks += 1
         if self._ticks % LOOK_AGAIN_TICKS == 0:
             self._too_large.clear()
-        for shard in [shard for shard in self._sending if self.replicas[ShardId(shard)].participant is None]:
-            ahead = self._sending.pop(shard)[-1]  # the next leader begins anew
-            if self.long_values is not None:
-                self.long_values.end(ahead)
+        for shard, (goal, _, _, _, ahead) in list(self._sending.items()):
+            replica = self.replicas.get(ShardId(shard))
+            if replica is None or replica.participant is None or not self.slots.set.accepts_slots(goal.shard):
+                del self._sending[shard]  # the next leader begins anew
+                if self.long_values is not None:
+                    self.long_values.end(ahead)
 
     def proceed(self, coordinator: Coordinator) -> bool:
         """Begins the next batch of each shard that has something to move. Returns whether there was anything."""
@@ -97,8 +104,17 @@ class Mover:
     def _begin(self, coordinator: Coordinator, shard: ShardId, space: Keyspace, entry_bytes_max: int) -> bool:
         if shard in self._sending:
             return self._go_on(coordinator, shard)
-        goals = space.slot_table.goals if space.slot_table is not None else ()
+        table, known = space.slot_table, self.slots.set
+        if table is None:
+            return False
+        goals = table.goals
+        if known.draining == shard and not goals:
+            return self._aim(shard, drain_goals(table, shard, [each for each in known.shards if each != shard]))
         for goal in goals:
+            if goal.shard > known.last:
+                continue  # this node has not heard of that shard yet
+            if not known.accepts_slots(goal.shard):
+                return self._aim(shard, [Goal(goal.first, goal.last, 0)])
             found = self._next_batch(space, shard, goal, entry_bytes_max // 10 * 9)  # an entry says more than that
             if found is not None:
                 if not self._sends_ahead(space, shard, goal, *found):
@@ -108,6 +124,12 @@ class Mover:
             self.submit_own(shard, reach(shard))
             return True
         return False
+
+    def _aim(self, shard: ShardId, goals: list[Goal]) -> bool:
+        """Sets goals in a shard that is led here. Returns whether there are any."""
+        for goal in goals:
+            self.submit_own(shard, aim([shard], goal)[shard])
+        return bool(goals)
 
     def _sends_ahead(self, space: Keyspace, shard: ShardId, goal: Goal, first: int, last: int) -> bool:
         """Sends a batch's value to the other nodes, if it is large: there is only one then. Returns whether it does."""
@@ -122,7 +144,7 @@ class Mover:
         """Begins a batch whose value was sent ahead, once it is there. What has changed meanwhile the shards see."""
         goal, first, last, size, ahead = self._sending[shard]
         assert self.long_values is not None
-        if not self.long_values.is_there(ahead):
+        if not self.long_values.is_there(ahead) or not self.slots.set.accepts_slots(goal.shard):
             return False
         del self._sending[shard]
         self._sent[shard] = ahead
@@ -180,6 +202,18 @@ class Mover:
             self.long_values.end(ahead)
         if result.ts:
             self._is_due = True
+
+
+def drain_goals(table: SlotTable, shard: int, targets: Sequence[int]) -> list[Goal]:
+    """Goals that divide a shard's slots evenly among others."""
+    runs = table.runs_of(shard)
+    slots = sorted({slot for first, last, _ in runs for slot in range(first >> HASH_BITS, (last >> HASH_BITS) + 1)})
+    goals: list[Goal] = []
+    for number, target in enumerate(targets):
+        share = slots[number * len(slots) // len(targets) : (number + 1) * len(slots) // len(targets)]
+        if share:
+            goals.append(Goal(share[0], share[-1], target))
+    return goals
 
 
 def batch_end(space: Keyspace, first: int, last: int, bytes_max: int) -> int:

@@ -16,17 +16,19 @@ from makoredis.cluster.clocks import PeerClocks
 from makoredis.cluster.connectivity import Connectivity
 from makoredis.cluster.data_format import DataFormat
 from makoredis.cluster.full_disk import FullDisk
-from makoredis.cluster.groups import SOLE_SHARD, GroupLoader
+from makoredis.cluster.groups import SOLE_SHARD, GroupLoader, stored_shards
 from makoredis.cluster.host import ShardHost, Token
 from makoredis.cluster.inbox import Inbox
 from makoredis.cluster.joint_disk import JointDisk
 from makoredis.cluster.keepers import Keepers
 from makoredis.cluster.loading import PROGRESS_SECONDS, Progress, load_table
-from makoredis.cluster.membership import Group, Membership, ShardMembership
+from makoredis.cluster.local_replicas import LocalReplicas
+from makoredis.cluster.membership import Group, Membership
 from makoredis.cluster.messages import PROTOCOL_VERSION, Followed, Hello, PeerMessage
 from makoredis.cluster.outbox import BYTE_SECONDS, Outbox
 from makoredis.cluster.quiescence import Quiescence
 from makoredis.cluster.reports import CatchingUp, GroupReports
+from makoredis.cluster.resizing import Resizer
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.slots import SlotMap
@@ -109,6 +111,7 @@ class Node:
         self.membership: Membership
         self.shards: Shards | None = None
         """Where there are several; then the `host` keeps no keys."""
+        self.resizer: Resizer | None = None
 
     # -- starting
 
@@ -118,8 +121,8 @@ class Node:
         Raises: StorageError when what is on the disk is not what was written.
         """
         loader = GroupLoader(self.store, self.disk, self.durability, self.settings, self.outbox.send_group)
-        check_shards(self.store.engine, self._table, self.settings.shards, self.settings.first_shards)
         loader.initialise(self._table)
+        check_shards(stored_shards(self.store.engine), self.settings.shards)
         stored_databases = load_table(self.store.engine, self._table, self._executor, progress)
         loader.sweep(self._table)
         self.host = loader.host(self._table, self._executor)
@@ -144,8 +147,8 @@ class Node:
 
     def _load_shards(self, loader: GroupLoader, progress: Progress) -> None:
         settings = self.settings
-        rng = Random(SystemRandom().getrandbits(64))
-        slots = SlotMap(settings.shards, settings.first_shards)
+        rng, stored = Random(loader.rng.getrandbits(64)), stored_shards(self.store.engine)
+        slots = SlotMap(len(stored), settings.first_shards)  # until a recorded set is known
         self.shards = shards = Shards(settings.id, self.incarnation, slots, self._make_space, self.outbox.send, rng)
         shards.send_soon = self.outbox.send_soon
         shards.peers = self._peers
@@ -157,13 +160,15 @@ class Node:
         shards.sessions.close_processes(self.store.directory.begin_process(self.incarnation))
         heartbeat_us = int(settings.tick_seconds * 1e6)
         shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
-        for shard in slots.shards:
-            loaded = loader.shard(shards, shard, disk, self._make_space(), self._run_part, progress)
-            shards.add(loaded.replica)
-            self.membership.shards[shard] = ShardMembership(
-                settings.id, shard, loaded.replica, is_spread=settings.spreads_leaders
-            )
-            self.keepers.add(loaded.replica, loaded.checkpointer, loaded.snapshots)
+        shards.snapshot.local.clear()
+        replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
+        for shard in stored:
+            replicas.load(shard, progress)
+        self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
+        self.resizer.start()
+
+    def _has_caught_up(self) -> bool:
+        return self.inbox.recency.at(self.host.applied_index) > 0
 
     def _make_space(self) -> Keyspace:
         space = Keyspace(len(self._space.by_id), self._space.config)
@@ -277,6 +282,8 @@ class Node:
         if self.host.core.quiesced() is None or self.transport is None or not self.transport.is_complete():
             return False
         if self.shards is not None and not (self.shards.is_idle() and self.catching_up.is_over):
+            return False
+        if self.resizer is not None and self.resizer.is_busy():
             return False
         is_writing = self.keepers.is_busy() or self.host.executor.pending_count or self.host.executor.has_entry()
         return not is_writing and self.full_disk.refusal is None and self.disk.state is DiskState.RUNNING
@@ -405,6 +412,7 @@ class Node:
         if self.durability is Durability.INTERVAL and self.is_replicated:
             for group in (self.host, *(() if self.shards is None else self.shards.replicas.values())):
                 group.note_synced(self.store.last_number, self.store.synced_number)
+        self._resize()
         if self.shards is not None:
             self.shards.tick()
             if not self.catching_up.is_over:
@@ -418,6 +426,13 @@ class Node:
             self._look_around()
         is_refusing = self.full_disk.refusal is not None
         self.keepers.tick(self.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
+
+    def _resize(self) -> None:
+        """Follows the shard set. Commands on all keys wait until every shard has a new one, so that is hurried."""
+        if self.resizer is not None:
+            self.resizer.tick(self.now())
+            if self.resizer.is_busy():
+                self.membership.tick()
 
     def _look_around(self) -> None:
         """Sees to what changes seldom: the members, what an operator is to be told, and the room on the disk."""
@@ -447,7 +462,7 @@ class Node:
     def _catch_up(self, shards: Shards) -> None:
         knowledge, snapshot = shards.knowledge, shards.snapshot
         snapshot_ts = snapshot.ts if snapshot.is_whole else 0
-        heard = len(knowledge.watermarks)
+        heard = sum(shard in knowledge.watermarks for shard in shards.replicas)
         text = self.catching_up.look(len(shards.replicas), heard, knowledge.global_ts, snapshot_ts, self.now())
         if text is not None:
             console.log("info", text)

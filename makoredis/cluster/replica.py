@@ -13,12 +13,14 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.host import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner
+from makoredis.cluster.members import notes_of
 from makoredis.cluster.shard_loading import ShardLoader
+from makoredis.cluster.shard_set import ShardSet
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
-from makoredis.consensus.types import Entry, EntryKind, Role, SnapshotMetadata
+from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, SnapshotMetadata, decode_configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import ShardLog
 from makoredis.txn.entries import TransactionRecord, decode_payload
@@ -74,6 +76,12 @@ class ShardReplica(LogOwner):
         self.wall_us = 0
         self.reads_by_quorum = False
         """Whether a lease is never enough to answer."""
+        self.shard_set: ShardSet | None = None
+        """The latest that is committed in this log."""
+        self.set_version = 0
+        """Its version."""
+        self.is_silent = False
+        """Whether it ignores its group: it is stopped, or must not take part yet (`resizing`)."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
         """By number, whose rounds a quorum was asked for (`makoredis.txn.held`)."""
         self._round_count = 0
@@ -82,6 +90,25 @@ class ShardReplica(LogOwner):
         self._chosen: list[Entry] = []
         """What a follower is still to take in."""
 
+    def note_configuration(self, committed: Configuration) -> None:
+        """Takes note of the shard set in a configuration, before anything that follows it in the log takes effect."""
+        shard_set = notes_of(committed).shard_set
+        if shard_set is not None and shard_set.version > self.set_version:
+            self.shard_set, self.set_version = shard_set, shard_set.version
+            self.snapshot.knowledge.note_version(shard_set.version)
+            if self.participant is not None:
+                self.participant.set_version = shard_set.version
+
+    def is_blank(self) -> bool:
+        """Whether it knows no members and has never taken part in its group."""
+        status = self.core.status()
+        return not status.term and not status.configuration.members()
+
+    def stop(self) -> None:
+        """The replica is being destroyed. Whoever waits for its leader is in `voided` and `turned`."""
+        self._stand_down()
+        self.serving, self.is_leader, self.is_silent = None, False, True
+
     def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> ShardLoader:
         """For a checkpoint that the leader sends."""
         space = self.snapshot.local[self.shard].space
@@ -89,6 +116,9 @@ class ShardReplica(LogOwner):
 
     def take_state(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
         """Such a checkpoint takes the place of what is here."""
+        if self.is_silent:
+            return  # it was stopped while the disk wrote the checkpoint
+        self.note_configuration(metadata.configuration)
         old = self._following()
         new = loader.replica(self.snapshot.knowledge)
         new.reports = old.reports
@@ -138,7 +168,8 @@ class ShardReplica(LogOwner):
 
     def step(self, sender: NodeId, message: Message) -> None:
         self.serving = None
-        super().step(sender, message)
+        if not self.is_silent:
+            super().step(sender, message)
 
     def tick(self, elapsed: int) -> None:
         """So many ticks of the core have passed."""
@@ -307,6 +338,7 @@ class ShardReplica(LogOwner):
     def _take_over(self) -> None:
         participant = self._recover()
         participant.is_synchronous = self.is_synchronous
+        participant.set_version = self.set_version
         participant.held.may_ask = True
         participant.reports = participant.replica.reports
         self.participant = self.snapshot.local[self.shard] = participant
@@ -319,6 +351,9 @@ class ShardReplica(LogOwner):
     def _apply(self, ready: Ready) -> None:
         if not ready.committed:
             return
+        for entry in ready.committed:
+            if entry.kind == EntryKind.CONFIGURATION:
+                self.note_configuration(decode_configuration(entry.payload))
         participant = self.participant
         if participant is None:
             self._chosen += ready.committed

@@ -114,8 +114,8 @@ class Replicated:
 
     def _found(self, shard: ShardId, mark: _Mark | None, are_synced: bool) -> _Mark | None:
         """What a leader here knows. None: there is none, or not yet."""
-        replica = self.replicas[shard]
-        if not replica.is_settled():
+        replica = self.replicas.get(shard)
+        if replica is None or not replica.is_settled():
             return None
         status = replica.core.status()
         is_known = mark is not None and mark.term == status.term

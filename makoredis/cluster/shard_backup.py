@@ -47,7 +47,7 @@ def shard_parts(shards: Shards, view: Reader, ts_min: int) -> tuple[int, list[Sh
     snapshot = shards.snapshot
     if not snapshot.is_whole or snapshot.ts < ts_min:
         raise ClientError("TRYAGAIN this replica has not caught up yet")
-    ts, parts, rows_ts = snapshot.ts, [], 0
+    ts, parts, rows_ts = snapshot.ts, [], snapshot.floor_ts
     for shard, replica in shards.replicas.items():
         part, closed_ts, newest = _part_of(shard, replica, view)
         parts.append(part)

@@ -26,6 +26,7 @@ from makoredis.cluster.messages import (
     ReplicaCount,
     SessionsClosed,
     ShardPeerMessage,
+    ShardSetNews,
     Submit,
     Submitted,
     ToCoordinator,
@@ -36,17 +37,23 @@ from makoredis.cluster.moving import Mover, MoveTicket
 from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.replicated import Replicated
 from makoredis.cluster.sessions import ClosedSessions
+from makoredis.cluster.shard_set import ShardSet
 from makoredis.cluster.slots import SlotMap
+from makoredis.data.effects import Effect, FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.coordinator import Coordinator, Finished
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.follower import Snapshot
 from makoredis.txn.gate import Gate
+from makoredis.txn.handover import moved
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.messages import (
+    Answer,
     CoordinatorMessage,
+    Fate,
     Part,
     Prepare,
+    Query,
     Refusal,
     Refused,
     ShardMessage,
@@ -125,10 +132,14 @@ class Shards:
         """The same for what is done in every turn: a list is gone over in a fraction of the time."""
         self.leaders = Leaders(node, self.replicas)
         self.announcer = Announcer(self.replicas, self._tell)
-        self.mover = Mover(self.replicas, self.submit_own)
+        self.mover = Mover(self.replicas, self.submit_own, slots)
         self.replicated = Replicated(node, self.replicas, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
         self.freshness = Freshness(self)
+        self.set_news: dict[NodeId, ShardSetNews] = {}
+        """The last from each peer, for `resizing`."""
+        self._removed_versions = 0
+        """What replicas that are gone have added to `version`."""
         self.send_soon = send
         """The same for what may wait a moment, to leave with something else."""
         self.peers: Callable[[], list[NodeId]] = list  # who else is connected
@@ -160,6 +171,38 @@ class Shards:
         self.replicas[replica.shard] = replica
         self._everyone.append(replica)
         replica.flush_peers = partial(self._flush_early, replica)
+        replica.wall_us = self.wall_us
+        self.snapshot.local[replica.shard].reports = self.reports
+        self.sessions.add_shard(replica.shard)
+        self._is_stirred = True
+
+    def remove(self, shard: ShardId) -> None:
+        """Stops a shard's replica and forgets it."""
+        replica = self.replicas.pop(shard)
+        self._everyone.remove(replica)
+        replica.stop()
+        self._take_ended(replica)
+        self._removed_versions += self.snapshot.local.pop(shard).version
+        self.leaders.quiesced.discard(shard)
+        self.announcer.forget(shard)
+        self.sessions.forget(shard)
+        self._is_stirred = True
+
+    def adopt(self, new: ShardSet) -> None:
+        """Uses another shard set from now on. The replicas have to be in line with it."""
+        snapshot, floor_ts = self.snapshot, self.snapshot.floor_ts
+        for tombstone in new.tombstones:
+            if tombstone.watermark is not None:
+                self.knowledge.hear(tombstone.watermark)
+                snapshot.floor_ts = max(snapshot.floor_ts, tombstone.watermark.ts)
+        if self.reports and snapshot.floor_ts > max(floor_ts, snapshot.ts):
+            # The last changes of a removed shard were never seen here, so clients have to drop their caches.
+            databases = snapshot.local[new.shards[0]].space.by_id
+            flushes: list[Effect] = [FlushDatabase(database.id) for database in databases]
+            self._reported.append(Final(TransactionRecord(snapshot.floor_ts, flushes), 0))
+        self.slots.adopt(new)
+        self.knowledge.change_shards(sorted(self.replicas), new.version)
+        self._is_stirred = True
 
     # -- time
 
@@ -228,9 +271,9 @@ class Shards:
 
         The answer follows in `take_results`, or the ticket in `take_turned`.
         """
-        replica = self.replicas[shard]
-        participant = replica.participant
-        if participant is None or not replica.is_serving():
+        replica = self.replicas.get(shard)
+        participant = None if replica is None else replica.participant
+        if replica is None or participant is None or not replica.is_serving():
             return False
         self._refresh(replica)
         request = RequestRecord(ticket.incarnation, ticket.session, ticket.sequence, ticket.sequence - 1, b"")
@@ -244,8 +287,8 @@ class Shards:
         A gate that it hands out may be among `take_voided`; whoever waits there has to ask by `submit` then. Call it
         when the request is there and the time that has passed is accounted for, never before.
         """
-        replica = self.replicas[shard]
-        return replica.serving or replica.look()
+        replica = self.replicas.get(shard)
+        return None if replica is None else replica.serving or replica.look()
 
     def leader_on(self, space: Keyspace) -> Participant:
         """The participant of this node that executes on a keyspace."""
@@ -311,6 +354,7 @@ class Shards:
         """
         self._is_stirred = True
         if type(message) is Announced:
+            self.knowledge.note_version(message.set_version)
             self._hear(sender, message.watermark, since)
         elif type(message) is ToShard:
             self._for_shard(ShardId(message.shard), decode_shard_message(message.encoded))
@@ -326,6 +370,8 @@ class Shards:
             self.sessions.asked(sender, message)
         elif type(message) is SessionsClosed:
             self.sessions.answered(message)
+        elif type(message) is ShardSetNews:
+            self.set_news[sender] = message
         elif type(message) is Submit:
             self.asked(sender, message)
         elif type(message) is Submitted:
@@ -341,7 +387,7 @@ class Shards:
 
     def _hear(self, sender: NodeId, watermark: Watermark, since: float) -> None:
         if watermark.shard not in self.replicas:
-            return  # of a shard that the configuration of this node does not have yet
+            return  # of a shard that this node has not heard of yet, or knows to be removed
         if self.knowledge.hear(watermark) and self.leaders.quiesced:
             self._wake_behind(watermark.ts)
         self.leaders.hear(sender, watermark, since)
@@ -356,7 +402,8 @@ class Shards:
         """Another node has a transaction for a shard that is led here."""
         ticket = Ticket(sender, message.incarnation, message.session, message.sequence, message.attempt)
         shard = ShardId(message.shard)
-        if message.term != self.replicas[shard].term or not self.submit(shard, ticket, message.part):
+        replica = self.replicas.get(shard)
+        if replica is None or message.term != replica.term or not self.submit(shard, ticket, message.part):
             self.turn_away(ticket)
 
     def turn_away(self, ticket: Ticket) -> None:
@@ -417,17 +464,8 @@ class Shards:
             replica.perform()
             if replica.participant is not had:
                 self._refresh(replica)
-            if replica.voided:
-                self._voided += replica.voided
-                replica.voided = []
-            if replica.final:
-                self._note_final(replica.final)
-                replica.final = []
-            if replica.turned:
-                turned, replica.turned = replica.turned, []
-                for ticket in turned:
-                    assert isinstance(ticket, Ticket)
-                    self.turn_away(ticket)
+            if replica.voided or replica.final or replica.turned:
+                self._take_ended(replica)
         if not any(replica.has_entry() for replica in self._everyone) and not self.coordinator.has_output():
             # Nothing more of this turn will join what is to be written, and others wait for that.
             self._has_written |= self.write_logs()
@@ -449,6 +487,15 @@ class Shards:
             else:
                 self._results.append(result)
         return has_done or bool(messages)
+
+    def _take_ended(self, replica: ShardReplica) -> None:
+        """Takes over what the end of a leadership has left."""
+        self._voided += replica.voided
+        self._note_final(replica.final)
+        turned, replica.voided, replica.final, replica.turned = replica.turned, [], [], []
+        for ticket in turned:
+            assert isinstance(ticket, Ticket)
+            self.turn_away(ticket)
 
     def _follow(self) -> bool:
         """Has the replicas here take in what is chosen elsewhere, and the snapshot show what it may.
@@ -514,7 +561,7 @@ class Shards:
     def _tell(self, watermark: Watermark, may_wait: bool) -> None:
         send = self.send_soon if may_wait else self.send
         for peer in self.peers():
-            send(peer, Announced(watermark))
+            send(peer, Announced(watermark, self.knowledge.heard_version))
 
     def _to_coordinator(self, node: int, answer: CoordinatorMessage) -> None:
         if node == self.node:
@@ -524,16 +571,25 @@ class Shards:
 
     def _to_leader(self, shard: ShardId, message: ShardMessage) -> None:
         leader, _ = self.leaders.of(shard)
-        if leader == self.node:
+        if shard not in self.replicas and self.slots.set.is_removed(shard):
+            self._answer_for_removed(shard, message)
+        elif leader == self.node:
             self._for_shard(shard, message)
         elif leader:
             self.replicas[shard].core.wake()  # it may be gone, and nobody have noticed
             self.send(NodeId(leader), ToShard(shard, wire_encode(message)))
 
+    def _answer_for_removed(self, shard: ShardId, message: ShardMessage) -> None:
+        """All that a removed shard has committed is below `W`, so nobody is undecided about it."""
+        if isinstance(message, Prepare):
+            self._to_coordinator(message.coordinator, Refused(message.id, shard, 0, Refusal.MOVED, moved([])))
+        elif isinstance(message, Query):
+            self._for_shard(ShardId(message.shard), Answer(message.id, shard, Fate.ABORTED, 0, [], []))
+
     def _for_shard(self, shard: ShardId, message: ShardMessage) -> None:
-        replica = self.replicas[shard]
-        participant = replica.participant
-        if participant is not None:
+        replica = self.replicas.get(shard)
+        participant = None if replica is None else replica.participant
+        if replica is not None and participant is not None:
             self._refresh(replica)
             participant.step(message)
         elif isinstance(message, Prepare):
@@ -543,7 +599,7 @@ class Shards:
 
     def version(self) -> int:
         """Counts transactions that changed something here, in all shards."""
-        return sum(local.version for local in self.snapshot.local.values())
+        return self._removed_versions + sum(local.version for local in self.snapshot.local.values())
 
     def leads_any(self) -> bool:
         """Whether a shard is led here."""

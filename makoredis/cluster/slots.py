@@ -4,13 +4,15 @@ Nothing depends on its being right. The truth is in the shards' own tables (`mak
 is asked for keys which it does not have says where they are, and the map learns it. It also follows the tables of the
 shards' replicas on this node. It may be told old news, and then sends a request to a shard that sends it on.
 
-Shards are numbered from 1. 0 is the group that every cluster has: it keeps the members, libraries of functions and
-published messages, and all keys where there is only one shard.
+Shards are numbered from 1, with gaps where one was removed (`shard_set`).
+0 is the group that every cluster has: it keeps the members, libraries of functions and published messages, and all keys
+where there is only one shard.
 """
 
 from collections.abc import Iterable
 
 from makoredis.base.ids import SLOT_COUNT, ShardId
+from makoredis.cluster.shard_set import ShardSet, first_set
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, Run, SlotTable
 
@@ -23,33 +25,54 @@ class SlotMap:
         Args:
             divided_among: how many shards, from the first on, have slots in the beginning; 0: all.
         """
-        self.shards: tuple[ShardId, ...] = tuple(ShardId(number) for number in range(1, shard_count + 1))
-        self.first_table = SlotTable.divided(divided_among or shard_count)
+        self.set = first_set(shard_count, divided_among)
+        self.shards: tuple[ShardId, ...] = tuple(ShardId(number) for number in self.set.shards)
+        """Those that may have keys. The map names no others."""
+        self.first_table = SlotTable.divided(self.set.first)
         """How slots are divided as long as no shard says otherwise."""
         self.table = self.first_table
-        self._seen: dict[ShardId, SlotTable] = dict.fromkeys(self.shards, self.first_table)
-        self._is_fresh = dict.fromkeys(self.shards, True)
+        self._seen: dict[ShardId, SlotTable] = {}
+        self._forwarding: dict[int, SlotTable] = {}
+        """The last tables of shards that are gone."""
         self._agreed: dict[int, tuple[SlotTable, SlotTable | None, bool]] = {}
         """By shard: the map's table and its own when they were compared last, and `is_right_about` then."""
 
     # -- learning
 
+    def adopt(self, new: ShardSet) -> None:
+        """The cluster has other shards now."""
+        if new.first != self.set.first:  # the file of a node that joins need not be right
+            self.table = self.first_table = SlotTable.divided(new.first)
+            self._seen = {}
+        self.set = new
+        self.shards = tuple(ShardId(number) for number in new.shards)
+        self._seen = {shard: table for shard, table in self._seen.items() if shard in new.shards}
+        self._forwarding = {
+            each.shard: SlotTable([run[0] for run in each.runs], [run[2] for run in each.runs])
+            for each in new.tombstones
+        }
+        self.learn([run for run in self.table.runs() if run[2] in self._forwarding])
+
     def follow(self, shard: ShardId, space: Keyspace) -> None:
         """Takes note of what has changed in the table of a shard's replica here."""
-        now = space.slot_table
-        if now is None or now is self._seen[shard]:
+        now, seen = space.slot_table, self._seen.get(shard)
+        if now is None or now is seen:
             return
-        if self._is_fresh[shard]:
-            self._is_fresh[shard] = False  # what it says of others may be long outdated
-            self.learn(now.runs_of(shard))
+        if seen is None:
+            self.learn(now.runs_of(shard))  # what it says of others may be long outdated
         else:
-            self.learn(now.differences(self._seen[shard]))
+            self.learn(now.differences(seen))
         self._seen[shard] = now
 
     def learn(self, runs: Iterable[Run]) -> None:
         """Somebody says whose these are."""
         for first, last, shard in runs:
-            if 1 <= shard <= len(self.shards) and 0 <= first <= last <= POSITION_MAX:
+            if not 0 <= first <= last <= POSITION_MAX:
+                continue
+            if shard in self._forwarding:
+                onward = [run for run in self._forwarding[shard].runs() if run[0] <= last and run[1] >= first]
+                self.learn([(max(start, first), min(end, last), owner) for start, end, owner in onward])
+            elif shard in self.shards:
                 self.table = self.table.assign(first, last, shard)
 
     # -- looking

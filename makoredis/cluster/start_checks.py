@@ -11,8 +11,6 @@ from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.members import Address, notes_of
 from makoredis.consensus.types import Configuration
-from makoredis.storage.engine import Reader
-from makoredis.storage.state import StateTable
 
 
 def check_members(stored: Configuration, node: NodeId, configured: Collection[NodeId], *, is_alone: bool) -> None:
@@ -53,25 +51,22 @@ def moved_address(stored: Configuration, node: NodeId, listens_on: Address | Non
     )
 
 
-def check_shards(reader: Reader, table: StateTable, shards: int, first_shards: int) -> None:
-    """Raises: Fatal if the data was written with more shards, or the new ones would not begin without slots."""
-    if table.checkpoint.metadata is None:
-        return
-    found = 0
-    while StateTable(reader, ShardId(found + 1)).checkpoint.metadata is not None:
-        found += 1
-    if found == shards or (found == 0 and shards == 1):
-        return
-    if not 1 < found < shards:
+def check_shards(stored: Collection[ShardId], shards: int) -> None:
+    """Compares the shards that have a replica on the disk with the file's number.
+
+    Raises: Fatal if one of the two is for a single shard and the other is not: their data differ in layout.
+    """
+    if stored and shards == 1:
         raise Fatal(
-            f"the data was written with shards: {found or 1}, the configuration says {shards}; several shards can "
-            "become more, not fewer, and one shard stays one"
+            "the data was written with several shards, the configuration says shards: 1; say the number that the "
+            "cluster began with, and remove shards with makoctl remove-shard"
         )
-    if not 0 < first_shards <= found:
+    if not stored and shards > 1:
         raise Fatal(
-            f"the data was written with shards: {found}, the configuration says {shards}; say first_shards: "
-            f"{found} too, because new shards begin without slots"
+            f"the data was written with shards: 1, the configuration says {shards}; say shards: 1, or restore a backup "
+            "into a new cluster with several"
         )
+
 
 def _list(nodes: Collection[NodeId]) -> str:
     return ", ".join(map(str, sorted(nodes)))

@@ -225,7 +225,8 @@ def unserved_groups(server: "Server") -> list[ShardId]:
     node = server.node
     leaders = {SOLE_SHARD: node.host.leader or 0}
     if node.shards is not None:
-        leaders |= {shard: node.shards.leaders.of(shard)[0] for shard in node.shards.replicas}
+        slots = node.shards.slots  # the first election of a new shard must not take all nodes out of service
+        leaders |= {each: node.shards.leaders.of(each)[0] for each in slots.shards if each not in slots.set.founding}
 
     def is_served(shard: ShardId) -> bool:
         leader = NodeId(leaders[shard])

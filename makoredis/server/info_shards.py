@@ -62,8 +62,8 @@ def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
     shards = server.node.shards
     if shards is None:
         return {}
-    known = {ShardId(shard): ts for shard, (_, ts) in shards.knowledge.watermarks.items() if ts}
-    return {shard: _lag_us(server, ts, (shards.replicas[shard],)) for shard, ts in known.items()}
+    known = {shard: shards.knowledge.watermarks.get(shard, (0, 0))[1] for shard in shards.replicas}
+    return {shard: _lag_us(server, ts, (shards.replicas[shard],)) for shard, ts in known.items() if ts}
 
 
 def _replica(replica: ShardReplica) -> str:

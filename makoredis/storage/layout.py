@@ -13,6 +13,7 @@ Keys start with one letter for the table, then the shard. Integers are of 4 byte
 unsigned, so byte order is number order:
 
     b                                                    number of the last batch
+    v 0                                                  the newest shard set that this node has used
     h shard                                              hard state of the consensus core
     t shard                                              log base: index and term of the last entry truncated away
     l shard index(8)                                     log entry
@@ -34,12 +35,15 @@ from zlib import crc32
 from makoredis.base.ids import Index, ShardId
 from makoredis.storage.errors import Damaged
 
-FORMAT_VERSION = 2
+FORMAT_VERSION = 3
 """The latest one. A directory keeps its earlier one until nobody has to read that any more (`cluster.data_format`)."""
 FORMAT_WITH_MODULE_TYPES = 2
 """The first that has values of modules' types, and effects on them. Else it is as format 1."""
+FORMAT_WITH_SHARD_SET = 3
+"""The first in which the metadata group says which shards there are (`cluster.shard_set`)."""
 
 BATCH_NUMBER_KEY = b"b"
+SHARD_SET_KEY = b"v" + bytes(4)
 
 _SHARD_KEY = struct.Struct(">cI")
 _NUMBERED_KEY = struct.Struct(">cIQ")
@@ -112,6 +116,7 @@ def unseal(key: bytes, value: bytes, place: str) -> bytes:
 
 _TABLE_NAMES = {
     b"b": "batch number",
+    b"v": "shard set",
     b"h": "hard state",
     b"t": "log base",
     b"l": "log entry",

@@ -120,6 +120,7 @@ class _Transaction:
     replaces: TransactionId | None = None
     may_lack: bool = False
     on_end: Callable[[], None] | None = None
+    set_version: int = 0
     asked_first: frozenset[int] = frozenset()
     """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
     phase: _Phase = _Phase.PAUSING
@@ -221,6 +222,7 @@ class Coordinator:
         assert replaces is None or not is_ordered, "who keeps locks must not wait for more"
         transaction.is_ordered, transaction.replaces, transaction.may_lack = is_ordered, replaces, may_lack
         transaction.on_end = on_end
+        transaction.set_version = self.knowledge.set_version
         self.begun += 1
         self._attempt(transaction)
 
@@ -366,6 +368,7 @@ class Coordinator:
             transaction.replaces,
             transaction.ts if shard in transaction.votes else 0,
             transaction.may_lack,
+            transaction.set_version,
         )
         self._messages.append((shard, prepare))
 

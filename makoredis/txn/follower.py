@@ -60,20 +60,22 @@ class Snapshot:
         """Every shard's replica or leader. Who replaces one by the other does it here too."""
         self.ts = 0
         """What is visible. Never decreases."""
+        self.floor_ts = 0
+        """Before this, keys may have been in a shard that is removed by now."""
         self.is_behind = False
         """Whether `advance` had more to show than what goes into one step."""
 
     @property
     def is_whole(self) -> bool:
         """Whether it can be read: not before everything is taken in that rows of a checkpoint may show."""
-        return self.ts > 0 and all(self.ts >= shard.rows_ts for shard in self.local.values())
+        return self.ts > 0 and self.ts >= self.floor_ts and all(self.ts >= each.rows_ts for each in self.local.values())
 
     def advance(self) -> bool:
         """Moves all shards as far as the watermark and the entries here allow, or one step on the way there (any
         timestamp up to there is a consistent state). Returns whether they moved."""
         ts = self.knowledge.global_ts
         self.is_behind = False
-        if ts <= self.ts:
+        if ts <= self.ts or self.knowledge.is_outdated:
             return False
         local = self.local.values()
         for shard in local:

@@ -3,6 +3,7 @@
 All of it is monotone, so stale knowledge only makes somebody wait. Invariants:
 * A shard's watermark belongs to an epoch and is never relabelled as another epoch's: that epoch may have lost it.
 * `(epoch, watermark)` of a shard never decreases, and neither does the global watermark.
+* The global watermark stands still while a newer shard set is known to exist: it may lack a shard (docs/adr/0083).
 * A closed epoch has one final timestamp, for ever: it is announced only after a majority has the entry that says so.
 
 How an epoch ended is kept for as long as anybody can depend on it: the last `FACTS_MAX` of a shard always, earlier ones
@@ -38,6 +39,27 @@ class Knowledge:
         """Grows with every epoch that is heard to have ended."""
         self.global_ts = 0
         """`W`: every shard's log is chosen up to here."""
+        self.set_version = 0
+        """Of the shard set that `shards` come from."""
+        self.heard_version = 0
+        """The highest that is known to exist."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether there may be shards that are not among `shards`."""
+        return self.heard_version > self.set_version
+
+    def note_version(self, version: int) -> None:
+        """A shard set of this version exists. To be called before a watermark is taken in that comes with it."""
+        if version > self.heard_version:
+            self.heard_version = version
+
+    def change_shards(self, shards: Sequence[int], version: int) -> None:
+        """`W` is over these shards from now on. What is known of others stays: vectors may name them."""
+        self.shards, self.set_version = tuple(shards), version
+        self.note_version(version)
+        self._raise_global()
+        self.version += 1
 
     def hear(self, announced: Watermark) -> bool:
         """Takes in an announcement, however old. Returns whether anything is new."""
@@ -56,8 +78,9 @@ class Knowledge:
         return True
 
     def _raise_global(self) -> None:
-        if len(self.watermarks) == len(self.shards):
-            self.global_ts = max(self.global_ts, min([ts for _, ts in self.watermarks.values()]))
+        if not self.is_outdated:
+            watermarks = self.watermarks
+            self.global_ts = max(self.global_ts, min([watermarks.get(shard, (0, 0))[1] for shard in self.shards]))
 
     def raise_global(self, ts: int) -> None:
         """Somebody has seen `W` at `ts`: a checkpoint of this node, from before its start."""

@@ -92,6 +92,8 @@ class Prepare(Wire, tag=1):
     """In a copy for who has voted: the timestamp will be no lower, so the shard's watermark may go on up to it."""
     may_lack: bool = False
     """Whether it does without those of its locks that are not to be had. Only for an operation that changes nothing."""
+    set_version: int = 0
+    """Of the shard set from which the participants were picked."""
 
 
 class Prepared(Wire, tag=2):

@@ -31,12 +31,12 @@ from random import Random
 from makoredis.base.clock import HybridClock
 from makoredis.data.access import Access
 from makoredis.data.effects import Effect, PutSlotTable, Undo
-from makoredis.data.slot_table import SlotTable
+from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.txn.awaited import AwaitedKeys
 from makoredis.txn.checkpoint import ShardCheckpoint
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
 from makoredis.txn.gate import Gate, void
-from makoredis.txn.handover import Program, elsewhere
+from makoredis.txn.handover import Program, elsewhere, moved
 from makoredis.txn.held import Held, Submission, Waiting
 from makoredis.txn.history import LAG_MAX_US, Change, History
 from makoredis.txn.in_place import InPlace
@@ -83,6 +83,8 @@ class Participant:
         """Kept by the driver: whether locks are held until what they are for is durable."""
         self.first_table: SlotTable | None = None
         """Kept by the driver: how slots are divided as long as the log does not say it."""
+        self.set_version = 0
+        """Kept by the driver: of the latest shard set that is committed in this shard's log."""
         self.resolve_after_us = RESOLVE_AFTER_US
         self.reports = False
         """Whether the driver wants to hear of what has become final."""
@@ -396,9 +398,9 @@ class Participant:
         request, part = submission.request, submission.part
         if request is not None and self._answer_again(submission, request):
             return
-        moved = elsewhere(self.space, self.shard, part.locks)
-        if moved:  # so it never happens here
-            self._reply_reading(submission, self.pending.seen_by(part.locks), moved)
+        redirection = elsewhere(self.space, self.shard, part.locks)
+        if redirection:  # so it never happens here
+            self._reply_reading(submission, self.pending.seen_by(part.locks), redirection)
             return
         if not self.watches_hold(part.watches):
             self._reply(submission, self.pending.seen_by(part.locks), b"")
@@ -502,6 +504,17 @@ class Participant:
             self.awaited.note(effects)
         if self.space.changes is not None:
             self.space.changes.note(effects)
+
+    def misrouted(self, prepare: Prepare) -> bytes:
+        """What to answer a prepare whose participants have to be picked again; empty if they are right.
+
+        A transaction on whole shards or on slot tables is right only for the shard set that it was made for.
+        """
+        locks = prepare.part.locks
+        is_other_set = prepare.set_version != self.set_version
+        if is_other_set and any(lock.key is None or lock.db == SLOT_TABLE_DB for lock in locks):
+            return moved([])
+        return elsewhere(self.space, self.shard, locks)
 
     def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
         """Whether none of these keys was written since."""

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base.record import record
 from makoredis.data.effects import Effect
 from makoredis.txn.entries import CrossShard, TransactionRecord
-from makoredis.txn.handover import elsewhere
 from makoredis.txn.messages import (
     Abort,
     Aborted,
@@ -240,7 +239,7 @@ class TwoPhaseCommit:
         """The locks are held: runs it, takes it back, votes."""
         participant = self.participant
         part = message.part
-        moved = elsewhere(participant.space, self.shard, part.locks)
+        moved = participant.misrouted(message)
         if moved:
             self.refuse(message, Refusal.MOVED, moved)
             participant.unlock(message.id)

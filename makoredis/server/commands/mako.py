@@ -21,7 +21,9 @@ from makoredis.cluster.members import (
     removed,
     replaced,
     spread_pins,
+    with_shards,
 )
+from makoredis.cluster.shard_set import ShardSet, draining, grown
 from makoredis.commands.help import help_reply
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
@@ -70,6 +72,19 @@ def local_status(server: "Server") -> Map:
             ),
             (b"shards", shards_status(server)),
             (b"warnings", [text.encode() for text in warnings(server)]),
+            (b"shard_set", None if notes.shard_set is None else _set_status(notes.shard_set)),
+        ]
+    )
+
+
+def _set_status(known: ShardSet) -> Map:
+    return Map(
+        [
+            (b"version", known.version),
+            (b"shards", known.shards),
+            (b"next", known.last + 1),
+            (b"adding", known.founding),
+            (b"removing", known.leaving or None),
         ]
     )
 
@@ -237,6 +252,46 @@ def mako_spread(server: "Server", session: Session) -> Reply:
     )
 
 
+@session_command("MAKO|ADDSHARD", "Adds a shard without slots to the running cluster.")
+def mako_addshard(server: "Server", session: Session, word: bytes) -> Reply:
+    def target_of(known: ShardSet, current: Configuration, shard: int) -> ShardSet:
+        if known.accepts_slots(shard):
+            return known
+        if shard != known.last + 1:
+            raise ClientError(f"ERR the next shard is number {known.last + 1}; numbers are not used twice")
+        return grown(known, shard, current)
+
+    return _change_shards(server, session, [b"MAKO", b"ADDSHARD", word], target_of)
+
+
+@session_command("MAKO|REMOVESHARD", "Moves the slots of a shard to the others, and then removes it.")
+def mako_removeshard(server: "Server", session: Session, word: bytes) -> Reply:
+    def target_of(known: ShardSet, current: Configuration, shard: int) -> ShardSet:
+        if not 1 <= shard <= known.last:
+            raise ClientError(f"ERR there is no shard '{shard}'")
+        return draining(known, shard) if known.accepts_slots(shard) else known
+
+    return _change_shards(server, session, [b"MAKO", b"REMOVESHARD", word], target_of)
+
+
+def _change_shards(
+    server: "Server", session: Session, argv: list[bytes], target_of: Callable[[ShardSet, Configuration, int], ShardSet]
+) -> Reply:
+    """Begins a change of the shard set, for the shard that the last word names. `cluster.resizing` finishes it."""
+    if server.node.shards is None:
+        raise ClientError("ERR shards can be added and removed only in a cluster that was started with 2 or more")
+    if not argv[-1].isdigit() or len(argv[-1]) > 9:
+        raise ClientError(f"ERR '{printable(argv[-1][:64])}' is not the number of a shard")
+
+    def with_target(current: Configuration) -> Configuration:
+        known = notes_of(current).shard_set
+        if known is None:
+            raise ClientError("TRYAGAIN shards can be added and removed once every member runs this version")
+        return with_shards(current, target_of(known, current, int(argv[-1])))
+
+    return _change(server, session, argv, with_target)
+
+
 @session_command("MAKO|DRAIN", "Makes a node hand the leadership away and not lead until it is undrained.")
 def mako_drain(server: "Server", session: Session, *ids: bytes) -> Reply:
     node = _this_or(server, ids)
@@ -278,6 +333,10 @@ def mako_help(server: "Server", session: Session) -> Reply:
         "    Make a node (default: this one) hand the leadership away, and not lead while others can.",
         "UNDRAIN [<id>]",
         "    Let a drained node lead again.",
+        "ADDSHARD <shard>",
+        "    Add a shard without slots. Its number is the next one, which STATUS shows.",
+        "REMOVESHARD <shard>",
+        "    Move the slots of a shard to the others, and then remove it.",
         "MOVE SLOTS <first-slot> <last-slot> TO <shard>",
         "    Have slots moved to a shard, from wherever they are, while everything goes on.",
         "MOVE STOP",

@@ -91,6 +91,7 @@ def _answer(router: "Router", result: Finished) -> Map:
             ],
         ),
         ("moves", moves),
+        ("removing", router.slots.set.leaving or None),
     )
 
 
@@ -112,7 +113,10 @@ def _slot(raw: bytes) -> int:
 
 
 def _shard(router: "Router", raw: bytes) -> int:
-    count = len(router.slots.shards)
-    if not raw.isdigit() or not 1 <= int(raw) <= count:
-        raise ClientError(f"ERR '{printable(raw[:64])}' is not a shard: 1 to {count}")
+    known = router.slots.set
+    if not raw.isdigit() or int(raw) not in known.shards:
+        shards = f"1 to {known.last}" if len(known.shards) == known.last else ", ".join(map(str, known.shards))
+        raise ClientError(f"ERR '{printable(raw[:64])}' is not a shard: {shards}")
+    if int(raw) == known.draining:
+        raise ClientError(f"ERR shard {known.draining} is being removed")
     return int(raw)

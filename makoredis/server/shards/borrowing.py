@@ -76,7 +76,9 @@ class Borrowing:
 
     def known_ts(self, shard: int) -> int:
         """Up to which timestamp this node has a shard; 0: it has nothing to borrow."""
-        local, settings = self.shards.snapshot.local[shard], self.server.node.settings
+        local, settings = self.shards.snapshot.local.get(shard), self.server.node.settings
+        if local is None:
+            return 0
         if not isinstance(local, Replica):
             return _PRESENT_TS
         return local.ts if local.is_whole and not settings.is_witness else 0
@@ -102,8 +104,10 @@ class Borrowing:
         return values
 
     def _borrow(self, values: Values, shard: int, row: Fetched, since: Difference) -> bool:
-        local, known_ts = self.shards.snapshot.local[shard], self.known_ts(shard)
-        if not known_ts or known_ts < since.base_ts or (isinstance(local, Participant) and local.epoch != since.epoch):
+        local, known_ts = self.shards.snapshot.local.get(shard), self.known_ts(shard)
+        if local is None or not known_ts or known_ts < since.base_ts:
+            return False
+        if isinstance(local, Participant) and local.epoch != since.epoch:
             return False
         database = local.space.databases[row.database]
         value = database.get(row.key)

@@ -198,7 +198,7 @@ class Bundles:
         bundles: list[Bundle] = []
         last: dict[frozenset[int], Bundle] = {}
         for members in sets:
-            nodes = frozenset([self.shards.node, *[leaders[shard] for each in members for shard in each.divided]])
+            nodes = frozenset([self.shards.node, *[leaders.get(each, 0) for one in members for each in one.divided]])
             bundle = None if are_apart else last.get(nodes)
             for member in members:
                 if bundle is None or not bundle.has_room(member):

@@ -83,6 +83,14 @@ class Outstanding:
         assert self.request is not None
         return self.request
 
+    def may_have_effect(self) -> bool:
+        """Whether it may have changed something."""
+        if self.is_unsent:
+            return False
+        if self.request is not None:
+            return self.request.is_write
+        return self.part is None or any(lock.is_exclusive for lock in self.part.locks)
+
 
 class Requests:
     """Everything that clients of this node wait for."""
@@ -297,14 +305,8 @@ class Requests:
     def give_up(self, session: Session) -> None:
         """Stops waiting for a session's request, and answers with an error."""
         outstanding = self.waiting.get(session.id)
-        if outstanding is None:
-            return
-        request, part = outstanding.request, outstanding.part
-        if request is not None:
-            may_write = request.is_write
-        else:
-            may_write = part is None or any(lock.is_exclusive for lock in part.locks)
-        self._fail(outstanding, timeout_error(may_have_effect=may_write and not outstanding.is_unsent))
+        if outstanding is not None:
+            self._fail(outstanding, timeout_error(may_have_effect=outstanding.may_have_effect()))
 
     def _fail(self, outstanding: Outstanding, error: Error) -> None:
         session, data = outstanding.session, encode(error, outstanding.session.protocol)
@@ -375,7 +377,7 @@ class Requests:
         if not self.waiting:
             return
         shards = self.shards
-        leaderships = [shards.leaders.of(shard) for shard in shards.slots.shards]
+        leaderships = [shards.leaders.of(shard) for shard in shards.replicas]
         if leaderships != self._leaderships:
             self._leaderships = leaderships
             for outstanding in list(self.waiting.values()):
@@ -393,12 +395,21 @@ class Requests:
         for outstanding in list(self.waiting.values()):
             if not outstanding.shard:
                 continue
-            if outstanding.asked is not None and self._is_there(outstanding.asked[0]):
+            if self.shards.slots.set.is_removed(outstanding.shard):
+                self._leave_removed(outstanding)
+            elif outstanding.asked is not None and self._is_there(outstanding.asked[0]):
                 outstanding.since = now  # however long it takes, it will answer
             elif outstanding.since <= latest:
                 self.give_up(outstanding.session)
             elif outstanding.asked is None:
                 self.send(outstanding)
+
+    def _leave_removed(self, outstanding: Outstanding) -> None:
+        """A request's shard is gone, and with it the deduplication table that could say whether it was executed."""
+        if outstanding.may_have_effect():
+            self.give_up(outstanding.session)
+        else:
+            self._send_on(outstanding, ())
 
     def _is_there(self, node: int) -> bool:
         return node == self.shards.node or self.server.node.is_connected(NodeId(node))

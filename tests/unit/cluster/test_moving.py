@@ -5,16 +5,18 @@ from typing import Any
 
 from makoredis.base.ids import ShardId
 from makoredis.cluster.moving import Mover
+from makoredis.cluster.slots import SlotMap
+from makoredis.data.slot_goals import Goal
 
 
 def test_a_value_that_was_sent_ahead_is_forgotten_with_the_leadership() -> None:
     replica, ended = SimpleNamespace(participant=object()), []
     replicas: Any = {ShardId(1): replica}
-    mover = Mover(replicas, lambda shard, part: None)
+    mover = Mover(replicas, lambda shard, part: None, SlotMap(2))
     long_values: Any = SimpleNamespace(end=ended.append)
     mover.long_values = long_values
     ahead: Any = object()
-    goal: Any = None
+    goal = Goal(0, 1, 2)
     mover._sending[1] = (goal, 0, 1, 2, ahead)
     mover.tick()
     assert mover._sending and not ended
