@@ -19,7 +19,7 @@ from makobench.compare import Comparison
 from makobench.console import BenchError, log
 from makobench.database import Database
 from makobench.driver import Load
-from makobench.run import fitted, run
+from makobench.run import Run, fitted
 from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
 from makobench.suite import Suite
 from makobench.target import from_urls
@@ -112,7 +112,8 @@ def _run(given: Namespace) -> bool:
         for server, kill_at in _servers(given):
             with server as deployment:
                 workload = fitted(workload, deployment)
-                found = run(deployment.routed(is_cluster=given.cluster), workload, loads, given.command, kill_at)
+                run = Run(deployment.routed(is_cluster=given.cluster), workload, given.command)
+                found = run.measure(loads, kill_at)
             measured += found
             if given.out:
                 results.append(given.out, found)

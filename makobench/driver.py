@@ -8,7 +8,6 @@
 
 import multiprocessing
 import signal
-import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -17,7 +16,7 @@ from functools import lru_cache
 from itertools import cycle, islice
 from math import ceil, log
 from multiprocessing.connection import Connection
-from time import monotonic
+from time import monotonic, sleep
 
 import redis
 
@@ -45,6 +44,8 @@ class Load:
     processes: int = 1
     prepared: int = 100_000
     """Requests that are drawn before the clock runs, and sent in a cycle."""
+    drain_seconds: float = REPLY_SECONDS
+    """How long clients wait for outstanding replies after the end."""
 
 
 @dataclass
@@ -61,6 +62,7 @@ class Tally:
     timeline: Counter[int] = field(default_factory=Counter)
     """Transactions finished in each `TIMELINE_SECONDS`."""
     retries: int = 0
+    unanswered: int = 0
 
     def add(self, other: "Tally") -> None:
         for name, value in vars(other).items():
@@ -141,7 +143,7 @@ def _work(
             pipe.send(loop.run())
     except (OSError, redis.RedisError) as error:
         pipe.send(f"a client failed: {error}")
-    time.sleep(REPLY_SECONDS)  # the parent still reads this process's CPU time
+    sleep(REPLY_SECONDS)  # the parent still reads this process's CPU time
 
 
 class _Loop:
@@ -155,18 +157,15 @@ class _Loop:
         self.starts_at = starts_at
         self.ends_at = starts_at + load.seconds
         self.tally = Tally()
-        self.unanswered = 0
 
     def run(self) -> Tally:
-        deadline = self.ends_at + REPLY_SECONDS
+        deadline = self.ends_at + self.load.drain_seconds
         if self.load.rate:
             self._open_loop(deadline)
         else:
             self._closed_loop()
-        while self.unanswered and monotonic() < deadline:
+        while self.tally.unanswered and monotonic() < deadline:
             self._collect(0.1)
-        if self.unanswered:
-            self.tally.errors[f"no reply within {REPLY_SECONDS:.0f} s of the end"] = self.unanswered
         self.tally.retries, self.tally.in_doubt = self.connections.retries, self.connections.in_doubt
         return self.tally
 
@@ -174,7 +173,7 @@ class _Loop:
         submit, requests = self.connections.submit, self.requests
         idle = [client for client in self.clients for _ in range(self.load.in_flight)]
         while (now := monotonic()) < self.ends_at:
-            self.unanswered += len(idle)
+            self.tally.unanswered += len(idle)
             for client in idle:
                 submit(Call(next(requests), client, now))
             idle = [call.client for call in self._collect(0.05)]
@@ -191,7 +190,7 @@ class _Loop:
                     break
                 self.connections.submit(Call(next(self.requests), next(clients), due))
                 sent += 1
-                self.unanswered += 1
+                self.tally.unanswered += 1
             self._collect(due - monotonic())
         if sent < len(schedule):
             self.tally.errors["not sent, because the client could not keep up"] = len(schedule) - sent
@@ -199,7 +198,7 @@ class _Loop:
     def _collect(self, seconds: float) -> list[Call]:
         calls = self.connections.poll(seconds)
         now, tally, starts_at = monotonic(), self.tally, self.starts_at
-        self.unanswered -= len(calls)
+        self.tally.unanswered -= len(calls)
         kinds = []
         for call in calls:
             if call.error:

@@ -34,6 +34,8 @@ class Result(msgspec.Struct, kw_only=True):
     """Requests that clients sent again."""
     errors: int
     first_error: str
+    unanswered: int
+    """Transactions that the clients gave up waiting for."""
     consistent: bool = False
     checks: dict[str, str] = {}
     """By condition, its first violation; empty if it holds."""

@@ -4,6 +4,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
+from itertools import count
 
 from makobench import machine
 from makobench.console import Progress, log
@@ -12,42 +13,59 @@ from makobench.driver import TIMELINE_SECONDS, Load, Tally, drive
 from makobench.histogram import percentile_ms
 from makobench.results import PERCENTILES, Result
 from makobench.servers import Deployment, require_running
-from makobench.workloads.base import Outcomes, Workload
+from makobench.workloads.base import Checks, Outcomes, Workload
 from makobench.workloads.key_value import Micro
 
 
-def run(
-    deployment: Deployment, workload: Workload, loads: Sequence[Load], command: str, kill_at: float | None = None
-) -> list[Result]:
-    """Runs on a server without keys of an earlier run. The one check at the end counts for all loads.
+class Run:
+    """A workload on a deployment that has no keys of an earlier run. Its methods raise BenchError."""
 
-    Args:
-        command: the command line, for the record.
-        kill_at: seconds after the warm-up at which a leader is killed.
-    Raises: BenchError.
-    """
-    workload = fitted(workload, deployment)
-    log(f"{workload.name} on {deployment.name}: loading")
-    _database(deployment).write("loading", workload.rows())
-    for address in {*deployment.target.addresses, *deployment.target.leaders()}:
-        with deployment.target.client(address) as client:
-            for source in workload.scripts:
-                client.script_load(source)
-    outcomes, results = Outcomes(), []
-    for number, load in enumerate(loads):
-        log(f"{workload.name} on {deployment.name}: {load.clients} clients for {load.seconds:g} s")
-        result, tally = _measure(deployment, workload, load, number, command, kill_at)
-        outcomes.acknowledged += tally.acknowledged
-        outcomes.in_doubt += tally.in_doubt
-        results.append(result)
-    log(f"{workload.name} on {deployment.name}: checking")
-    try:
-        checks = workload.check(_database(deployment), outcomes)
-    except ValueError as error:
-        checks = {"the rows are well-formed": str(error)}
-    for result in results:
-        result.checks, result.consistent = checks, not any(checks.values())
-    return results
+    def __init__(self, deployment: Deployment, workload: Workload, command: str) -> None:
+        """Loads the data. `command` is the command line, for the record."""
+        self.deployment = deployment
+        self.workload = fitted(workload, deployment)
+        self.command = command
+        self.outcomes = Outcomes()
+        self.rounds = count()
+        self._log("loading")
+        _database(deployment).write("loading", self.workload.rows())
+        for address in {*deployment.target.addresses, *deployment.target.leaders()}:
+            with deployment.target.client(address) as client:
+                for source in self.workload.scripts:
+                    client.script_load(source)
+
+    def measure(self, loads: Sequence[Load], kill_at: float | None = None) -> list[Result]:
+        """One check at the end counts for all loads. A load that the server does not finish is the last.
+
+        Args:
+            kill_at: seconds after the warm-up at which a leader is killed.
+        """
+        results = []
+        for load in loads:
+            self._log(f"{load.clients} clients for {load.seconds:g} s")
+            result, tally = _measure(self.deployment, self.workload, load, next(self.rounds), self.command, kill_at)
+            self.outcomes.acknowledged += tally.acknowledged
+            self.outcomes.in_doubt += tally.in_doubt
+            results.append(result)
+            if result.unanswered:
+                left = f"{result.unanswered} were still under way {load.drain_seconds:g} s after the end"
+                checks = {"all transactions finish, so that the data can be checked": left}
+                break
+        else:
+            checks = self._check()
+        for result in results:
+            result.checks, result.consistent = checks, not any(checks.values())
+        return results
+
+    def _check(self) -> Checks:
+        self._log("checking")
+        try:
+            return self.workload.check(_database(self.deployment), self.outcomes)
+        except ValueError as error:
+            return {"the rows are well-formed": str(error)}
+
+    def _log(self, step: str) -> None:
+        log(f"{self.workload.name} on {self.deployment.name}: {step}")
 
 
 def fitted(workload: Workload, deployment: Deployment) -> Workload:
@@ -132,6 +150,7 @@ def _measure(
         retries=tally.retries,
         errors=tally.errors.total(),
         first_error=next(iter(tally.errors), ""),
+        unanswered=tally.unanswered,
         client_cpu_share=max(after.cpu_share(before, pid) for pid in workers.pids),
         server_cpu_shares={node.name: after.cpu_share(before, node.process.pid) for node in deployment.nodes},
         commit_attempts=after.growth(before, "coordinated_attempts"),

@@ -20,7 +20,8 @@ from makobench.console import BenchError, log
 from makobench.costs import bytes_per_key
 from makobench.driver import Load
 from makobench.report import problems, results_table
-from makobench.run import run
+from makobench.results import Result
+from makobench.run import Run
 from makobench.servers import Deployment, start_makoredis, start_redis, topology_of
 from makobench.workloads.app import App
 from makobench.workloads.bank import Script, Transfer
@@ -33,11 +34,12 @@ STEP_SECONDS_MAX = 120
 REDIS = "redis-server"
 LAYOUTS = {"one node": (1, 1), "three replicas": (3, 1), "three shards": (3, 3)}
 """Nodes and shards."""
-EXECUTIONS = ("speculative", "synchronous")
-GEO_CLIENTS = (100, 300, 800)
+GEO_CLIENTS = {"speculative": (100, 300, 800), "synchronous": (30, 100, 250)}
+"""By execution. With more clients the synchronous one is no faster, and takes up to minutes to answer them all."""
+GEO_DRAIN_SECONDS = 15
 GEO_ROUND_TRIP_MS = 50
-GEO_SETTINGS = {"prefer_spread_leaders": False, "heartbeat_ms": 100, "election_ms": 2000}
-"""All leaders on one node, and enough patience that overload causes no election."""
+GEO_SETTINGS = {"prefer_spread_leaders": False, "heartbeat_ms": 100, "election_ms": 4000}
+"""All leaders on one node, and enough patience that overload causes no election and few restarted commits."""
 
 Start = Callable[[], AbstractContextManager[Deployment]]
 
@@ -60,6 +62,8 @@ class Step:
     runs: list[tuple[Workload, list[Load]]]
     is_cluster: bool = True
     kill_at: float | None = None
+    overload: Load | None = None
+    """Tried after the other loads are checked. If the servers do not finish it, that is a result and no failure."""
 
 
 @dataclass
@@ -96,17 +100,22 @@ class Suite:
         self.summary.bytes_per_key = bytes_per_key(self.summary.memory_keys, self.program)
 
     def _take(self, step: Step) -> None:
-        folder = self.folder / step.experiment
-        folder.mkdir(exist_ok=True)
         with step.start() as started:
             deployment = started.routed(is_cluster=step.is_cluster)
             for workload, loads in step.runs:
                 with deployment.target.client() as client:
                     client.flushall()
-                found = run(deployment, workload, loads, self.command, step.kill_at)
-                results.append(folder, found)
-                print(results_table(found), flush=True)
-                self.summary.failures += [f"{step.experiment}, {line}" for line in problems(found)]
+                run = Run(deployment, workload, self.command)
+                self._record(step, run.measure(loads, step.kill_at))
+            if step.overload:
+                self._record(step, run.measure([step.overload]), allows_unanswered=True)
+
+    def _record(self, step: Step, found: list[Result], *, allows_unanswered: bool = False) -> None:
+        (self.folder / step.experiment).mkdir(exist_ok=True)
+        results.append(self.folder / step.experiment, found)
+        print(results_table(found), flush=True)
+        judged = [result for result in found if not (allows_unanswered and result.unanswered)]
+        self.summary.failures += [f"{step.experiment}, {line}" for line in problems(judged)]
 
     def _size(self, full: int) -> int:
         return full // 20 if self.is_quick else full
@@ -139,21 +148,22 @@ class Suite:
         micros = [Micro(self._size(10_000), share) for share in (0.0, 0.05, 0.25, 1.0)]
         yield Step("micro", "three shards", self._start("three nodes", 3, 3), [(micro, loads) for micro in micros])
         for shards in (1, 6):
-            yield Step("micro", f"{shards} shards", self._start("three nodes", 3, shards), [(micros[1], loads)])
+            yield Step("micro", f"shards: {shards}", self._start("three nodes", 3, shards), [(micros[1], loads)])
         yield from self._geo_steps(tpcc, (10,))
 
     def _geo_steps(self, tpcc: Tpcc, round_trips_ms: Sequence[int]) -> Iterator[Step]:
         for round_trip_ms in round_trips_ms:
-            for execution in EXECUTIONS:
+            for execution in GEO_CLIENTS:
                 # Replies come in bursts that are up to a latency apart, so slow configurations are measured for longer.
                 seconds = 4 + (round_trip_ms / 10 if execution == "synchronous" else round_trip_ms / 50)
-                clients = [self._size(count) for count in GEO_CLIENTS]
+                clients = [self._size(count) for count in GEO_CLIENTS[execution]]
                 loads = self._loads(seconds, *clients, warmup=seconds / 4)
-                if round_trip_ms == GEO_ROUND_TRIP_MS:
+                if (round_trip_ms, execution) == (GEO_ROUND_TRIP_MS, "speculative"):
                     loads = self._loads(2, 3) + loads  # for the latency without queues
                 settings = {**GEO_SETTINGS, "execution": execution, "peer_delay_ms": round_trip_ms // 2}
                 start = self._start(execution, 3, 3, **settings)
-                yield Step("geo", f"{execution}, {round_trip_ms} ms", start, [(tpcc, loads)])
+                overload = replace(loads.pop(), drain_seconds=GEO_DRAIN_SECONDS)
+                yield Step("geo", f"{execution}, {round_trip_ms} ms", start, [(tpcc, loads)], overload=overload)
 
 
 @contextmanager

@@ -16,13 +16,14 @@ import msgspec
 
 from makobench import plots, results
 from makobench.driver import TIMELINE_SECONDS
-from makobench.report import CLIENT_BOUND, escaped, milliseconds, options_text, table
+from makobench.report import escaped, milliseconds, options_text, table
 from makobench.results import Result
-from makobench.suite import EXECUTIONS, GEO_ROUND_TRIP_MS, LAYOUTS, REDIS, SUMMARY_FILE, Summary
+from makobench.suite import GEO_CLIENTS, GEO_DRAIN_SECONDS, GEO_ROUND_TRIP_MS, LAYOUTS, REDIS, SUMMARY_FILE, Summary
 
 ROOT = Path(__file__).parents[1]
 PICTURES = "performance"
 MISSING = "–"
+EXECUTIONS = ("speculative", "synchronous")
 SERVERS = (REDIS, *LAYOUTS)
 APPLICATIONS = (("app", 1), ("app", 16), ("transfer", 1), ("script", 1))
 SATURATED = 0.8
@@ -72,25 +73,24 @@ def bottleneck(result: Result) -> str:
 
 
 def recovery_seconds(result: Result) -> float | None:
-    """From the kill to the end of the last half second with less than half of the earlier rate; None if it lasts."""
+    """From the kill until the rate, having fallen below half, is above it for half a second; None if it never is."""
     assert result.killed_at is not None
-    killed, width = int(result.killed_at / TIMELINE_SECONDS), 5
-    half = mean(result.timeline[: max(killed, 1)]) / 2
-    starts = range(killed, len(result.timeline) - width + 1)
-    slow = [start for start in starts if mean(result.timeline[start : start + width]) < half]
-    if slow and slow[-1] == starts[-1]:
-        return None
-    return (slow[-1] + width) * TIMELINE_SECONDS - result.killed_at if slow else 0.0
+    killed, rates, width = int(result.killed_at / TIMELINE_SECONDS), result.timeline, 5
+    half = mean(rates[: max(killed, 1)]) / 2
+    means = {start: mean(rates[start : start + width]) for start in range(killed, len(rates) - width + 1)}
+    fell = next((start for start in means if means[start] < half), None)
+    if fell is None:
+        return 0.0
+    back = next((start for start in means if start > fell and min(means[start], rates[start]) >= half), None)
+    return None if back is None else back * TIMELINE_SECONDS - result.killed_at
 
 
 class Page:
     def __init__(self, folder: Path, docs: Path) -> None:
         self.docs = docs
         self.summary = msgspec.json.decode((folder / SUMMARY_FILE).read_bytes(), type=Summary)
-        self.passed = {
-            path.parent.name: [each for each in results.read(path.parent) if each.has_passed]
-            for path in folder.glob(f"*/{results.FILE}")
-        }
+        self.measured = {path.parent.name: results.read(path.parent) for path in folder.glob(f"*/{results.FILE}")}
+        self.passed = {name: select(found, has_passed=True) for name, found in self.measured.items()}
         self.all = [each for found in self.passed.values() for each in found]
 
     def write(self) -> dict[str, str]:
@@ -121,7 +121,7 @@ class Page:
             "redis_version": shown(select(self.all, server=REDIS), lambda each: each.server_version),
             "verdict": f"**These steps failed, and their figures are missing:** {failures}."
             if failures
-            else "Every run passed its consistency check, and no transaction ended in an error.",
+            else "Every run shown passed its consistency check, and no transaction ended in an error.",
         }
 
     def _tpcc(self) -> dict[str, str]:
@@ -131,7 +131,10 @@ class Page:
             used = [f"{peak.server_cpu_us:,.0f}", f"{peak.client_cpu_share:.0%}"] if peak else [MISSING] * 2
             clients, rate, *latencies = figures(peak)
             rows.append([server, clients, rate, ratio(peak, best(found, server=REDIS)), *latencies, *used])
+        if found:
+            plots.plot_latency(plots.peaks(found), self.docs / PICTURES / "latency.png")
         return {
+            "tpcc_latency_plot": f"![TPC-C latency percentiles]({PICTURES}/latency.png)" if found else MISSING,
             "tpcc_options": shown(found, options_text),
             "tpcc_table": table(("", "clients", "txn/s", "ratio", "p50 ms", "p99 ms", "CPU µs", "client"), rows),
             "tpcc_plot": self._throughput(found, "clients", "tpcc", "TPC-C throughput over the number of clients"),
@@ -148,19 +151,26 @@ class Page:
             for execution in EXECUTIONS
         ]
         few = sorted(select(far, execution="speculative"), key=lambda each: each.clients)
-        clients, limit = sorted({each.clients for each in found}), ""
+        limit = ""
+        overloads = "".join(
+            f"\nAt {each.round_trip_ms} ms, {each.execution} execution did not keep up with {each.clients} clients: "
+            f"{each.unanswered} were still waiting {GEO_DRAIN_SECONDS} s after the end, so that run is left out."
+            for each in self.measured.get("geo", [])
+            if each.unanswered
+        )
         if speculative and synchronous:
             limit = f"What limits the ratio: speculative execution {bottleneck(speculative)}, "
             limit += f"and synchronous execution {bottleneck(synchronous)}."
-            if synchronous.clients == clients[-1]:
+            if synchronous.clients == max(GEO_CLIENTS["synchronous"]):
                 limit += " The latter was fastest with the most clients tried, so more might lower the ratio."
         return {
-            "geo_clients": f"{clients[0]:,} to {clients[-1]:,}" if clients else MISSING,
+            "geo_clients": "; ".join(f"{name}: {', '.join(map(str, counts))}" for name, counts in GEO_CLIENTS.items()),
             "geo_table": table(("round trip, execution", "clients", "txn/s", "p50 ms", "p99 ms"), rows),
             "geo_plot": self._throughput(found, "round_trip_ms", "delay", "TPC-C throughput over the round trip"),
             "geo_clients_plot": self._throughput(far, "clients", "delay-clients", "The same over clients, at 50 ms"),
             "geo_ratio": ratio(speculative, synchronous, 1),
             "geo_limit": limit,
+            "geo_overloads": overloads,
             "geo_kept": ratio(speculative, best(found, round_trip_ms=0, execution="speculative")),
             "geo_few": shown(few, lambda each: each.clients),
             "geo_latency": shown(few, lambda each: milliseconds(each.latency_ms["p50"])),
@@ -175,6 +185,7 @@ class Page:
         app = {server: best(found, server=server, workload="app", in_flight=1) for server in SERVERS}
         return {
             "app_keys": shown(found, lambda each: f"{each.options['keys']:,}"),
+            "app_client": f"{max(each.client_cpu_share for each in found):.0%}" if found else MISSING,
             "app_table": table(("", *SERVERS), rows),
             "app_ratios": ", ".join(f"{ratio(app[server], app[REDIS])} on {server}" for server in LAYOUTS),
         }
@@ -196,7 +207,7 @@ class Page:
             return {"failover_clients": MISSING, "failover": "", "failover_plot": MISSING}
         [result], seconds = found, recovery_seconds(found[0])
         plots.plot_failover(found, self.docs / PICTURES / "failover.png")
-        back = "did not return to half" if seconds is None else f"stayed above half from {seconds:.1f} s on"
+        back = "did not return to half" if seconds is None else f"was back above half after {seconds:.1f} s"
         return {
             "failover_clients": str(result.clients),
             "failover": f"Throughput {back}, and the slowest transaction took {result.latency_ms['max'] / 1000:.1f} s. "
@@ -217,7 +228,7 @@ class Page:
 def _cell(result: Result | None, baseline: Result | None) -> str:
     if result is None:
         return MISSING
-    rate = f"{result.transactions_per_second:,.0f}{'†' * (result.client_cpu_share >= CLIENT_BOUND)}"
+    rate = f"{result.transactions_per_second:,.0f}"
     share = [] if result is baseline else [ratio(result, baseline)]
     return " · ".join([rate, *share, f"{result.server_cpu_us:,.0f} µs"])
 

@@ -169,6 +169,7 @@ def test_the_page_shows_measured_figures_and_names_what_failed(measured, tmp_pat
         ],
         "geo": [
             geo(1000, "speculative", 0, 1),
+            geo(300, "synchronous", 50, 0.2, clients=800, unanswered=5, consistent=False),
             geo(100, "speculative", 50, 0.1),
             geo(900, "speculative", 50, 0.95, clients=400),
             geo(200, "synchronous", 50, 0.2, commit_attempts=10, commit_conflicts=7, client_cpu_share=0.0),
@@ -183,10 +184,11 @@ def test_the_page_shows_measured_figures_and_names_what_failed(measured, tmp_pat
     page = (tmp_path / "docs/performance.md").read_text()
     for text in ("**4.5 times**", "keeps **0.90**", "micro: stopped", "bound by CPU time", "70% of the two-phase"):
         assert text in page
+    assert "synchronous execution did not keep up with 800 clients" in page
     assert all((tmp_path / "docs" / link).exists() for link in re.findall(r"\((\S+\.png)\)", page))
 
 
-@pytest.mark.parametrize(("after", "seconds"), [([0] * 10 + [100] * 10, 1.2), ([100] * 20, 0), ([10] * 20, None)])
+@pytest.mark.parametrize(("after", "seconds"), [([0] * 10 + [100] * 10, 1.0), ([100] * 20, 0), ([10] * 20, None)])
 def test_recovery_time(measured, after, seconds):
     assert recovery_seconds(varied(measured, killed_at=1.0, timeline=[100] * 10 + after)) == pytest.approx(seconds)
 

@@ -10,7 +10,7 @@ from makobench.database import Database
 from makobench.driver import Load, drive
 from makobench.histogram import BUCKETS_PER_E, percentile_ms
 from makobench.request import PREFIX, command
-from makobench.run import run
+from makobench.run import Run
 from makobench.target import from_urls
 from makobench.workloads.bank import Script, Transfer
 from makobench.workloads.key_value import Ycsb
@@ -43,8 +43,18 @@ def test_scripts_that_the_server_lacks_are_loaded(node, client):
 
 def test_processes_and_rounds_insert_different_records(node, client):
     loads = [Load(clients=4, in_flight=depth, seconds=0.2, warmup=0, processes=2) for depth in (8, 16)]
-    assert all(result.has_passed for result in run(node, Ycsb("d", keys=20), loads, ""))
+    assert all(result.has_passed for result in Run(node, Ycsb("d", keys=20), "").measure(loads))
     assert client.keys(f"{PREFIX}new:*")
+
+
+def test_a_load_that_is_not_answered_fails_and_is_the_last(node, client):
+    run = Run(node, Transfer(10), "")
+    client.execute_command("CLIENT PAUSE", 60_000, "WRITE")
+    try:
+        [result] = run.measure([Load(clients=3, seconds=0.3, warmup=0, prepared=10, drain_seconds=0.1)] * 2)
+    finally:
+        client.client_unpause()
+    assert result.unanswered == 3 and not result.has_passed
 
 
 def test_error_replies_fail_the_run_also_inside_exec(node, client):
