@@ -181,6 +181,9 @@ class Connections:
         if code == "MOVED" and not self._leaders:
             call.error += " (use --cluster)"
             return False
+        if code == "MOVED" and not call.error.startswith(f"MOVED {call.request.slot} "):
+            call.error += " (this server takes no transactions over several slots)"
+            return False
         if code not in _NOT_EXECUTED and code not in _MAYBE_EXECUTED:
             return False
         if code == "MOVED":

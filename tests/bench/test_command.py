@@ -5,15 +5,19 @@ import json
 import re
 import shutil
 import signal
+import subprocess
+from contextlib import ExitStack
 
 import msgspec
 import pytest
+import redis
 
 from makobench import cli, results
 from makobench.request import PREFIX, command
 from makobench.suite import LAYOUTS, REDIS, SUMMARY_FILE, Summary
 from makobench.workloads.bank import Transfer
 from tests.bench.conftest import PROGRAM, makobench
+from tests.cluster.processes import wait_for
 from tools.gen_performance import Page, recovery_seconds
 from tools.ports import free_ports
 
@@ -108,6 +112,28 @@ def test_a_topology_leaves_the_files_that_it_names_alone(main, new_server, tmp_p
     (tmp_path / "mine.yml").write_text(json.dumps({"nodes": nodes, "parameters": {**parameters, "requirepass": "x"}}))
     assert main("run", "rw", "--keys", 10, "--topology", tmp_path / "mine.yml", *SHORT, *PROGRAM)[0] == 0
     assert {path: path.stat().st_mtime_ns for path in server.data.rglob("*")} == before
+
+
+@needs_redis
+@pytest.mark.long
+def test_redis_cluster_is_routed_to_and_refuses_transactions_over_slots(main, tmp_path):
+    ports = free_ports(4)
+    with ExitStack() as stack:
+        for number, port in enumerate(ports[:2]):
+            options = f"--bind 127.0.0.1 --port {port} --cluster-enabled yes --cluster-port {ports[2 + number]}"
+            words = ["redis-server", *options.split(), "--cluster-config-file", f"{number}.conf"]
+            stack.callback(stack.enter_context(subprocess.Popen(words, cwd=tmp_path, stdout=subprocess.DEVNULL)).kill)
+        clients = [redis.Redis("127.0.0.1", port) for port in ports[:2]]
+        for number, client in enumerate(clients):
+            wait_for(client.ping, "a node answers")
+            client.execute_command("CLUSTER", "ADDSLOTSRANGE", 8192 * number, 8192 * number + 8191)
+        clients[1].execute_command("CLUSTER", "MEET", "127.0.0.1", ports[0], ports[2])
+        wait_for(lambda: all(b"state:ok" in each.execute_command("CLUSTER", "INFO") for each in clients), "they meet")
+        words = ["--keys", 100, "--url", f"redis://127.0.0.1:{ports[0]}", *SHORT]
+        assert "use --cluster" in main("run", "rw", *words)[2]
+        assert main("run", "rw", *words, "--cluster")[0] == 0
+        status, output, _ = main("run", "transfer", *words, "--cluster", "--json")
+        assert status == 1 and json.loads(output)["errors"] and not json.loads(output)["unanswered"]
 
 
 def test_passwords_are_not_recorded(main, new_server):
