@@ -190,7 +190,8 @@ def is_empty(path: Path) -> bool:
 def _content(path: Path) -> list[Path]:
     """What is in a directory beside the lock and what is nobody's data."""
     ignored = {each.absolute() for each in (path / _LOCK_FILE, Path(Console.file))}
-    return [each for each in path.iterdir() if each.absolute() not in ignored and not _NOT_DATA.fullmatch(each.name)]
+    entries = [each for each in path.iterdir() if not each.is_socket()]  # a node listens before it opens its data
+    return [each for each in entries if each.absolute() not in ignored and not _NOT_DATA.fullmatch(each.name)]
 
 
 def _refuse_foreign(path: Path) -> None:

@@ -97,3 +97,9 @@ def test_a_file_or_foreign_content_keeps_new_data_off_the_volume(
     if other_file:
         (volume / other_file).touch()
     assert volume_or(directory, FileConfig(nodes=nodes)) == directory
+
+
+def test_a_unix_socket_may_be_in_a_new_volume(volume: Path) -> None:
+    with docker_run(volume, "--unixsocket", "s"), redis.Redis(unix_socket_path=str(volume / "s")) as client:
+        assert client.ping()
+    assert (volume / "identity.json").exists()
