@@ -35,13 +35,17 @@ class Barrier:
         """
         self._node = node
         self._shards = node.shards if covers_keys else None
-        self._logs = logs_of(node) if covers_keys else [node.host]
         self._context = -(node.incarnation + number)
         """Negative, as `LogOwner.read_barrier` expects. A late response to an earlier process does not match it."""
         self._indexes: dict[ShardId, Index] = {}
         self._ts: int | None = None
         """What the snapshot has to show; None until all logs are applied."""
         self._retry_at = 0.0
+
+    @property
+    def _logs(self) -> Sequence[LogOwner]:
+        """Shards may be added and removed while a barrier waits."""
+        return [self._node.host] if self._shards is None else logs_of(self._node)
 
     def ask(self) -> None:
         """Requests what is missing; at most once a tick, since requests and responses may be lost."""
@@ -65,6 +69,8 @@ class Barrier:
             return False
         if self._shards is None:
             return True
+        if self._shards.knowledge.is_outdated:
+            return False
         if self._ts is None:
             self._ts = _latest_ts(self._shards)
             self._shards.freshness.want(self._ts)

@@ -32,7 +32,8 @@ from makoredis.txn.messages import Watermark
 from makoredis.txn.participant import Participant
 
 CLOSING_ELECTIONS = 4
-"""A closing shard stays for this many election timeouts, so that requests that were sent to it get their answers."""
+"""A closing shard stays for this many election timeouts behind its last transaction, so that requests that were sent to
+it get their answers, and all healthy nodes have shown its changes."""
 
 
 class Resizer:
@@ -57,8 +58,8 @@ class Resizer:
         self._has_caught_up = has_caught_up
         self._is_caught_up = False
         self._swept: set[int] = set()
-        self._closing_since = (0, 0.0)
-        """A shard, and when it was first seen to be closing while it was led here; monotonic seconds."""
+        self._closing: tuple[Watermark, float] | None = None
+        """The last watermark of a closing shard that was led here, and when it was taken; monotonic seconds."""
 
     def start(self) -> None:
         """Applies the newest set on the disk, once the stored replicas are loaded."""
@@ -160,13 +161,14 @@ class Resizer:
         if known.draining:
             table = participant.space.slot_table
             return closing(known, list(table.runs())) if table is not None and _is_empty(participant) else None
-        if self._closing_since[0] != known.closing:
-            self._closing_since = (known.closing, now)
+        if self._closing is None or self._closing[0].shard != replica.shard:
+            if participant.two_phase.prepared or participant.waiting_count():
+                return None
+            facts = list(participant.knowledge.closed.get(replica.shard, []))
+            self._closing = (Watermark(replica.shard, participant.epoch, participant.pending.kept_ts, facts), now)
+        watermark, since = self._closing
         seconds = CLOSING_ELECTIONS * self._settings.election_ticks * self._settings.tick_seconds
-        if now - self._closing_since[1] < seconds or participant.two_phase.prepared or participant.waiting_count():
-            return None
-        facts = list(participant.knowledge.closed.get(replica.shard, []))
-        return closed(known, Watermark(replica.shard, participant.epoch, participant.pending.kept_ts, facts))
+        return closed(known, watermark) if now - since >= seconds else None
 
     def _lead(self, proposed: list[ShardSet | None]) -> None:
         """Metadata leader: proposes the next set, if there is one. What is refused is tried again at the next tick."""

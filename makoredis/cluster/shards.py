@@ -39,7 +39,6 @@ from makoredis.cluster.replicated import Replicated
 from makoredis.cluster.sessions import ClosedSessions
 from makoredis.cluster.shard_set import ShardSet
 from makoredis.cluster.slots import SlotMap
-from makoredis.data.effects import Effect, FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.coordinator import Coordinator, Finished
 from makoredis.txn.entries import TransactionRecord
@@ -195,11 +194,8 @@ class Shards:
             if tombstone.watermark is not None:
                 self.knowledge.hear(tombstone.watermark)
                 snapshot.floor_ts = max(snapshot.floor_ts, tombstone.watermark.ts)
-        if self.reports and snapshot.floor_ts > max(floor_ts, snapshot.ts):
-            # The last changes of a removed shard were never seen here, so clients have to drop their caches.
-            databases = snapshot.local[new.shards[0]].space.by_id
-            flushes: list[Effect] = [FlushDatabase(database.id) for database in databases]
-            self._reported.append(Final(TransactionRecord(snapshot.floor_ts, flushes), 0))
+        if snapshot.floor_ts > max(floor_ts, snapshot.ts):
+            self._everyone[0].has_skipped = True  # the last changes of a removed shard are never announced here
         self.slots.adopt(new)
         self.knowledge.change_shards(sorted(self.replicas), new.version)
         self._is_stirred = True

@@ -8,7 +8,7 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any, ClassVar
 
-from makoredis.base.ids import NodeId
+from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.groups import SOLE_SHARD, GroupLoader
 from makoredis.cluster.keepers import Keepers
 from makoredis.cluster.loading import load_table
@@ -73,6 +73,10 @@ class ResizingNode(SimulatedNode):
         self.host.applied_index = table.checkpoint.index
         self.membership = Membership(settings.id, self.host, {}, lambda book: None, self._report_followed, dict)
         self._load_shards(loader, _quiet)
+
+    def load_core(self, process: Any, shard: ShardId) -> Any:
+        """The base class cannot read checkpoints. Its host is replaced before it runs."""
+        return None, None
 
 
 class ResizingProcess(ShardsProcess):

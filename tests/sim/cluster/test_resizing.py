@@ -198,6 +198,27 @@ def test_requests_for_a_shard_that_was_removed_meanwhile(tmp_path: Path) -> None
     assert world.ask(asked, [b"MGET", key, *ACCOUNTS]) == [b"1"] * (1 + len(ACCOUNTS))
 
 
+def test_a_subscriber_misses_no_change_or_is_closed(tmp_path: Path) -> None:
+    world = ResizingWorld(tmp_path, 1)
+    asked, late = nodes(world)
+    healthy, cut_off = Client(asked), Client(late)
+    for process in world.processes.values():
+        assert world.ask(process, [b"CONFIG", b"SET", b"notify-keyspace-events", b"E$"]) == OK
+    for client in (healthy, cut_off):
+        client.say([b"SUBSCRIBE", b"__keyevent@0__:incrby"])
+    world.go_on(200)
+    world.isolate(late)
+    for words in ([b"REMOVESHARD", b"2"], [b"ADDSHARD", b"3"], [b"MOVE", b"SLOTS", b"0", b"9000", b"TO", b"3"]):
+        change(world, asked, *words)
+        world.ask(asked, *([b"INCR", key] for key in COUNTERS))
+    world.go_on(500)
+    assert healthy.session.closed_reason is None and all(healthy.replies.count(key) == 3 for key in COUNTERS)
+    assert cut_off.session.closed_reason is None
+    late.node.shards.set_news[asked.id] = ShardSetNews(world.known(asked))
+    world.go_on(100)
+    assert cut_off.session.closed_reason is not None
+
+
 def test_a_write_whose_answer_was_lost_with_its_shard_is_not_repeated(tmp_path: Path) -> None:
     world = ResizingWorld(tmp_path, 1)
     asked, late = nodes(world)
