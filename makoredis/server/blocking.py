@@ -5,14 +5,17 @@ queue run again in order of arrival, as transactions of their own, right after t
 served, and nothing can take the element in between.
 """
 
+import traceback
 from collections.abc import Sequence
 from heapq import heappop, heappush
 from itertools import count
 from time import perf_counter
 from typing import TYPE_CHECKING, Any
 
+from makoredis.base.errors import Fatal
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.effects import WAKES_NOBODY, Effect
+from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.routes import Route
 from makoredis.server.session import Session
 from resp.replies import Error
@@ -146,7 +149,15 @@ class Blocking:
     def _retry(self, parked: Parked) -> None:
         server = self.server
         started = perf_counter()
-        reply, gate = server.dispatcher.call_data(parked.session, parked.route, parked.argv)
+        try:
+            reply, gate = server.dispatcher.call_data(parked.session, parked.route, parked.argv)
+        except Fatal:
+            raise
+        except Exception:  # noqa: BLE001 - the fault is this client's, whoever has woken it
+            server.log("error", f"a command of client {parked.session.address} failed:\n{traceback.format_exc()}")
+            server.node.host.access.rollback()
+            self.finish(parked.session, INTERNAL_ERROR)
+            return
         parked.seconds += perf_counter() - started
         if isinstance(reply, WouldBlock):
             self._plan(parked, reply.again_ms)

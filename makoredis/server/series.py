@@ -163,7 +163,11 @@ class SeriesRunner:
             return chunks
         if len(chunks) < SERIES_MIN and sum(each.count(b"\r\n*") + 1 for each in data) < SERIES_MIN:
             return chunks
-        split = split_columns(data)
+        try:
+            split = split_columns(data)
+        except Exception:  # noqa: BLE001 - each chunk is parsed by itself then, where a fault ends one session
+            self.server.log_failed_together("parsing")
+            return chunks
         route = None if split is None else routes.get(split.name)
         if split is None or route is None or max(split.counts) > CHUNK_REQUESTS_MAX:
             return chunks

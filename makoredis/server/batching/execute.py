@@ -266,18 +266,19 @@ class Execution:
             return None
         self._select(first)
         replies: Sequence[Any] | None = None
+        answers: list[bytes] = []
         try:
             replies = handler(access, *list(zip(*commands))[1:])
+            if replies is not None:
+                answers = encode_runs(replies, [len(request.commands) for request in requests], first.protocol)
         except ClientError:  # one command's
             pass
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - they run one by one then
             self.server.log_failed_together(first.kinds[0].route.name)
-        counts = [len(request.commands) for request in requests]
-        answers = [] if replies is None else encode_runs(replies, counts, first.protocol)
         bytes_max = limits.LOGGED_BYTES_MAX if self.is_write else limits.REPLY_BYTES_MAX
-        if replies is None or sum(map(len, answers)) > bytes_max:
+        if replies is None or not answers or sum(map(len, answers)) > bytes_max:
             access.rollback()
             return None
         each = (perf_counter_ns() - self._clock) // len(commands)

@@ -201,3 +201,22 @@ def test_a_defect_while_accepting_ends_one_connection(server: Server, monkeypatc
     with socket.create_connection(listener.getsockname(), 30):
         assert server.reactor.turn(30)
         assert len(server.by_id) == 1
+
+
+def test_a_defect_while_parsing_together_ends_no_session(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("makoredis.server.series.split_columns", fail)
+    clients = [connect(server)[0] for _ in range(4)]
+    for client in clients:
+        client.sendall(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
+    assert server.reactor.turn()
+    assert [client.recv(100) for client in clients] == [b"$-1\r\n"] * 4
+
+
+def test_a_defect_of_a_woken_command_is_its_clients(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    (waiter, _), (pusher, _) = connect(server), connect(server)
+    waiter.sendall(b"BLPOP q 0\r\n")
+    assert server.reactor.turn()
+    monkeypatch.setattr(server.routes.by_name["BLPOP"], "handler", fail)
+    pusher.sendall(b"RPUSH q x\r\nLLEN q\r\n")
+    assert server.reactor.turn()
+    assert waiter.recv(100).startswith(b"-ERR internal error") and pusher.recv(100) == b":1\r\n:1\r\n"
