@@ -40,11 +40,11 @@ nodes:
     dir: ./makoredis-data-3shard/n3
     previous_dir: ./makoredis-data/n3
 
-# Into how many shards the 16384 hash slots are divided. Later there can be more, never fewer: say `first_shards` then.
+# Into how many shards the 16384 hash slots are divided at the first start. Later: `makoctl add-shard`, `remove-shard`.
 shards: 3
 
 # Among how many of them the slots are divided at first; 0: all. The others are empty until slots are moved to them
-# (`makoctl reshard`). A cluster that gets more shards keeps the number that it began with.
+# (`makoctl reshard`).
 first_shards: 0
 
 # How transactions over several shards commit: `speculative`, ahead of replication, or `synchronous`, two-phase commit with
