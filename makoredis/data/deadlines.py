@@ -3,6 +3,8 @@
 from heapq import heapify, heappop, heappush
 from typing import Final
 
+from makoredis.data.tables import is_due, shrink
+
 _HEAP_SLACK: Final = 64
 """Outdated deadlines that the heap may hold, beyond as many as there are live ones, before it is rebuilt."""
 FIELD_DEADLINE_MAX = 0x0000FFFFFFFFFFFE >> 2
@@ -23,7 +25,12 @@ class Deadlines:
         """Sets (0: clears) a deadline. Returns the one there was."""
         by_name = self.by_name
         if deadline_ms == 0:
-            return by_name.pop(name, 0)
+            old = by_name.pop(name, 0)
+            if old and is_due(len(by_name)):
+                shrink(by_name)
+                if len(self._heap) > 2 * len(by_name) + _HEAP_SLACK:
+                    self._rebuild()
+            return old
         old = by_name.get(name, 0)
         by_name[name] = deadline_ms
         heappush(self._heap, (deadline_ms, name))

@@ -27,6 +27,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
+from makoredis.data.tables import shrink
 from makoredis.data.uses import UseCounts
 from makoredis.data.values import Hash, Value
 from makoredis.data.values.scan_dict import ScanDict
@@ -37,6 +38,8 @@ BLOCK_SLOTS: Final = 128
 SLOT_KEYS_MAX: Final = 1024
 TOUCHED_MAX: Final = 1 << 16
 """Keys per generation of the record of last uses: some 6 MB."""
+TOUCHED_MIN: Final = 128
+"""Beyond this, and twice the number of keys, the uses of keys that do not exist are forgotten."""
 TOUCHED_SHARE: Final = 4
 """While keys are evicted by their last use, a generation holds one in so many keys if that is more: the last quarter to
 half of all keys in use are told from the others."""
@@ -103,7 +106,7 @@ class Database:
         self.block_sizes = [0] * (SLOT_COUNT // BLOCK_SLOTS)
         self.touched: dict[bytes, int] = {}
         """When keys were last used, Unix milliseconds; see `last_use`. Not part of the replicated state."""
-        self.touched_max = TOUCHED_MAX
+        self.touched_max = TOUCHED_MIN
         """Entries of `touched` from which `forget_oldest_uses` is to be called."""
         self.ranks_uses = False
         """Whether keys are evicted by their last use, which is worth more memory."""
@@ -262,12 +265,37 @@ class Database:
     def forget_oldest_uses(self, now_ms: int) -> None:
         """Starts a new generation of `touched` if this one is full; the one before the last is forgotten."""
         touched = self.touched
-        self.touched_max = max(TOUCHED_MAX, self.size // TOUCHED_SHARE if self.ranks_uses else 0)
-        if len(touched) <= self.touched_max:
-            return
-        self._touched_before = touched
-        self.touched = touched.renewed() if isinstance(touched, UseCounts) else {}
-        self._touched_before_since_ms, self._touched_since_ms = self._touched_since_ms, now_ms
+        self._forget_absent_uses(now_ms)
+        generation_max = max(TOUCHED_MAX, self._size // TOUCHED_SHARE if self.ranks_uses else 0)
+        if len(touched) > generation_max:
+            self._touched_before = touched
+            self.touched = touched.renewed() if isinstance(touched, UseCounts) else {}
+            self._touched_before_since_ms, self._touched_since_ms = self._touched_since_ms, now_ms
+        self.touched_max = min(generation_max, max(TOUCHED_MIN, 2 * self._size, 2 * len(self.touched)))
+
+    def _forget_absent_uses(self, now_ms: int) -> None:
+        """Forgets the uses of deleted and missing keys where they are the majority. A key that is being used now may
+        be about to be written."""
+        for touched in (self.touched, self._touched_before):
+            if len(touched) > 2 * self._size:
+                for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.get(key) is None]:
+                    self.forget_use(key)
+                shrink(touched)
+                if isinstance(touched, UseCounts):
+                    shrink(touched.counts)
+
+    def shrink(self, now_ms: int) -> None:
+        """Frees what the tables still hold for deleted keys."""
+        self.forget_oldest_uses(now_ms)
+        shrink(self.expires)
+        if len(self._deadlines) > 2 * len(self.expires) + _HEAP_SLACK:
+            self._rebuild_deadlines()
+        for name in [name for name in self.hash_deadlines.by_name if self.get(name) is None]:
+            self.hash_deadlines.put(name, 0)
+        if self._size:
+            for slot in self.slots:
+                if slot and isinstance(slot, dict):
+                    shrink(slot)
 
     def count_uses(self, rng: Random | None) -> None:
         """Begins to count uses, with this source of chance; None: ends it."""

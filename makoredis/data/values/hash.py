@@ -11,6 +11,7 @@ from typing import Final
 
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
+from makoredis.data.tables import is_due, shrink
 from makoredis.data.values.field_index import FieldIndex
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -114,6 +115,8 @@ class Hash:
         value = self.fields.pop(field, None)
         if value is None:
             return None
+        if is_due(len(self.fields)):
+            shrink(self.fields)
         if self.index is not None:
             self.index.remove(field)
         if self.places is not None:

@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from typing import Generic, TypeVar
 from zlib import crc32
 
+from makoredis.data.tables import is_due, shrink
+
 V = TypeVar("V")
 
 BUCKET_MAX = 170
@@ -87,6 +89,8 @@ class ScanDict(Generic[V]):
             if not bucket and at:
                 del self._buckets[at]
                 del self._starts[at]
+            elif is_due(len(bucket)):
+                shrink(bucket)
         return value
 
     def _cut(self, at: int) -> None:

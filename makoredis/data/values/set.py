@@ -5,6 +5,7 @@ from typing import Final
 
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import is_int64
+from makoredis.data.tables import is_due, shrink
 
 _UNKNOWN: Final = 0
 _INTSET: Final = 1
@@ -107,6 +108,8 @@ class Set:
         if at < len(members):
             members[at] = last
             self.positions[last] = at
+        if is_due(len(members)):
+            shrink(self.positions)
         return at
 
     def put_back(self, member: bytes, at: int) -> None:
