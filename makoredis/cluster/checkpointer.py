@@ -27,6 +27,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from makoredis.base.ids import Index, Slot
 from makoredis.base.record import wire_encode
+from makoredis.cluster.budget import UNLIMITED, Budget, key_set_bytes
 from makoredis.cluster.host import Disk, ShardHost, Written, nothing
 from makoredis.cluster.loading import StateBlob
 from makoredis.cluster.pace import Pace
@@ -34,8 +35,8 @@ from makoredis.consensus.types import SnapshotMetadata
 from makoredis.data.encoding import encode_apart, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slots import slot_of
-from makoredis.storage.engine import Ops, Reader
-from makoredis.storage.state import CheckpointWriter, StateTable
+from makoredis.storage.engine import Ops, Reader, ops_size
+from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 
 CAPTURE_SECONDS_PER_TICK = 0.02
@@ -45,6 +46,22 @@ CAPTURED_BATCHES_MAX = 64
 """Capturing pauses while so many batches (of 1 MiB) wait for their entries or for the disk."""
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
 """No more is handed to the disk while so much waits for it, so that checkpoints don't hold up the turns' entries."""
+DELETION_BYTES_FACTOR = 8
+"""A queued deletion takes up to so many times the memory that it counts for."""
+ROW_OVERHEAD_BYTES = 160
+"""What the objects of a captured row take beyond what it counts for in a batch."""
+
+
+def captured_max(budget: Budget) -> int:
+    """How many batches may wait."""
+    return min(CAPTURED_BATCHES_MAX, budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
+
+
+def captured_bytes(batches: Iterable[Ops], writer: CheckpointWriter) -> int:
+    """About how much memory the rows take that a checkpoint has not handed to the disk yet."""
+    rows = writer.open_batch()
+    full = sum(CHECKPOINT_BATCH_BYTES + ROW_OVERHEAD_BYTES * len(ops) for ops in batches)
+    return full + ops_size(rows) + ROW_OVERHEAD_BYTES * len(rows) + writer.own_tombstone_bytes()
 
 
 def capture_keys(
@@ -93,10 +110,15 @@ class Cleaner:
         """There are other rows to be deleted than before."""
         self._garbage, self.has_garbage = None, True
 
-    def clean_up(self, pace: Pace) -> None:
+    def is_clean(self) -> bool:
+        """Whether all deletions are handed to the disk."""
+        return not self._cuts and not self.has_garbage
+
+    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED) -> None:
         """Goes on as long as there is time and the disk can take it. A store that is closed, because the disk was full,
         is left alone until it is open again."""
-        while self.store.is_open and self.disk.queued_bytes <= QUEUE_BYTES_MAX:
+        queue_bytes_max = min(QUEUE_BYTES_MAX, buffer_bytes // DELETION_BYTES_FACTOR)
+        while self.store.is_open and self.disk.queued_bytes <= queue_bytes_max:
             ops = self.next_deletion()
             if ops is None:
                 return
@@ -147,6 +169,9 @@ class Checkpointer:
         self._metadata: SnapshotMetadata | None = None
         self._final: tuple[Index, bytes] | None = None
         self._is_full = False
+        self._taken_bytes = 0
+        """Of the changed keys that the checkpoint under way began with."""
+        self.budget = Budget()
         self.cleaner = Cleaner(host.disk, store, table)
         self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
         self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
@@ -162,6 +187,22 @@ class Checkpointer:
         """Asks for a checkpoint as soon as possible (SAVE, BGSAVE)."""
         self.is_requested = True
 
+    def set_budget(self, budget: Budget) -> None:
+        """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
+        self.budget = budget
+        executor = self.host.executor
+        if not self.is_running and key_set_bytes(executor.dirty) > budget.changed_bytes:
+            executor.dirty = [set() for _ in executor.dirty]
+            executor.is_all_dirty = True
+
+    def history_bytes(self) -> int:
+        """About how much memory the changed keys and the captured rows take."""
+        size = key_set_bytes(self.host.executor.dirty) + self.table.tombstone_bytes()
+        if self.is_running and self._writer is not None:
+            size += 0 if self._final is not None else self._taken_bytes
+            size += captured_bytes((ops for _, ops in self._captured), self._writer)
+        return size
+
     def tick(self, log_bytes_max: int) -> None:
         """Goes on with the checkpoint under way, or begins one if it is due."""
         host = self.host
@@ -173,7 +214,11 @@ class Checkpointer:
         if self.is_running:
             self.proceed(self.pace.start())
         else:
-            self.cleaner.clean_up(self.cleaning_pace.start())
+            self.clean_up()
+
+    def clean_up(self) -> None:
+        """Goes on deleting what checkpoints have replaced."""
+        self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes)
 
     def begin(self) -> None:
         """Starts a checkpoint of what is chosen now."""
@@ -185,6 +230,7 @@ class Checkpointer:
         self._is_full = executor.is_all_dirty
         dirty, executor.dirty = executor.dirty, [set() for _ in executor.dirty]
         executor.is_all_dirty = False
+        self._taken_bytes = 0 if self._is_full else key_set_bytes(dirty)
         self._metadata = self.host.checkpoint_metadata(self.host.chosen_index())
         if self._is_full:
             self._writer = self.table.replacement_writer()
@@ -234,9 +280,14 @@ class Checkpointer:
         """Captures keys as long as there is time, and writes what may be written."""
         if self._writer is None:
             return  # all is handed to the disk, which will say when it is written
-        if self._final is None and len(self._captured) < CAPTURED_BATCHES_MAX and self._capture(pace):
+        self.release()
+        if self._writer is not None and self._final is None and not self._is_stalled() and self._capture(pace):
             self._capture_end()
         self.release()
+
+    def _is_stalled(self) -> bool:
+        """Whether capturing has to wait for the disk. Without a log everything is captured at once."""
+        return self.host.executor.is_durable and len(self._captured) >= captured_max(self.budget)
 
     def _all_keys(self) -> Iterator[tuple[int, bytes]]:
         """For a full checkpoint. Database by database, as of when the database's turn comes."""
@@ -249,8 +300,8 @@ class Checkpointer:
         """Captures keys until the time is over. Returns whether all are done."""
         index = self.host.last_index()
         for _ in self._steps:
-            if pace.is_over():
-                self._take_batches(index)
+            self._take_batches(index)
+            if pace.is_over() or self._is_stalled():
                 return False
         self._take_batches(index)
         return True

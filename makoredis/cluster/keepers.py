@@ -1,5 +1,6 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
+from makoredis.cluster.budget import GROUP_BYTES_MIN, Budget, budget_for
 from makoredis.cluster.checkpointer import Checkpointer
 from makoredis.cluster.host import LogOwner, ShardHost
 from makoredis.cluster.shard_checkpointer import ShardCheckpointer
@@ -23,6 +24,7 @@ class Keepers:
         self._of_shards: list[tuple[ShardCheckpointer, Snapshots]] = []
         self._durability = durability
         self._finished_at = 0.0
+        self._budget = Budget()
 
     def add(self, shard: LogOwner, checkpointer: ShardCheckpointer, snapshots: Snapshots) -> None:
         """Those of a shard, where there are several."""
@@ -42,6 +44,7 @@ class Keepers:
         Args:
             is_refusing: writes are refused because there is no room, so no checkpoint begins.
         """
+        log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
         self.finished_at()
         self.snapshots.tick()
         for checkpointer, snapshots in self._of_shards:
@@ -60,6 +63,40 @@ class Keepers:
             own.release()
         elif own.is_requested:
             own.capture_at_once()
+        else:
+            own.clean_up()
+
+    def set_budget(self, budget: Budget) -> None:
+        """Limits the history of every group. A group without other members keeps no log for them."""
+        self._budget = budget
+        for checkpointer in self.checkpointers():
+            checkpointer.set_budget(budget)
+        for group in self._logged:
+            is_alone = group.core.state.is_only_voter and not group.core.state.peers
+            group.core.keep_at_most(GROUP_BYTES_MIN if is_alone else budget.group_bytes)
+
+    def history_bytes(self) -> int:
+        """About how much memory the logs, the records of past writes and the rows of checkpoints take."""
+        log_bytes = sum(group.core.status().log_bytes for group in self._logged)
+        return log_bytes + sum(checkpointer.history_bytes() for checkpointer in self.checkpointers())
+
+    def expire_history(self, wall_us: int) -> None:
+        """Forgets what is kept for a fixed time."""
+        for checkpointer, _ in self._of_shards:
+            checkpointer.expire_history(wall_us)
+
+    def release_history(self, data_bytes: int) -> None:
+        """Cuts history down once, to the budget that a limit of the data's size would give."""
+        keep_bytes = budget_for(max(data_bytes, 1), data_bytes, len(self._of_shards)).group_bytes
+        for group in self._logged:
+            group.core.keep_at_most(keep_bytes)
+        for checkpointer, _ in self._of_shards:
+            checkpointer.release_history(keep_bytes)
+        self.set_budget(self._budget)
+
+    def is_clean(self) -> bool:
+        """Whether the deletions of everything that checkpoints have replaced are handed to the disk."""
+        return all(checkpointer.cleaner.is_clean() for checkpointer in self.checkpointers())
 
     def request(self) -> None:
         """Asks for a checkpoint of every group (SAVE, BGSAVE)."""

@@ -20,13 +20,15 @@ from collections.abc import Iterable, Iterator
 
 from makoredis.base.ids import Index, Slot
 from makoredis.base.record import wire_encode
+from makoredis.cluster.budget import Budget, key_set_bytes
 from makoredis.cluster.checkpointer import (
     CAPTURE_KEYS_BETWEEN_LOOKS,
     CAPTURE_SECONDS_PER_TICK,
-    CAPTURED_BATCHES_MAX,
     QUEUE_BYTES_MAX,
     Cleaner,
     capture_keys,
+    captured_bytes,
+    captured_max,
 )
 from makoredis.cluster.host import Written, nothing
 from makoredis.cluster.pace import Pace
@@ -43,6 +45,8 @@ from makoredis.txn.replica import Replica
 
 SLOT_TABLE_TAG = 1
 """The type in the row of the table of slots; which one it is, its database says."""
+COMMITTED_BYTES = 380
+"""What a replica takes to remember that one transaction over several shards was committed."""
 
 
 class _Capture:
@@ -84,12 +88,13 @@ class _Capture:
             return True
         return self.local.space.exchanged_count != self.exchanged_count
 
-    def capture(self, pace: Pace) -> None:
-        """Captures keys until the time is over or all are done."""
+    def capture(self, pace: Pace, batches_max: int) -> None:
+        """Captures keys until the time is over, so many batches wait, or all are done."""
         if not self._has_table:
             self._write_table()
         for _ in self._steps:
-            if pace.is_over():
+            self.batches += self.writer.take_batches()
+            if pace.is_over() or len(self.batches) >= batches_max:
                 break
         else:
             self.is_done = True
@@ -129,6 +134,9 @@ class ShardCheckpointer:
         self._versions = (0, 0)
         """How many transactions the last checkpoint goes up to, and the one under way."""
         self._capture: _Capture | None = None
+        self._taken_bytes = 0
+        """Of the changed keys that the checkpoint under way began with."""
+        self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
         self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
         self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
@@ -140,6 +148,38 @@ class ShardCheckpointer:
     def changes(self) -> int:
         """Transactions that no checkpoint holds yet."""
         return self.replica.snapshot.local[self.replica.shard].version - self._versions[0]
+
+    def set_budget(self, budget: Budget) -> None:
+        """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
+        self.budget = budget
+        written = self._state().written
+        written.bytes_max = budget.group_bytes
+        if key_set_bytes(written.changed_keys()) > budget.changed_bytes:
+            written.lose_changed()
+
+    def history_bytes(self) -> int:
+        """About how much memory the records of past writes and the captured rows take."""
+        state, capture = self._state(), self._capture
+        size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
+        size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
+        if capture is not None:
+            size += 0 if capture.is_done else self._taken_bytes
+            size += captured_bytes(capture.batches, capture.writer)
+        return size
+
+    def expire_history(self, wall_us: int) -> None:
+        """Forgets what expires with time, also while no write moves the shard's timestamps."""
+        self._state().forget_committed(wall_us)
+
+    def release_history(self, keep_bytes: int) -> None:
+        """Forgets the write times beyond so many bytes."""
+        self._state().written.shrink_to(keep_bytes)
+
+    def _state(self) -> Replica:
+        local = self.replica.snapshot.local[self.replica.shard]
+        state = local.replica if isinstance(local, Participant) else local
+        assert isinstance(state, Replica)
+        return state
 
     def tick(self, log_bytes_max: int) -> None:
         """Goes on with the checkpoint under way, or begins one if it is due."""
@@ -153,7 +193,7 @@ class ShardCheckpointer:
         if self._capture is not None:
             self._proceed(self._capture)
         elif not self.is_running:
-            self.cleaner.clean_up(self.cleaning_pace.start())
+            self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes)
 
     def _begin(self, local: Replica | Participant) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
@@ -173,6 +213,7 @@ class ShardCheckpointer:
         self._capture = self._new_capture(local, metadata)
 
     def _new_capture(self, local: Replica | Participant, metadata: SnapshotMetadata) -> _Capture:
+        self._taken_bytes = key_set_bytes(local.written.changed_keys())
         changed, blob = local.written.take_changed(), self.table.checkpoint.blob
         if changed is None or not blob:
             return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None)
@@ -181,8 +222,11 @@ class ShardCheckpointer:
         return _Capture(local, metadata, self.table.writer(before.ts), names, before)
 
     def _proceed(self, capture: _Capture) -> None:
-        if not capture.is_done and len(capture.batches) < CAPTURED_BATCHES_MAX:
-            capture.capture(self.pace.start())
+        if capture.batches and self._is_final(capture):
+            self._hand_over(capture)  # before more rows make it wait for the watermark again
+        batches_max = captured_max(self.budget)
+        if not capture.is_done and len(capture.batches) < batches_max:
+            capture.capture(self.pace.start(), batches_max)
         is_final = self._is_final(capture)
         if capture.before is None or is_final:
             self._hand_over(capture)

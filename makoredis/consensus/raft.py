@@ -368,6 +368,10 @@ class Raft:
         """A checkpoint on the disk covers the log up to here: memory need not keep it for voters that are away."""
         retention.checkpointed(self.state, index)
 
+    def keep_at_most(self, keep_bytes: int) -> None:
+        """Keeps no more than this of the applied log in memory, except what followers still need."""
+        retention.keep_at_most(self.state, keep_bytes)
+
     def compact(self, index: Index) -> None:
         """Forgets applied entries up to `index`: a checkpoint covers them. Followers that miss them get a snapshot."""
         retention.compact(self.state, index)

@@ -7,6 +7,8 @@ Above three quarters of `log_bytes_max` nobody is waited for any more. What nobo
 committed) is bounded by refusing proposals.
 """
 
+from dataclasses import replace
+
 from makoredis.base.errors import Busy, ClientError, Fatal
 from makoredis.base.ids import Index
 from makoredis.consensus.state import RaftState
@@ -44,6 +46,16 @@ def drop_old_entries(state: RaftState) -> None:
         log.drop_to(log.droppable_index(limits.log_bytes_max * 3 // 4, floor))
     state.membership.drop_to(log.base_index)
     state.crowded_bytes = max(limits.log_bytes_keep, log.bytes + limits.log_bytes_keep // 16)
+
+
+def keep_at_most(state: RaftState, keep_bytes: int) -> None:
+    """Lowers `log_bytes_keep` below the configured value, or raises it back, and forgets what is then too much."""
+    keep_bytes = min(keep_bytes, state.config.limits.log_bytes_keep)
+    if keep_bytes != state.limits.log_bytes_keep:
+        state.limits = replace(state.limits, log_bytes_keep=keep_bytes)
+        state.crowded_bytes = keep_bytes
+    if state.log.bytes > state.crowded_bytes:
+        drop_old_entries(state)
 
 
 def checkpointed(state: RaftState, index: Index) -> None:

@@ -8,6 +8,9 @@ How much memory is used cannot be asked each time: glibc counts its free pieces,
 grow by what changes have added on average, and to shrink by what evicted keys took. What was evicted is not free
 before the deletion is final, because it could still be undone: until then it counts as free, or far too much would go.
 
+Checkpoints and the disk thread hold copies of values for a moment, which cannot be told from data. While they work,
+growth beyond the estimate counts only as far as it lasts (`TRANSIENT_SECONDS`); otherwise each copy would evict keys.
+
 The log and what storage needs have limits of their own and do not count (`mem_not_counted_for_evict`), as Redis's
 buffers of its log and for its replicas do not.
 
@@ -22,7 +25,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from makoredis.data.eviction import POLICIES, Order, Policy
-from makoredis.server.victims import Deletion, HostVictims, ShardVictims, Victims, evictable_count
+from makoredis.server.victims import Deletion, HostVictims, ShardVictims, Victims, evictable_count, replaced_bytes
 from makoredis.txn.gate import Gate
 
 if TYPE_CHECKING:
@@ -40,6 +43,12 @@ KEYS_BETWEEN_LOOKS = 8
 """Keys evicted between two looks at the clock."""
 EXPECTED_SECONDS = 0.2
 """So long other leaders are waited for: deleting, having it chosen, and showing it here."""
+TRANSIENT_SECONDS = 1.0
+"""While the storage works in the background, unexpected growth counts once it has lasted so long."""
+TRANSIENT_SHARE = 2
+"""Unexpected growth beyond one part in so many of the limit counts at once."""
+AVERAGE_SECONDS = 1.0
+"""What a change adds is averaged with this half-life."""
 GO_ON_MS = 1
 """After so long the next keys are evicted when nothing else happens."""
 _TENACITY_LINEAR_MAX = 10
@@ -88,14 +97,21 @@ class Eviction:
         self._used = 0
         """As measured, less what was evicted and is not final yet or was evicted since."""
         self._version = 0
-        """Of the data (`_changes`), when `_used` was last brought up to date."""
+        """Of the data (`version`), when `_used` was last brought up to date."""
         self._version_run = 0
         """The same when it was looked at before the turn before: Redis has time to evict before each command."""
         self._change_bytes: float = CHANGE_BYTES_DEFAULT
+        self._grown_bytes = self._grown_changes = 0.0
+        """Decaying sums, whose quotient that is."""
+        self._measured_at = 0.0
+        self._surplus: tuple[float, int] | None = None
+        """Since when more has been measured than was estimated, and the least difference since then."""
         self._evicted_since = 0
         """Bytes evicted since memory was measured."""
         self._version_measured = 0
         self._used_measured = 0
+        self._used_counted = 0
+        """The same without transient copies."""
         self._looked_at = 0.0
         self._measuring_seconds = 0.0
         """What measuring took the last time."""
@@ -141,7 +157,7 @@ class Eviction:
         self._looked_at = now
         if self._saved_seconds >= self._measuring_seconds:
             self._measure()
-        version = self._changes()
+        version = self.version()
         changes = version - self._version_run
         self._used += int((version - self._version) * self._change_bytes)
         self._version = self._version_run = version
@@ -158,7 +174,15 @@ class Eviction:
         host = self.server.node.host
         return self.server.router is not None or not self.server.node.is_replicated or host.is_leader
 
-    def _changes(self) -> int:
+    def counted_bytes(self) -> int:
+        """Measures what counts against the limit."""
+        node = self.server.node
+        # Other threads fill and free the storage's buffers meanwhile. To count too much would evict keys for nothing.
+        before = node.memory_beside_data()
+        used = self.server.memory.used() - max(before, node.memory_beside_data())
+        return used - sum(map(replaced_bytes, () if node.shards is None else node.shards.snapshot.local.values()))
+
+    def version(self) -> int:
         """How many transactions have changed the data here."""
         node = self.server.node
         return node.host.executor.version if node.shards is None else node.shards.version()
@@ -176,9 +200,9 @@ class Eviction:
     def _is_measured_above(self) -> bool:
         """Whether more than the estimate says that the limit is passed. Where nothing can be evicted, what is written
         until the next measurement would stay: so that is taken now, on time that is still to be saved."""
-        if self._used_measured - self._evicted_since <= self.limit and self._saved_seconds > -MEASURING_SAVED_SECONDS:
+        if self._used_counted - self._evicted_since <= self.limit and self._saved_seconds > -MEASURING_SAVED_SECONDS:
             self._measure()
-        return self._used_measured - self._evicted_since > self.limit
+        return self._used_counted - self._evicted_since > self.limit
 
     def _measure(self) -> None:
         """Finds out what is used, and what a change adds on average."""
@@ -187,18 +211,44 @@ class Eviction:
             self._not_final_bytes -= self._not_final.popleft()[1]
         while self._expected and self._expected[0][0] < time.monotonic():
             self._expected_bytes -= self._expected.popleft()[1]
-        measured = self.server.memory.used() - self.server.node.memory_beside_data()
-        version = self._changes()
+        measured = self.counted_bytes()
+        version = self.version()
         used = measured - self._not_final_bytes - self._expected_bytes
-        changes = version - self._version_measured
-        if changes > 0 and self._used_measured:
-            grown = max(used - self._used_measured + self._evicted_since, 0) / changes
-            self._change_bytes = (self._change_bytes + grown) / 2
-        self._used = self._used_measured = used
+        estimate = self._used + int((version - self._version) * self._change_bytes)
+        if self._used_measured:
+            self._average(used - self._used_measured + self._evicted_since, version - self._version_measured)
+        self._used = self._used_counted = used - self._transient_bytes(used - estimate)
+        self._used_measured = used
         self._version = self._version_measured = version
         self._evicted_since = 0
         self._measuring_seconds = time.thread_time() - started
         self._saved_seconds -= self._measuring_seconds
+
+    def _average(self, grown_bytes: int, changes: int) -> None:
+        """Updates what a change adds. Transient copies cancel out in the sum."""
+        now = time.monotonic()
+        weight = 0.5 ** ((now - self._measured_at) / AVERAGE_SECONDS)
+        self._measured_at = now
+        self._grown_bytes = weight * self._grown_bytes + grown_bytes
+        self._grown_changes = weight * self._grown_changes + changes
+        if changes > 0:
+            self._change_bytes = max(self._grown_bytes, 0) / max(self._grown_changes, 1)
+
+    def _transient_bytes(self, surplus: int) -> int:
+        """How much of what was measured beyond the estimate is taken for copies of the storage's."""
+        node, now = self.server.node, time.monotonic()
+        is_working = node.disk.queued_bytes or node.keepers.is_busy() or not node.keepers.is_clean()
+        if surplus <= 0 or not is_working:
+            self._surplus = None
+            return 0
+        since, least = self._surplus or (now, surplus)
+        least = min(least, surplus)
+        if now < since + TRANSIENT_SECONDS:
+            self._surplus = (since, least)
+        else:
+            self._surplus = None
+            surplus -= least
+        return min(surplus, self.limit // TRANSIENT_SHARE)
 
     def _evict(self, started: float, seconds_max: float) -> None:
         """Deletes keys until enough is free, nothing is left that may go, or the time is over."""

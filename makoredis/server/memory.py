@@ -10,13 +10,15 @@ before anything is loaded is left out, so that a `maxmemory` that was chosen for
 import ctypes
 import resource
 import sys
+from pathlib import Path
 
 PAGE_BYTES = resource.getpagesize()
 BLOCK_BYTES = 78
 """Average size of CPython's small blocks."""
 STARTUP_BYTES = 1 << 20
 """What an empty server says it uses: about what an empty redis-server does."""
-
+_LIBC = ctypes.CDLL(None)
+_MADV_PAGEOUT = 21
 
 _FIELDS = (
     "arena",
@@ -42,7 +44,7 @@ class MemoryMeter:
     """To be created before any data is loaded."""
 
     def __init__(self) -> None:
-        self._mallinfo = getattr(ctypes.CDLL(None), "mallinfo2", None)
+        self._mallinfo = getattr(_LIBC, "mallinfo2", None)
         if self._mallinfo is not None:
             self._mallinfo.restype = _MallInfo
         self.peak = STARTUP_BYTES
@@ -53,6 +55,11 @@ class MemoryMeter:
         used = max(0, self._allocated() - self.interpreter_bytes) + STARTUP_BYTES
         self.peak = max(self.peak, used)
         return used
+
+    def leave_out_since(self, used_before: int) -> None:
+        """What was allocated since `used` said this is no data either."""
+        self.interpreter_bytes += max(0, self.used() - used_before)
+        self.peak = used_before
 
     def _allocated(self) -> int:
         if self._mallinfo is None:
@@ -65,3 +72,30 @@ def resident_bytes() -> int:
     """Resident bytes of this process."""
     with open("/proc/self/statm", "rb") as file:
         return int(file.read().split()[1]) * PAGE_BYTES
+
+
+def release_free_pages() -> None:
+    """Returns the heap's free pages to the kernel; glibc by itself returns only those at the heap's end."""
+    trim = getattr(_LIBC, "malloc_trim", None)
+    if trim is not None:
+        trim(ctypes.c_size_t(0))
+
+
+def mapped_bytes() -> int:
+    """The part of the resident bytes that are pages of files."""
+    with open("/proc/self/statm", "rb") as file:
+        return int(file.read().split()[2]) * PAGE_BYTES
+
+
+def release_mapped_pages(directory: Path) -> None:
+    """Drops the pages of the files in a directory from the resident set. Linux before 5.4 ignores it.
+
+    LevelDB maps its tables, so every page that a compaction or a start has read stays resident. It may unmap a table
+    at any moment, and the range may then hold anything: MADV_PAGEOUT never changes what memory contains.
+    """
+    prefix = bytes(directory.resolve()) + b"/"
+    with open("/proc/self/maps", "rb") as file:
+        ranges = [line.split()[0] for line in file if prefix in line]
+    for text in ranges:
+        start, end = (int(address, 16) for address in text.split(b"-"))
+        _LIBC.madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), _MADV_PAGEOUT)

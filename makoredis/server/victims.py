@@ -4,11 +4,15 @@ from typing import TYPE_CHECKING, Protocol
 
 from makoredis.data import events
 from makoredis.data.access import Access
-from makoredis.data.effects import Delete
+from makoredis.data.effects import Delete, PutValue, SetString
+from makoredis.data.effects.base import PutBack
 from makoredis.data.eviction import Chooser, Policy, footprint
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import Value
+from makoredis.txn.follower import Local
 from makoredis.txn.gate import Gate
 from makoredis.txn.participant import Participant
+from makoredis.txn.replica import Replica
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -124,3 +128,24 @@ class Deletion:
 def evictable_count(space: Keyspace, policy: Policy) -> int:
     """How many keys a policy lets go."""
     return sum(len(each.expires) if policy.only_volatile else each.size for each in space.by_id)
+
+
+def replaced_bytes(local: Local) -> int:
+    """About how much memory a shard's deleted and overwritten values take until the node's snapshot has passed them.
+
+    A leader keeps them to roll back to. A follower has not applied the changes yet.
+    """
+    if isinstance(local, Participant):
+        undos = (undo for item in local.pending.items if item.is_final for undo in item.undo)
+        return sum(footprint(undo.key, undo.value) for undo in undos if isinstance(undo, PutBack))
+    assert isinstance(local, Replica)
+    effects = (effect for transaction in local.undecided for effect in transaction.record.effects)
+    latest: dict[tuple[int, bytes], Value | None] = {}
+    size = 0
+    for effect in effects:
+        if isinstance(effect, (Delete, PutValue, SetString)):
+            name = (effect.db, effect.key)
+            old = latest[name] if name in latest else local.space.by_id[effect.db].get(effect.key)
+            size += 0 if old is None else footprint(effect.key, old)
+            latest[name] = effect.value if isinstance(effect, SetString) else None
+    return size

@@ -122,6 +122,7 @@ class DiskThread(Generic[T]):
         self._finished_bytes = self._finished_count = 0  # written by the disk thread alone
         self._unwritten: deque[_Submission[T]] = deque()
         self._unsynced_since: float | None = None
+        self._direct_bytes = 0
         self.write_count = 0
         self.last_write_seconds = 0.0
         self.average_write_seconds = 0.0
@@ -134,6 +135,11 @@ class DiskThread(Generic[T]):
     def queued_bytes(self) -> int:
         """Submitted and not yet completed."""
         return self._submitted_bytes - self._finished_bytes
+
+    @property
+    def submitted_bytes(self) -> int:
+        """Everything that was handed over or written at once, since the start."""
+        return self._submitted_bytes + self._direct_bytes
 
     def submit(self, ops: Ops, token: T) -> None:
         """Queues operations to be written as one; `token` will be among the completed.
@@ -165,12 +171,13 @@ class DiskThread(Generic[T]):
         Returns: whether they are written. The token is not among the completed then.
         Raises: as `submit`.
         """
+        size = ops_size(ops)
         if (
             self._submitted_count != self._finished_count
             or self._completed
             or self.average_write_seconds > DIRECT_SECONDS_MAX
             or self.state is not DiskState.RUNNING
-            or ops_size(ops) > DIRECT_BYTES_MAX
+            or size > DIRECT_BYTES_MAX
         ):
             self.submit(ops, token)
             return False
@@ -190,6 +197,7 @@ class DiskThread(Generic[T]):
                 self.failure = error
                 self.state = DiskState.FAILED
                 raise
+            self._direct_bytes += size
             if not self._is_synced and self._unsynced_since is None:
                 self._unsynced_since = time.monotonic()
                 self._queue.put(_Command.SYNC)

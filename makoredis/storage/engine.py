@@ -56,7 +56,7 @@ COMPACTION_STEP_BYTES = 64 << 20
 _BOUND_BYTES = 32
 """The steps of a compaction are bounded by keys of this length."""
 _LAST_KEY = b"\xff" * _BOUND_BYTES
-"""Above every row, as the empty key is below every row."""
+"""Above every row."""
 
 
 class Batch(Protocol):
@@ -86,7 +86,7 @@ class Snapshot(Reader, Protocol):
 class Engine(Reader, Protocol):
     """An ordered map of bytes to bytes with atomic, optionally synced, batches.
 
-    `get`, `scan`, `write` may be called from different threads at once.
+    Different threads may read, write, sync and compact at once, but only one writes at a time.
     Every method raises StorageError (a `Damaged` or `DiskFull` where it is one).
     """
 
@@ -111,11 +111,17 @@ class Engine(Reader, Protocol):
     def memory_bytes(self) -> int:
         """How much memory it takes beyond an empty one: what is not in a table yet, and blocks it has read."""
 
+    def buffered_bytes(self) -> int:
+        """How much was written since the write buffer was last empty."""
+
+    def has_views(self) -> bool:
+        """Whether a snapshot is open."""
+
     def flush(self) -> None:
         """Turns the write buffer into a table, which frees its memory. Blocks; does nothing once closed."""
 
-    def compact(self) -> Iterator[None]:
-        """Rewrites the tables without deleted and overwritten rows. Each step blocks; `close` ends the steps."""
+    def compact(self) -> None:
+        """Rewrites the tables without deleted and overwritten rows. Blocks, until `close` at the latest."""
 
     def close(self) -> None:
         """Releases the files. Further calls fail; only sizes can still be asked for, and are 0: INFO does so while
@@ -232,9 +238,9 @@ class LevelDbEngine:
         self._errors = _MappedErrors(place)
         self._wal = WriteAheadLog(path)
         self._views: list[_LevelDbView] = []
-        self._writing = threading.Lock()
-        self._compacting = threading.Lock()
-        """Held during a compaction step: closing the database under it would crash the process."""
+        self._calls = threading.Condition()
+        self._call_count = 0
+        """Calls of background threads in progress: closing the database under one would crash the process."""
         self._is_closing = False
         if not create and not (path / "CURRENT").exists():
             # LevelDB would say so too, but leave an empty directory behind.
@@ -318,7 +324,7 @@ class LevelDbEngine:
             self._write(self._batch(ops, sync=sync), sync=sync)
 
     def _write(self, batch: "plyvel.WriteBatch", *, sync: bool) -> None:
-        with self._writing, self._errors:
+        with self._errors:
             batch.write()
             self._wal.written(is_synced=sync)
 
@@ -350,28 +356,28 @@ class LevelDbEngine:
             pinned.update(view.pinned_buffers())
         return own + sum(pinned.values())
 
-    def flush(self) -> None:
-        self._compact_range(_LAST_KEY + b"0", _LAST_KEY + b"1")  # no table is in this range
+    def buffered_bytes(self) -> int:
+        return self._wal.newest_bytes()
 
-    def compact(self) -> Iterator[None]:
-        # LevelDB rewrites a table of the last level only if a newer table overlaps it. These deletions make one.
+    def has_views(self) -> bool:
+        return any(view.is_open for view in self._views)
+
+    def flush(self) -> None:
+        self._compact_range(_LAST_KEY, _LAST_KEY)  # no table is in this range
+
+    def compact(self) -> None:
         self.flush()
-        with self._compacting:
-            if self._is_closing:
-                return
-            self.write_ops([(b"", None), (_LAST_KEY, None)], sync=False)
         start = b""
         while start != _LAST_KEY and not self._is_closing:
             stop = self._step_end(start)
             self._compact_range(start, stop)
             start = stop
-            yield
 
     def _step_end(self, start: bytes) -> bytes:
         """A key above `start` with about COMPACTION_STEP_BYTES of tables in between, found by bisection."""
         low, high = int.from_bytes(start.ljust(_BOUND_BYTES, b"\0"), "big"), int.from_bytes(_LAST_KEY, "big")
-        with self._compacting:
-            while high - low > 1:
+        with self._kept_open() as is_open:
+            while is_open and high - low > 1:
                 middle = (low + high) // 2
                 if self.approximate_size(start, middle.to_bytes(_BOUND_BYTES, "big")) > COMPACTION_STEP_BYTES:
                     high = middle
@@ -381,14 +387,29 @@ class LevelDbEngine:
 
     def _compact_range(self, start: bytes, stop: bytes) -> None:
         """Flushes the write buffer first. A failure shows at the next write."""
-        with self._compacting:
-            if not self._is_closing:
+        with self._kept_open() as is_open:
+            if is_open:
                 self._db.compact_range(start=start, stop=stop)
 
+    @contextmanager
+    def _kept_open(self) -> Iterator[bool]:
+        """Has `close` wait. Yields False if it has been called already."""
+        with self._calls:
+            self._call_count += 1
+            is_open = not self._is_closing
+        try:
+            yield is_open
+        finally:
+            with self._calls:
+                self._call_count -= 1
+                self._calls.notify_all()
+
     def close(self) -> None:
-        self._is_closing = True
-        with self._compacting:
-            self._db.close()
+        with self._calls:
+            self._is_closing = True
+            while self._call_count:
+                self._calls.wait()
+        self._db.close()
 
 
 _TABLE_LINE = re.compile(rb"^ \d+:\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$")

@@ -34,6 +34,9 @@ CHECKPOINT_BATCH_BYTES = 1 << 20
 DELETE_ROWS = 4096
 """How many rows one batch of a sweep deletes."""
 
+TOMBSTONE_BYTES = 300
+"""About what it takes in memory to remember a tombstone until it is purged."""
+
 TOMBSTONE = 0
 """Type tag of a row that says a key is gone. All others are the data layer's."""
 
@@ -155,6 +158,10 @@ class StateTable:
         writer = CheckpointWriter(self, self.checkpoint.generation, self._large, self._tombstones)
         writer.purge_tombstones(self.checkpoint.index if replay_after is None else replay_after)
         return writer
+
+    def tombstone_bytes(self) -> int:
+        """About how much memory the record of tombstones takes."""
+        return TOMBSTONE_BYTES * len(self._tombstones)
 
     def restate(self, blob: bytes) -> Ops:
         """The checkpoint that is there with another blob, because rows are about to be newer than the old one says."""
@@ -282,6 +289,14 @@ class CheckpointWriter:
         """The batches that are complete, to be written in order."""
         full, self._full = self._full, []
         return full
+
+    def own_tombstone_bytes(self) -> int:
+        """The memory for tombstones that the table does not know of yet: those of a new generation."""
+        return 0 if self._generation == self._table.checkpoint.generation else TOMBSTONE_BYTES * len(self.tombstones)
+
+    def open_batch(self) -> Ops:
+        """The batch that is being filled; not to be changed."""
+        return self._ops
 
     def finish(self, metadata: SnapshotMetadata, blob: bytes) -> Ops:
         """The last batch: with it the state goes up to `metadata.index`. Takes the place of all `take_batches` left.

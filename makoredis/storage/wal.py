@@ -30,6 +30,13 @@ class WriteAheadLog:
         names = [name for name in os.listdir(self._directory) if name.endswith(".log") and name[:-4].isdigit()]
         return [self._directory / name for name in sorted(names, key=lambda name: int(name[:-4]))]
 
+    def newest_bytes(self) -> int:
+        """The size of the file that is being written."""
+        try:
+            return sum(_size(str(file)) for file in self.files()[-1:])
+        except OSError:
+            return 0  # the next sync reports it
+
     def sync(self) -> None:
         """Makes every write durable that has returned. Another thread may go on writing.
 

@@ -21,6 +21,8 @@ from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 
 WRITES_MAX = 200_000
 """Keys per generation."""
+ENTRY_BYTES = 120
+"""What a key takes in a generation beside its name."""
 RUNS_MAX = 128
 """Runs of keys that were handed over lately."""
 RUNS_KEEP_US = 10_000_000
@@ -40,7 +42,18 @@ def _count(by_database: Mapping[int, Sized]) -> int:
 class WriteTimes:
     """Timestamps of last writes by database and key."""
 
-    __slots__ = ("_changed", "_exchange", "_latest", "_old", "_runs", "_young", "floor")
+    __slots__ = (
+        "_changed",
+        "_exchange",
+        "_latest",
+        "_old",
+        "_old_bytes",
+        "_runs",
+        "_young",
+        "_young_bytes",
+        "bytes_max",
+        "floor",
+    )
 
     def __init__(self, floor: int = 0) -> None:
         self.floor = floor
@@ -49,6 +62,9 @@ class WriteTimes:
         self._old: dict[int, dict[bytes, int]] = {}
         self._exchange: tuple[int, ExchangeDatabases, WriteTimes] | None = None
         """If the last change of the whole shard was SWAPDB: its timestamp, and the times before it."""
+        self._young_bytes = self._old_bytes = 0
+        self.bytes_max = 1 << 60
+        """Of both generations together."""
         self._latest = 0
         """Of all that were noted."""
         self._runs: list[tuple[int, int, int]] = []
@@ -85,6 +101,7 @@ class WriteTimes:
     def _note_whole(self, effect: Effect, ts: int) -> None:
         before = WriteTimes(self.floor)
         before._young, before._old, before._runs = self._young, self._old, self._runs
+        before._old_bytes = self._young_bytes + self._old_bytes
         self.forget(ts)
         if isinstance(effect, ExchangeDatabases):
             self._exchange = (ts, effect, before)
@@ -112,12 +129,15 @@ class WriteTimes:
             if changed is not None:
                 changed[key] = None
             if is_latest or ts > times.get(key, 0):
+                count = len(times)
                 times[key] = ts
+                if len(times) > count:
+                    self._young_bytes += ENTRY_BYTES + len(key)
             if db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
                 self._runs.append((effect.first, effect.last, ts))
         if self._runs:
             self._forget_runs(ts)
-        if _count(self._young) > WRITES_MAX:
+        if _count(self._young) > WRITES_MAX or 2 * self._young_bytes > self.bytes_max:
             self._age()
             if self.changed_count() > CHANGED_MAX:
                 self._changed = None
@@ -130,13 +150,24 @@ class WriteTimes:
     def _age(self) -> None:
         self._exchange = None
         if self._old:
-            self.floor = max(self.floor, *[max(times.values()) for times in self._old.values()])
+            self.floor = max(self.floor, *[max(times.values(), default=0) for times in self._old.values()])
         self._old, self._young = self._young, {}
+        self._old_bytes, self._young_bytes = self._young_bytes, 0
+
+    def memory_bytes(self) -> int:
+        """About what both generations take."""
+        return self._young_bytes + self._old_bytes + (0 if self._exchange is None else self._exchange[2].memory_bytes())
+
+    def shrink_to(self, bytes_max: int) -> None:
+        """Forgets generations, the older one first, until they take no more than this."""
+        while self.memory_bytes() > bytes_max:
+            self._age()
 
     def forget(self, ts: int) -> None:
         """All keys count as written at `ts`."""
         self._exchange = None
         self._young, self._old, self._runs, self._changed = {}, {}, [], None
+        self._young_bytes = self._old_bytes = 0
         self.floor = max(self.floor, ts)
 
     # -- what a checkpoint has to write
@@ -144,6 +175,10 @@ class WriteTimes:
     def changed_count(self) -> int:
         """Keys that are remembered as changed."""
         return 0 if self._changed is None else _count(self._changed)
+
+    def changed_keys(self) -> list[dict[bytes, None]]:
+        """The same keys, for each database; not to be changed."""
+        return [] if self._changed is None else list(self._changed.values())
 
     def take_changed(self) -> Iterable[tuple[int, bytes]] | None:
         """The keys that were changed since the last call; None if it may be any. What follows is for the next call."""

@@ -60,7 +60,7 @@ def test_a_row_deleted_under_a_snapshot_of_an_earlier_release_stays_deleted(tmp_
     engine = LevelDbEngine(tmp_path / "db", create=False)
     compact_the_first_table(engine._db)
     assert engine.get(DELETED) is None
-    list(engine.compact())
+    engine.compact()
     assert [key for key, _ in engine.scan(b"a", b"z")] == [b"a"]
     engine.close()
 
@@ -70,7 +70,7 @@ def test_a_view_outlives_compactions_and_interleaves_its_reads(engine: LevelDbEn
     engine.write_ops(rows, sync=False)
     view = engine.snapshot()
     engine.write_ops([(key, None) for key, _ in rows] + [(b"0505", b"later")], sync=False)
-    list(engine.compact())
+    engine.compact()
     found = []
     for first, second in zip(view.scan(b"000", b"050"), view.scan(b"050", b"999"), strict=True):
         assert view.get(b"099") == b"value 99" and view.get(b"0505") is None and view.get(b"z") is None
@@ -109,17 +109,16 @@ def test_a_write_buffer_that_views_pin_is_counted_once(engine: LevelDbEngine) ->
     assert engine.memory_bytes() == 0
 
 
-@pytest.mark.parametrize("is_flushed", [False, True])
+@pytest.mark.parametrize("step_bytes", [1 << 20, 1 << 30])
 def test_compacting_frees_deleted_rows(
-    engine: LevelDbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_flushed: bool
+    engine: LevelDbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step_bytes: int
 ) -> None:
-    monkeypatch.setattr(engine_module, "COMPACTION_STEP_BYTES", 1 << 20)
+    monkeypatch.setattr(engine_module, "COMPACTION_STEP_BYTES", step_bytes)
     keys = [b"s%04d" % number for number in range(800)]
     engine.write_ops([(key, bytes(10_000)) for key in keys], sync=False)
-    if is_flushed:
-        list(engine.compact())
+    engine.flush()
     engine.write_ops([(key, None) for key in keys if not key.endswith(b"0")], sync=False)
-    assert len(list(engine.compact())) > 1
+    engine.compact()
     assert table_bytes(tmp_path / "db") < 900_000
     assert [key for key, _ in engine.scan(b"", b"z")] == keys[::10]
 
@@ -129,7 +128,8 @@ def test_closing_ends_a_compaction_in_another_thread(engine: LevelDbEngine) -> N
     has_begun = threading.Event()
 
     def compact_until_closed() -> None:
-        while list(engine.compact()):
+        while engine.approximate_size(b"0", b"9") or engine.memory_bytes():
+            engine.compact()
             has_begun.set()
 
     thread = threading.Thread(target=compact_until_closed)

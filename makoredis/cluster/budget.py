@@ -1,0 +1,53 @@
+"""How much memory a node spends on history: everything that records writes and is not the data (docs/adr/0077)."""
+
+from collections.abc import Collection, Iterable
+from itertools import islice
+
+from makoredis.base.record import record
+
+UNLIMITED = 1 << 60
+HISTORY_SHARE = 4
+"""The logs, and the write times for WATCH, each get one part in so many of `maxmemory`."""
+BUFFER_SHARE = 8
+"""So do the storage engine's write buffer and the rows that checkpoints have captured."""
+GROUP_BYTES_MIN = 512 << 10
+BUFFER_BYTES_MIN = 2 << 20
+CHANGED_KEY_BYTES = 100
+"""What one key takes in the set of keys that the next checkpoint has to write, beside its name."""
+_SAMPLES = 16
+
+
+@record
+class Budget:
+    """Upper bounds that apply in addition to the configured ones."""
+
+    group_bytes: int = UNLIMITED
+    """For each group: its log in memory, its log between two checkpoints, and its write times."""
+    buffer_bytes: int = UNLIMITED
+    """For the write buffer, and for captured rows."""
+    changed_bytes: int = UNLIMITED
+    """When its changed keys take more a group forgets which they are, and its next checkpoint is a full one."""
+
+
+def budget_for(memory_limit: int, data_bytes: int, group_count: int) -> Budget:
+    """The budget of a node.
+
+    Args:
+        memory_limit: `maxmemory`; 0 for none.
+        group_count: the groups that hold keys.
+    """
+    changed_bytes = max(GROUP_BYTES_MIN, data_bytes // HISTORY_SHARE)
+    if not memory_limit:
+        return Budget(changed_bytes=changed_bytes)
+    group_bytes = max(GROUP_BYTES_MIN, memory_limit // HISTORY_SHARE // max(group_count, 1))
+    return Budget(group_bytes, max(BUFFER_BYTES_MIN, memory_limit // BUFFER_SHARE), changed_bytes)
+
+
+def key_set_bytes(key_sets: Iterable[Collection[bytes]]) -> int:
+    """About how much memory sets of changed keys take, judged by a few names of each."""
+    size = 0
+    for keys in key_sets:
+        if keys:
+            lengths = [len(key) for key in islice(keys, _SAMPLES)]
+            size += len(keys) * (CHANGED_KEY_BYTES + sum(lengths) // len(lengths))
+    return size
