@@ -240,7 +240,7 @@ class LevelDbEngine:
         self._views: list[_LevelDbView] = []
         self._calls = threading.Condition()
         self._call_count = 0
-        """Calls of background threads in progress: closing the database under one would crash the process."""
+        """Calls in progress that another thread's `close` may meet: that would crash the process."""
         self._is_closing = False
         if not create and not (path / "CURRENT").exists():
             # LevelDB would say so too, but leave an empty directory behind.
@@ -341,16 +341,14 @@ class LevelDbEngine:
         return view
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
-        try:
-            return self._db.approximate_size(start, stop)
-        except RuntimeError:
-            return 0  # closed
+        with self._kept_open() as is_open:
+            return self._db.approximate_size(start, stop) if is_open else 0
 
     def memory_bytes(self) -> int:
-        try:
+        with self._kept_open() as is_open:
+            if not is_open:
+                return 0
             own = max(int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) - EMPTY_BYTES, 0)
-        except RuntimeError:
-            return 0  # closed
         pinned: dict[int, int] = {}
         for view in self._views:
             pinned.update(view.pinned_buffers())
@@ -376,13 +374,12 @@ class LevelDbEngine:
     def _step_end(self, start: bytes) -> bytes:
         """A key above `start` with about COMPACTION_STEP_BYTES of tables in between, found by bisection."""
         low, high = int.from_bytes(start.ljust(_BOUND_BYTES, b"\0"), "big"), int.from_bytes(_LAST_KEY, "big")
-        with self._kept_open() as is_open:
-            while is_open and high - low > 1:
-                middle = (low + high) // 2
-                if self.approximate_size(start, middle.to_bytes(_BOUND_BYTES, "big")) > COMPACTION_STEP_BYTES:
-                    high = middle
-                else:
-                    low = middle
+        while high - low > 1:
+            middle = (low + high) // 2
+            if self.approximate_size(start, middle.to_bytes(_BOUND_BYTES, "big")) > COMPACTION_STEP_BYTES:
+                high = middle
+            else:
+                low = middle
         return high.to_bytes(_BOUND_BYTES, "big")
 
     def _compact_range(self, start: bytes, stop: bytes) -> None:
