@@ -7,7 +7,7 @@ The pure machines in `makoredis.txn` say what to do; here it is done. Invariants
   matter of the table of requests (`makoredis.txn.requests`).
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from random import Random
 
@@ -66,6 +66,9 @@ from makoredis.txn.pending import PendingTransaction
 from makoredis.txn.replica import Replica
 from makoredis.txn.requests import JointAnswers, RequestRecord
 
+AUTHORS_KEEP_US = 1_000_000
+"""The author of a transaction is known until the snapshot is so far past it: it has been reported by then."""
+
 ANY_ATTEMPT = -1
 """Of a ticket whose answer is in the log: it is the same for all of them."""
 
@@ -102,6 +105,10 @@ class Logged:
     ts: int
 
 
+def _session_of(ticket: Hashable) -> int:
+    return ticket.session if isinstance(ticket, Ticket) else 0
+
+
 class Shards:
     """The shards of one node."""
 
@@ -126,6 +133,7 @@ class Shards:
         self.knowledge = Knowledge(slots.shards)
         self.snapshot = Snapshot([Replica(shard, make_space()) for shard in slots.shards], self.knowledge)
         self.coordinator = Coordinator(node, incarnation, self.knowledge)
+        self.coordinator.session_of = _session_of
         self.replicas: dict[ShardId, ShardReplica] = {}
         self._everyone: list[ShardReplica] = []
         """The same for what is done in every turn: a list is gone over in a fraction of the time."""
@@ -254,6 +262,7 @@ class Shards:
             self.leaders.tick(replica)
         self.coordinator.suspect(self.leaders.silent())
         self.coordinator.tick(self.time_us)
+        self.coordinator.forget_authors(self.snapshot.ts - AUTHORS_KEEP_US)
         self.freshness.tick(self._now)
         self.mover.tick()
         self.replicated.tick()
@@ -321,8 +330,8 @@ class Shards:
     def author_of(self, record: TransactionRecord) -> int:
         """The client of this node whose transaction over several shards this is part of; 0: none that is known."""
         cross = record.cross
-        ticket = None if cross is None or cross.id is None else self.coordinator.authors.get(cross.id)
-        return ticket.session if isinstance(ticket, Ticket) else 0
+        author = None if cross is None or cross.id is None else self.coordinator.authors.get(cross.id)
+        return 0 if author is None else author[0]
 
     def submit_own(self, shard: ShardId, part: Part) -> None:
         """A transaction of the node itself, which nobody waits for."""

@@ -157,8 +157,10 @@ class Coordinator:
         """All of them took so many."""
         self.conflicts = 0
         """Attempts that met a lock of somebody else."""
-        self.authors: OrderedDict[TransactionId, Hashable] = OrderedDict()
-        """The tickets of the last transactions that wrote."""
+        self.authors: OrderedDict[TransactionId, tuple[int, int]] = OrderedDict()
+        """Session and timestamp of the last transactions that wrote. Not the tickets: they may hold whole batches."""
+        self.session_of: Callable[[Hashable], int] = lambda ticket: 0
+        """Set by the driver: the one client that a ticket stands for; 0 if there is none."""
         self.combined: TransactionId = (0, 0)
         """The attempt whose `combine` was called last."""
         self._by_id: dict[TransactionId, _Transaction] = {}
@@ -476,9 +478,17 @@ class Coordinator:
                 self._send_prepare(transaction, shard)
 
     def _note_author(self, transaction: _Transaction) -> None:
+        session = self.session_of(transaction.ticket)
+        if not session:
+            return
         if len(self.authors) >= AUTHORS_MAX:
             self.authors.popitem(last=False)
-        self.authors[transaction.id] = transaction.ticket
+        self.authors[transaction.id] = (session, transaction.ts)
+
+    def forget_authors(self, ts: int) -> None:
+        """Nobody asks any more about the transactions up to a timestamp."""
+        while self.authors and next(iter(self.authors.values()))[1] <= ts:
+            self.authors.popitem(last=False)
 
     def _send_commits(self, transaction: _Transaction) -> None:
         transaction.resend_us = self._resend_us(transaction) + transaction.sending_us
