@@ -44,8 +44,6 @@ from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
 from makoredis.txn.executor import Announcement, Executor
 
-DIRTY_BYTES = 200
-"""What one key in the list of keys that the next checkpoint has to write takes."""
 LOOK_SECONDS = 0.2
 """How often a node looks at its members and its disk. It takes longer than everything else that a tick does, and
 clients' requests wait meanwhile."""
@@ -289,14 +287,10 @@ class Node:
         return not is_writing and self.full_disk.refusal is None and self.disk.state is DiskState.RUNNING
 
     def memory_beside_data(self) -> int:
-        """About how many bytes the log, what waits for the disk, the storage engine and the list of what the next
-        checkpoint writes take. They have limits of their own, and evicting keys would not make them smaller."""
-        log_bytes = sum(core.status().log_bytes for core in self.cores().values()) + self.disk.queued_bytes
-        changed = sum(map(len, self.host.executor.dirty))
-        if self.shards is not None:
-            changed += sum(local.written.changed_count() for local in self.shards.snapshot.local.values())
+        """About how many bytes history, what waits for the disk and the storage engine take. They have limits of their
+        own (`budget`), and evicting keys would not make them smaller."""
         engine_bytes = self.store.engine.memory_bytes() if self.store.is_open else 0
-        return log_bytes + engine_bytes + DIRTY_BYTES * changed
+        return self.keepers.history_bytes() + self.disk.queued_bytes + engine_bytes
 
     def spaces(self) -> list[Keyspace]:
         """Where this node has keys: one for each shard."""

@@ -12,7 +12,8 @@ about:
 * who waits: `blocking`, `watches`, `waits`, `pause`, `unblocking`, `long_requests`
 * what clients are told unasked: `feed`, `pubsub`, `interests`, `tracking`, `monitors`, `switches`
 * scripts: `scripting`; search: `indexing`; copies of keys: `migration`, `full_copy`
-* memory and time: `memory`, `eviction`, `victims`, `expiry`, `timer`; what the log does not take: `oversize`
+* memory and time: `memory`, `eviction`, `victims`, `reclaimer`, `expiry`, `timer`; what the log does not take:
+  `oversize`
 * parameters: `parameters`, `config`, `config_file`, `redis_conf`, `directives`
 * Redis's persistence: `persistence` (its parameters), `saves` (BGSAVE, `dump.rdb`), `redis_files`
 * what is measured: `info`, `info_cluster`, `info_shards`, `client_info`, `stats`, `rates`, `latencies`, `latency`,

@@ -39,6 +39,7 @@ from makoredis.server.pause import Pause
 from makoredis.server.pubsub import PubSub
 from makoredis.server.rates import Rates
 from makoredis.server.reactor import Reactor
+from makoredis.server.reclaimer import Reclaimer
 from makoredis.server.redaction import redacted
 from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route, Routes
@@ -71,6 +72,8 @@ class Server:
         """
         self.config = config
         self.node = node
+        self.memory = MemoryMeter() if memory is None else memory
+        loaded_bytes = self.memory.used()
         self.stats = Stats()
         self.started = time.time()
         self.now = self.started
@@ -104,7 +107,6 @@ class Server:
         self.latency = LatencyMonitor()
         self.rates = Rates()
         self.run_id = secrets.token_hex(20)
-        self.memory = MemoryMeter() if memory is None else memory
         self.keys_loaded = sum(database.size for space in node.spaces() for database in space.by_id)
         self.expiry = ActiveExpiry(self)
         self.indexing = Indexing(self)
@@ -119,6 +121,7 @@ class Server:
         self.stop_event = trio.Event()
         self.saves_at_stop = True
         self.eviction = Eviction(self)
+        self.reclaimer = Reclaimer(self)
         config.attach(self)
         self.monitors = Monitors()
         self.by_id: dict[int, Session] = {}
@@ -128,8 +131,13 @@ class Server:
         """Whether notifications about reads of missing keys are wanted: no request is on the fast path then."""
         self._next_session_id = 0
         self.node.host.access.count_receivers = self.pubsub.count_receivers
+        self._configure(loaded_bytes)
+
+    def _configure(self, loaded_bytes: int) -> None:
+        """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
         self.refresh_notifications()
         self._refresh_use_counts()
+        self.memory.leave_out_since(loaded_bytes)
         self.eviction.configure()
         self.refresh_special()
         self.acl.start()

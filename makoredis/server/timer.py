@@ -102,7 +102,7 @@ class Timer:
         """Whether nothing here waits for time to pass, but deadlines."""
         server = self.server
         is_waited_for = server.forwarding.is_waiting() or server.checkpoint_waiters or server.waits.waiting
-        if is_waited_for or not server.node.is_quiesced():
+        if is_waited_for or server.reclaimer.is_running or not server.node.is_quiesced():
             return False
         if server.router is not None and (server.router.requests.is_asking() or server.router.unknown):
             return False
@@ -147,6 +147,7 @@ class Timer:
             server.router.tick()
         server.expiry.run()
         server.answer_saves()
+        server.reclaimer.tick()
         server.rates.sample(
             trio.current_time(), server.commands_processed(), server.stats.input_bytes, server.stats.output_bytes
         )

@@ -292,6 +292,7 @@ def memory_stats(server: "Server", session: Session) -> Reply:
 
 @session_command("MEMORY|PURGE", "Asks the allocator to release memory.")
 def memory_purge(server: "Server", session: Session) -> Reply:
+    server.reclaimer.request()
     return OK
 
 
