@@ -264,11 +264,6 @@ class Leader:
         else:
             execution.access.notices = []
             gate, ts = in_place.gate_of(names), in_place.ts_of(names)
-        for waiter, result in execution.served:
-            assert waiter.request is not None
-            if waiter.request.is_write and gate is not None:
-                in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, result.replies))
-            self._answer(waiter.node, waiter.origin[0], [waiter.request], [result], ts, gate)
         for at, gates in tries.items():
             closed = [each for each in (gate, *gates) if each is not None and not each.is_open]
             held = JointGate(closed) if closed else None
@@ -278,6 +273,11 @@ class Leader:
             results = [result for at, result in enumerate(results) if at not in tries]
         if requests:
             self._answer(batch.node, batch.incarnation, requests, results, ts, gate)
+        for waiter, result in execution.served:
+            assert waiter.request is not None
+            if waiter.request.is_write and gate is not None:
+                in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, result.replies))
+            self._answer(waiter.node, waiter.origin[0], [waiter.request], [result], ts, gate)
 
     def _answer(
         self, node: NodeId, incarnation: int, requests: list[Request], results: list[Result], ts: int, gate: Gate | None
