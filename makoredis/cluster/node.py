@@ -241,6 +241,12 @@ class Node:
         else:
             self.outbox.send(node, Followed(shard, number))
 
+    def keep_alive(self) -> None:
+        """Called often by a long command, so that the node keeps its leaderships and the command its locks."""
+        self.outbox.say_alive()
+        if self.shards is not None:
+            self.shards.keep_locks(self.now())
+
     def has_replica(self) -> bool:
         """Whether this node is to keep the data: it is a member, and no witness."""
         return not self.settings.is_witness and self.settings.id in self.host.core.status().configuration.members()

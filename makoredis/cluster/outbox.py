@@ -160,7 +160,7 @@ class Outbox:
         if self.transport is None or now - self._said_alive_at < self._settings.tick_seconds:
             return
         self._said_alive_at = now
-        self._give_signs(0)
+        self._give_signs(max(0, int((self._long_ends - now) / self._settings.tick_seconds)))  # what was announced holds
         self.transport.flush()
 
     def begin_long(self, seconds: float) -> None:

@@ -386,6 +386,13 @@ class Shards:
             name = (message.incarnation, message.session, message.sequence, message.attempt)
             self._turned.append(Ticket(self.node, *name))
 
+    def keep_locks(self, now: float) -> None:
+        """The coordinator is in the middle of a long run: tells the leaders on other nodes to keep its locks."""
+        for number, prepare in self.coordinator.prolong(self._started_us + int(now * 1e6)):
+            if self.leaders.of(ShardId(number))[0] != self.node:
+                self._to_leader(ShardId(number), prepare)
+                self.flush_peers()
+
     def note_alive(self, node: NodeId) -> None:
         """A long message of another node is under way, and until it is here nothing else can come from there."""
         self.coordinator.wait_for(self.leaders.note_alive(node))

@@ -226,6 +226,10 @@ class Access:
             kind: the type of values that will be looked at on the way; None: only names are wanted.
         """
 
+    def has_own_indexes(self) -> bool:
+        """Whether search indexes are built for this transaction alone, so that no background work completes them."""
+        return False
+
     def lacking(self) -> int:
         """How many keys were touched that are not in this view; if any, the transaction will have to be repeated."""
         return 0

@@ -110,7 +110,7 @@ class Scripting(Surroundings):
         """Raises: RunEnded when the run took too long or is to be killed."""
         if self.run_of_now is None:
             return
-        self.server.node.outbox.say_alive()
+        self.server.node.keep_alive()
         elapsed = self.running_seconds()
         if self.kind is RunKind.LIBRARY:
             if elapsed > _LOAD_SECONDS_MAX:

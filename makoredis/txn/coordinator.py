@@ -163,6 +163,8 @@ class Coordinator:
         """Set by the driver: the one client that a ticket stands for; 0 if there is none."""
         self.combined: TransactionId = (0, 0)
         """The attempt whose `combine` was called last."""
+        self._combining: _Transaction | None = None
+        """The one whose `combine` is running."""
         self._by_id: dict[TransactionId, _Transaction] = {}
         self._epochs: dict[int, int] = {}
         """The latest epoch by shard that a refusal has named."""
@@ -235,6 +237,21 @@ class Coordinator:
     def notify(self, notices: list[tuple[int, bytes, bytes, int]]) -> None:
         """For a `combine` that is running: the notices of the effects that it returns, to be logged with them."""
         self._by_id[self.combined].notices = notices
+
+    def prolong(self, now_us: int) -> list[tuple[int, Prepare]]:
+        """Time passes within a `combine`. It does not count against the time limit, and the commit gets as much again.
+
+        Returns: by shard, what has to be sent at once so that its leader keeps the locks.
+        """
+        transaction = self._combining
+        if transaction is None or now_us <= self.now_us:
+            return []
+        transaction.give_up_us += 2 * (now_us - self.now_us)
+        self.now_us = now_us
+        if now_us < transaction.resend_us:
+            return []
+        transaction.resend_us, transaction.ts = self._resend_us(transaction), self._proposed_ts
+        return [(shard, self._prepare_for(transaction, shard)) for shard in transaction.votes]
 
     def suspect(self, silent: frozenset[int]) -> None:
         """Names all shards whose leader is unknown, or not heard. To be wrong about that costs a round trip."""
@@ -358,7 +375,10 @@ class Coordinator:
         return transaction.is_ordered and not transaction.asked_first
 
     def _send_prepare(self, transaction: _Transaction, shard: int) -> None:
-        prepare = Prepare(
+        self._messages.append((shard, self._prepare_for(transaction, shard)))
+
+    def _prepare_for(self, transaction: _Transaction, shard: int) -> Prepare:
+        return Prepare(
             transaction.id,
             self.node,
             sorted(transaction.epochs.items()),
@@ -372,7 +392,6 @@ class Coordinator:
             transaction.may_lack,
             transaction.set_version,
         )
-        self._messages.append((shard, prepare))
 
     def _postpone(self, transaction: _Transaction, shards: Iterable[int]) -> None:
         """Tells some that have voted that it will be no earlier than anything proposed so far, and that this node is
@@ -439,7 +458,9 @@ class Coordinator:
                 self._pause(transaction)
                 return
             self.combined, transaction.notices = transaction.id, []
+            self._combining = transaction
             combined = transaction.combine({shard: vote.results for shard, vote in votes.items()})
+            self._combining = None
         if combined is None:
             self._abort(transaction)
             self._finish(transaction, Verdict.DECLINED)

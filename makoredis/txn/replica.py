@@ -129,6 +129,8 @@ class Replica:
     def _apply(self, transaction: TransactionRecord) -> None:
         ts = transaction.ts
         self.version += 1
+        if len(transaction.effects) > STEP_EFFECTS:
+            self.space.begins_long(len(transaction.effects))
         for effect in transaction.effects:
             if self.rows or ts <= self.rows_ts:
                 apply_unless_included(self.space, effect, ts, self.rows, self.rows_ts)

@@ -327,6 +327,7 @@ class TwoPhaseCommit:
         participant.want(decision.ts)
         by_shard = dict(decision.effects)
         effects = by_shard.get(self.shard, []) if by_shard else transaction.effects
+        participant.space.begins_long(sum([len(each) for each in by_shard.values()]))  # all of them are logged
         notices = (decision.notices if self.shard == min(by_shard) else []) if by_shard else transaction.notices
         cross = CrossShard(id, decision.vector, decision.effects, decision.notices)
         record_ = TransactionRecord(decision.ts, effects, None, notices, [], cross)

@@ -98,6 +98,17 @@ class WriteTimes:
                 return False
         return True
 
+    def written_after(self, ts: int) -> list[tuple[int, bytes]] | None:
+        """Database and key of all that was written after a timestamp, some perhaps twice; None: that is not known."""
+        if ts < self.floor or any(handed_ts > ts for _, _, handed_ts in self._runs):
+            return None
+        found: list[tuple[int, bytes]] = []
+        for generation in (self._old, self._young):
+            for db, times in generation.items():
+                if db != SLOT_TABLE_DB:
+                    found += [(db, key) for key, written_ts in times.items() if written_ts > ts]
+        return found
+
     def _note_whole(self, effect: Effect, ts: int) -> None:
         before = WriteTimes(self.floor)
         before._young, before._old, before._runs = self._young, self._old, self._runs

@@ -115,9 +115,11 @@ class SearchEngine:
         changed = {effect.key: None for effect in access.effects if effect.key is not None and effect.db == database.id}
         passing = [*changed, *database.due_keys(access.now_ms)]
         kept.note(passing)
-        if kept.waiting > _AT_ONCE_MAX:
+        if kept.waiting > _AT_ONCE_MAX and not access.has_own_indexes():
             return kept.index, kept.waiting
-        kept.read(access, kept.waiting)
+        read_count = kept.waiting
+        kept.read(access, read_count)
+        access.space.begins_long(read_count)  # for the query
         kept.note(passing)  # whatever becomes of this transaction, the next one reads them again
         return kept.index, 0
 

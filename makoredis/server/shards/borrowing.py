@@ -8,15 +8,17 @@ shard itself, the value is the present one, and under the transaction's lock.
 Whatever is in the way, on either side, the value is sent whole instead.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from makoredis.base.record import is_encoded_within
 from makoredis.cluster.shards import Shards
 from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value, weight
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Value
-from makoredis.server.shards.operations import REFUSAL, Difference, Fetched
+from makoredis.server.shards.keys import Name
+from makoredis.server.shards.operations import REFUSAL, Difference, Fetched, Surveyed
 from makoredis.txn.participant import Participant
 from makoredis.txn.replica import Replica
 
@@ -61,6 +63,8 @@ class Values:
         """To be applied to them first."""
         self.are_borrowed = False
         """Whether some are a replica's own, so that whatever is done to them has to be taken back."""
+        self.read_other: Callable[[Name], tuple[Value, int] | None] | None = None
+        """Gives value and deadline of any other key (`escalation`); None: other keys have to be fetched."""
 
 
 class Borrowing:
@@ -103,12 +107,24 @@ class Borrowing:
             self.shards.freshness.hurry(self.server.node.now())
         return values
 
-    def _borrow(self, values: Values, shard: int, row: Fetched, since: Difference) -> bool:
+    def bases(self, surveys: Mapping[int, Surveyed]) -> dict[int, Keyspace] | None:
+        """By shard, the local keyspace that its delta builds on, if any. None: a replica here is not that far."""
+        found: dict[int, Keyspace] = {}
+        for shard, survey in surveys.items():
+            if survey.delta is not None and survey.delta.base_ts:
+                if not self._has_base(shard, survey.delta.epoch, survey.delta.base_ts):
+                    return None
+                found[shard] = self.shards.snapshot.local[shard].space
+        return found
+
+    def _has_base(self, shard: int, epoch: int, base_ts: int) -> bool:
         local, known_ts = self.shards.snapshot.local.get(shard), self.known_ts(shard)
-        if local is None or not known_ts or known_ts < since.base_ts:
+        return known_ts > 0 and known_ts >= base_ts and not (isinstance(local, Participant) and local.epoch != epoch)
+
+    def _borrow(self, values: Values, shard: int, row: Fetched, since: Difference) -> bool:
+        if not self._has_base(shard, since.epoch, since.base_ts):
             return False
-        if isinstance(local, Participant) and local.epoch != since.epoch:
-            return False
+        local, known_ts = self.shards.snapshot.local[shard], self.known_ts(shard)
         database = local.space.databases[row.database]
         value = database.get(row.key)
         if value is not None:

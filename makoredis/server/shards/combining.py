@@ -19,17 +19,23 @@ from makoredis.server.oversize import TOO_LARGE
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.borrowing import Borrowing, Values
 from makoredis.server.shards.bundles import Bundles, may_join
+from makoredis.server.shards.escalation import LockedShards
 from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, lock_on_all, locks_on
 from makoredis.server.shards.operations import Fetch, Survey, Surveyed, decode_fetched, decode_surveyed
 from makoredis.server.shards.performing import refusal_among
 from makoredis.server.shards.scratch import Scratch
 from makoredis.server.shards.solo import Member
-from makoredis.txn.coordinator import Finished, Verdict
+from makoredis.txn.coordinator import PATIENCE_MAX_US, Finished, Verdict
 from makoredis.txn.messages import Part
 
 if TYPE_CHECKING:
     from makoredis.server.shards.router import Router
+
+NAME_US = 25
+"""What it takes to list, send and take in the name of a key, on a busy machine."""
+FEW_NAMES = 1000
+"""So many fit into the time that any transaction has."""
 
 
 class Combining:
@@ -55,7 +61,9 @@ class Combining:
     def coordinate(self, member: Member, on_end: Callable[[], None]) -> None:
         """Makes it a transaction by itself."""
         job, divided = member.job, member.divided
-        is_read_only = job.run.is_read_only
+        # An escalated job reads the local replicas, so it has to run under its locks even if it only reads. It commits
+        # through the logs then, too: the lease that would confirm a read does not outlast a long run.
+        is_read_only = job.run.is_read_only and not job.is_escalated
         shards = {key: shard for shard, names in divided.items() for _, key in names}
         parts = {shard: self._part(job, shard, names) for shard, names in divided.items()}
         combine = None if is_read_only else partial(self._combine, job, shards=shards)
@@ -64,10 +72,18 @@ class Combining:
             parts,
             is_read_only=is_read_only,
             combine=combine,
-            combine_us=int(job.seconds * 1e6),
+            combine_us=self._expected_us(job),
             since_us=member.since_us,
             on_end=on_end,
         )
+
+    def _expected_us(self, job: Job) -> int:
+        """About how long a job holds its locks."""
+        if job.is_escalated:
+            return PATIENCE_MAX_US
+        spaces = [local.space for local in self.router.shards.snapshot.local.values()]
+        walked = sum([space.databases[number].size for space in spaces for number in job.walks or ()])
+        return int(job.seconds * 1e6) + NAME_US * max(0, walked - FEW_NAMES)
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
         """What a shard has to fetch for a job."""
@@ -78,7 +94,8 @@ class Combining:
             # What only reads is run when the locks are gone, so that it may take as long as it likes.
             known_ts = self.borrowing.known_ts(shard) if is_exclusive and job.may_borrow else 0
             return Part(wire_encode(Fetch(names, job.run.no_touch, is_exclusive, known_ts)), locks, watches, after_ts)
-        survey = Survey(names, sorted(job.walks), is_exclusive)
+        replica_ts = self.borrowing.known_ts(shard) if job.may_borrow else 0
+        survey = Survey(names, sorted(job.walks), is_exclusive, replica_ts if job.is_escalated else None)
         return Part(wire_encode(survey), [*lock_on_all(is_exclusive=is_exclusive), *locks], watches, after_ts)
 
     def _combine(
@@ -99,9 +116,13 @@ class Combining:
         if job.refusal is not None and not job.run.is_read_only:
             return None
         values = self.borrowing.values(fetched)
-        if values is None:
+        bases = self.borrowing.bases(surveys)
+        if values is None or bases is None:
             job.may_borrow = False
             return None
+        owner = self._owner(shards, surveys)
+        if job.is_escalated:
+            values.read_other = LockedShards(bases, surveys, owner).read
         scratch = self.run_alone(job, values, surveys.values())
         if job.missing:
             return None
@@ -110,11 +131,11 @@ class Combining:
             return {}
         if not job.run.is_read_only:
             self.router.shards.coordinator.notify(scratch.notices)
-        return scratch.effects_by_shard(self._owner(shards, surveys), results)
+        return scratch.effects_by_shard(owner, results)
 
     def run_alone(self, job: Job, values: Values, surveys: Iterable[Surveyed] = ()) -> Scratch:
         """Runs a job's commands on these values."""
-        names, seed = [*job.names, *job.watches], None if job.walks is None else job.seed
+        names, seed = job.locked_names(), None if job.walks is None else job.seed
         scratch = Scratch(self.server, names, values, surveys, seed, self.router.snapshot.guess)
         with closing(scratch), self.requests.accounts.trying(job.run.commands, scratch.missing):
             self.run(job, scratch)
@@ -137,6 +158,8 @@ class Combining:
             self.server.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
             job.fail()
         job.seconds = self.server.node.now() - began
+        if job.seconds > self.server.node.settings.tick_seconds:
+            self.server.node.keep_alive()
         job.is_killed = self.server.scripting.kill_count > kill_count and len(job.run.commands) == 1
 
     def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
@@ -163,6 +186,6 @@ class Combining:
                 job.run = changed(job.run, is_read_only=True, may_block=False)
             self.router.begin(job)
             return
-        if job.run.is_read_only and finished.results:  # in a bundle it has run already
+        if job.run.is_read_only and finished.results and not job.is_escalated:  # in a bundle it has run already
             self._combine(job, finished.results, {})
         self.router.complete(job)

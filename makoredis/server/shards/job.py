@@ -31,8 +31,8 @@ class Job:
     seed: int = 0
     """Of chance, for commands on all keys: what they pick in one run has been fetched in the next."""
     runs: int = 0
-    began: float = 0.0
-    """When the first run did, monotonic seconds."""
+    is_escalated: bool = False
+    """Whether it locks all shards whole, and may touch any key (`escalation`)."""
     ran: Ran | None = None
     seconds: float = 0.0
     """How long the last run took."""
@@ -48,6 +48,10 @@ class Job:
     """Whether it had better wait for its locks than try them."""
     together: Together | None = None
     """Several requests of the session, with a reply each."""
+
+    def locked_names(self) -> list[Name]:
+        """The keys that are locked and fetched one by one."""
+        return [*self.watches] if self.is_escalated else [*self.names, *self.watches]
 
     def watched(self, names: list[Name]) -> list[WatchedKey]:
         """Those of some keys that must not have been written."""

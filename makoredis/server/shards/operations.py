@@ -86,6 +86,8 @@ class Survey(Wire, tag=6):
     walks: list[int]
     to_write: bool = False
     """As in `Fetch`."""
+    known_ts: int | None = None
+    """If given, a `Delta` is wanted too, for a replica at this timestamp; 0: there is no replica."""
 
 
 class Ask(Wire, tag=8):
@@ -170,6 +172,18 @@ class Names(Wire):
     deadlines: list[tuple[bytes, int]]
 
 
+class Delta(Wire):
+    """How the shard of an epoch's leader differs from a replica at `base_ts` or later (`escalation`)."""
+
+    epoch: int
+    base_ts: int
+    """0: it builds on no replica, and `values` are all keys."""
+    written: list[tuple[int, bytes]]
+    """The keys that were written since."""
+    values: list[Fetched]
+    """Those of them that exist."""
+
+
 class Surveyed(Wire):
     """What a shard has."""
 
@@ -179,6 +193,7 @@ class Surveyed(Wire):
     names: list[Names] = field(default_factory=list)
     table: bytes = b""
     """Whose slots are whose, as far as the shard itself is concerned."""
+    delta: Delta | None = None
 
 
 Operation = Run | Fetch | Look | Expire | Nothing | Survey | Ask | RunRequest

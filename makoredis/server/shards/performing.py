@@ -28,6 +28,7 @@ from makoredis.server.shards.operations import (
     REFUSAL,
     Answered,
     Ask,
+    Delta,
     Expire,
     Fetch,
     Fetched,
@@ -77,7 +78,8 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
     if type(operation) is Survey:
         found = survey(access.space, operation.walks)
         found.values.extend([*fetch(server, access, operation.keys), *_refusals(server, operation)])
-        return wire_encode(found)
+        delta = None if operation.known_ts is None else _delta(server, access, operation.known_ts)
+        return wire_encode(changed(found, delta=delta))
     if type(operation) is Look:
         table = access.space.slot_table
         if operation.owner and table is not None and not table.owns(operation.owner, operation.first, operation.last):
@@ -235,6 +237,23 @@ def fetch(server: "Server", access: Access, keys: list[tuple[int, bytes]], known
     return found
 
 
+def _delta(server: "Server", access: Access, known_ts: int) -> Delta:
+    """What a replica at a timestamp lacks of this leader's shard."""
+    assert server.node.shards is not None
+    space = access.space
+    participant = server.node.shards.leader_on(space)
+    written = participant.written.written_after(known_ts) if known_ts else None
+    if written is None:
+        space.begins_long(sum([database.size for database in space.databases]))
+        keys = [database.keys() for database in space.databases]
+        names = [(number, key) for number, each in enumerate(keys) for key in each]
+        return Delta(participant.epoch, 0, [], fetch(server, access, names))
+    space.begins_long(len(written))
+    numbers = space.numbers()
+    names = [(numbers[id], key) for id, key in written]
+    return Delta(participant.epoch, known_ts, names, fetch(server, access, names))
+
+
 def survey(space: Keyspace, walks: Iterable[int]) -> Surveyed:
     """How many keys a shard has by database, and their names in some. No values."""
     table = b"" if space.slot_table is None else space.slot_table.encode()
@@ -243,6 +262,7 @@ def survey(space: Keyspace, walks: Iterable[int]) -> Surveyed:
 
 def _names(space: Keyspace, number: int) -> Names:
     database = space.databases[number]
+    space.begins_long(database.size)
     keys: list[bytes] = []
     kinds = bytearray()
     for slot in database.slots:

@@ -2,7 +2,8 @@
 
 * Keys of one shard: its leader runs the commands, here or on another node, as one transaction of its own.
 * Keys of several shards, and commands that may touch more keys than they name: they run here, under locks
-  (`combining`). A run that touches a key which was not locked changes nothing, and is repeated with it.
+  (`combining`). A run that touches a key which was not locked changes nothing, and is repeated with it; after
+  too many keys or runs, with locks on all shards (`escalation`).
 * Keys that have moved: who is asked in vain says where they are, and the job begins anew.
 """
 
@@ -53,28 +54,17 @@ from makoredis.server.shards.snapshot_reads import SnapshotReads
 from makoredis.server.shards.waiting import Waiting
 from makoredis.txn.executor import Announcement
 from makoredis.txn.messages import Part
-from resp.encode import encode
 from resp.replies import OK
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 RUNS_MAX = 32
-"""How often a command is repeated because it touched keys that it had not named, however long that takes."""
-RUNS_SECONDS_MAX = 10.0
-"""So long it is repeated beyond that: each run finds at least one more key, as one that reads the name of the next key
-from the one before."""
+"""How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
 _NAMES_PER_TURN = 500
 """With more keys than this the next run waits for the next turn."""
 EXPIRE_KEYS_PER_TICK = 500
 """Per shard and database."""
-TOO_MANY_RUNS = ClientError(
-    f"ERR the command touched keys that it had not named, others in each of its runs, for {RUNS_SECONDS_MAX:.0f} "
-    "seconds; name them as KEYS"
-)
-TOO_MANY_KEYS = ClientError(
-    f"ERR the command touched more than {NAMES_MAX} keys that it had not named; name them as KEYS"
-)
 
 
 class Router:
@@ -207,19 +197,17 @@ class Router:
 
     def _reads_snapshot(self, job: Job) -> bool:
         is_allowed = job.run.is_read_only and not job.watches and self.snapshot.may_read(job.session)
-        if not is_allowed or not self.snapshot.has(job.names):
+        if not is_allowed or not self.snapshot.has(job.locked_names()):
             return False
         return job.walks is None or self.snapshot.has_all()
 
     def begin(self, job: Job) -> None:
         """Starts a job, or starts it again with more keys."""
         job.runs += 1
-        now = self.server.node.now()
-        job.began = job.began or now
-        divided = divide(self.slots, [*job.names, *job.watches])
-        if job.runs > RUNS_MAX and now - job.began > RUNS_SECONDS_MAX:
-            self._fail(job, TOO_MANY_RUNS)
-        elif not divided and job.walks is None:
+        if job.runs > RUNS_MAX:
+            self._escalate(job)
+        divided = divide(self.slots, job.locked_names())
+        if not divided and job.walks is None:
             self._run_here(job)
         elif self._reads_snapshot(job):
             self._read_snapshot(job)
@@ -230,6 +218,11 @@ class Router:
             self._ask(job, run, shard, names)
         else:
             self.combining.begin(job, divided)
+
+    def _escalate(self, job: Job) -> None:
+        """Has a job lock all shards whole from now on, as commands on all keys do."""
+        job.is_escalated, job.walks = True, job.walks or set()
+        job.seed = job.seed or self.server.node.host.access.rng.getrandbits(32)
 
     def _run_of_shard(self, job: Job) -> Run | None:
         """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
@@ -243,12 +236,6 @@ class Router:
         job = Job(session, together.run, together.names, together.finish, together.is_open, together=together)
         self.requests.expect(session, [step.first_replies for step in together.steps])
         self.begin(job)
-
-    def _fail(self, job: Job, error: ClientError) -> None:
-        if job.together is not None:
-            self.pipelines.run_apart(job.together)
-            return
-        self.requests.reply(job.session, encode(self.server.error_reply(error), job.run.protocol))
 
     def _ask(self, job: Job, run: Run, shard: int, names: list[Name]) -> None:
         locks = locks_on(names, is_exclusive=not job.run.is_read_only)
@@ -275,9 +262,11 @@ class Router:
         missing, job.missing = job.missing, Missing()
         if missing:
             job.names += missing.names
-            if len(job.names) > (NAMES_MAX if job.together is None else pipelines.NAMES_MAX):
-                self._fail(job, TOO_MANY_KEYS)
+            if job.together is not None and len(job.names) > pipelines.NAMES_MAX:
+                self.pipelines.run_apart(job.together)
                 return
+            if len(job.names) > NAMES_MAX:
+                self._escalate(job)
             if missing.sizes or missing.walks:
                 job.walks = missing.walks | (job.walks or set())
                 job.seed = job.seed or self.server.node.host.access.rng.getrandbits(32)
@@ -300,7 +289,10 @@ class Router:
 
     def _read_snapshot(self, job: Job) -> None:
         surveys = () if job.walks is None else self.snapshot.survey(job.walks)
-        self.combining.run_alone(job, Values(self.snapshot.values(job.names)), surveys)
+        values = Values(self.snapshot.values(job.locked_names()))
+        if job.is_escalated:
+            values.read_other = self.snapshot.read_any
+        self.combining.run_alone(job, values, surveys)
         self.requests.note_ts(job.session, self.shards.snapshot.ts)
         self.complete(job)
 

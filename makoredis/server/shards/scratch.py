@@ -6,6 +6,8 @@ with that key (`Scratch.missing`). It goes on with a guess, what the node's snap
 that one run finds many of them, even those whose names are read from others. The same goes for commands on all keys:
 they have to know how many keys there are in all shards, or all their names (`makoredis.server.shards.parts`).
 
+Under locks on whole shards no key is missing: each is read when it is first touched (`escalation`).
+
 Several runs may follow each other, of different clients. Large values are not copies (`borrowing`), so all that is done
 here can be taken back.
 """
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 NAMES_MAX = 30_000
-"""How many keys a command may touch, about, if it does not name them all."""
+"""About how many keys a command locks one by one if it does not name them all; with more it locks whole shards."""
 LOOKS_MIN = 12_000
 """A run may look so often for keys that were not fetched, before it ends. What it does is true up to the first of them
 only, so a loop may have no end that has one in truth."""
@@ -43,6 +45,8 @@ GUESS_LENGTH_MAX = 1_000_000
 """Bytes or elements of the small values that a run may guess: copying them takes time."""
 Guess = Callable[[Name], tuple[Value, int] | None]
 """A replica's value, and its deadline, for a key that was not fetched; None: nothing is known of it."""
+LOOKS_PER_SIGN = 1000
+"""After so many looks for keys a run shows the other nodes that it goes on."""
 
 
 class _PutBackDatabases:
@@ -60,10 +64,25 @@ class _PutBackDatabases:
 class _ScratchAccess(Access):
     """Notes what is touched without having been fetched."""
 
-    __slots__ = ("_applied", "_fetched", "_guess", "_guess_length_left", "_looks_max", "_missing", "_walked")
+    __slots__ = (
+        "_applied", "_fetched", "_guess", "_guess_length_left", "_keep_alive", "_looks", "_looks_max", "_missing",
+        "_read_other", "_walked",
+    )  # fmt: skip
 
-    def __init__(self, space: Keyspace, rng: Random, fetched: set[Name], missing: Missing, guess: Guess) -> None:
+    def __init__(
+        self,
+        space: Keyspace,
+        rng: Random,
+        fetched: set[Name],
+        missing: Missing,
+        guess: Guess,
+        read_other: Guess | None,
+        keep_alive: Callable[[], None],
+    ) -> None:
         super().__init__(space, rng)
+        self._read_other = read_other
+        self._keep_alive = keep_alive
+        self._looks = 0
         self.notes_new = True
         """Has commands go through `apply` that would put a value into the keyspace without having looked there."""
         self._applied: list[Effect] = []
@@ -84,11 +103,15 @@ class _ScratchAccess(Access):
     def _look(self, number: int, key: bytes) -> None:
         part = self.space.by_id[number]
         assert isinstance(part, Part | Whole)
-        if (part.origin, key) in self._fetched:
+        self._looks += 1
+        if not self._looks % LOOKS_PER_SIGN:
+            self._keep_alive()
+        if (part.origin, key) in self._fetched or (isinstance(part, Whole) and part.is_emptied):
+            return
+        if self._read_other is not None:
+            self._load(part, key, self._read_other((part.origin, key)))
             return
         if isinstance(part, Whole):
-            if part.is_emptied:
-                return
             if part.get(key) is None:  # and nobody can make it meanwhile
                 self._fetched.add((part.origin, key))
                 return
@@ -102,6 +125,15 @@ class _ScratchAccess(Access):
         self._missing.looks += 1
         if self._missing.looks > self._looks_max or len(self._missing.names) + len(self._fetched) > NAMES_MAX:
             raise Undeclared
+
+    def _load(self, part: Part | Whole, key: bytes, found: tuple[Value, int] | None) -> None:
+        self._fetched.add((part.origin, key))
+        if found is not None:
+            size = part.size  # it counts this key already
+            part.put(key, found[0])
+            part.size = size
+            if found[1]:
+                part.set_deadline(key, found[1])
 
     def _put_guess(self, part: Part, name: Name) -> None:
         guess = self._guess(name) if self._guess_length_left > 0 else None
@@ -141,8 +173,12 @@ class _ScratchAccess(Access):
         if kind is None:
             self._walked.append((origin, pattern))
             return
-        names = ((origin, key) for slot in self.database.slots for key, value in slot.items() if type(value) is kind)
-        self._missing.names.update(dict.fromkeys(name for name in names if name not in self._fetched))
+        keys = [key for slot in self.database.slots for key, value in slot.items() if type(value) is kind]
+        if self._read_other is not None:
+            for key in keys:
+                self._look(self.database.id, key)
+        elif not self.database.is_emptied:
+            self._missing.names.update({(origin, key): None for key in keys if (origin, key) not in self._fetched})
 
     def is_live(self, key: bytes) -> bool:
         database = self.database
@@ -180,6 +216,9 @@ class _ScratchAccess(Access):
         super().note(effect, undo)
         self._applied.append(effect)
 
+    def has_own_indexes(self) -> bool:
+        return True
+
     def lacking(self) -> int:
         return len(self._missing.names)
 
@@ -191,7 +230,9 @@ class _ScratchAccess(Access):
         self.apply(ExchangeDatabases(first, second))
 
     def in_database(self, number: int) -> Access:
-        other = _ScratchAccess(self.space, self.rng, self._fetched, self._missing, self._guess)
+        other = _ScratchAccess(
+            self.space, self.rng, self._fetched, self._missing, self._guess, self._read_other, self._keep_alive
+        )
         other.select(number)
         other.now_ms, other.protocol, other.is_replica, other.origin = (
             self.now_ms,
@@ -227,6 +268,7 @@ class Scratch:
         self.server = server
         config = server.node.host.space
         self.space = Keyspace(0, config.config)
+        self.space.begins_long = config.begins_long
         self.missing = Missing()
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
         counts = self._survey(surveys)
@@ -234,9 +276,10 @@ class Scratch:
         self.space.libraries = config.libraries
         self.space.catalog = config.catalog
         self.space.scripting = config.scripting
-        self.space.begins_long = config.begins_long
         rng = server.node.host.access.rng if seed is None else Random(seed)
-        self.access = _ScratchAccess(self.space, rng, set(names), self.missing, guess)
+        self.access = _ScratchAccess(
+            self.space, rng, set(names), self.missing, guess, values.read_other, server.node.keep_alive
+        )
         self.access.count_receivers = server.pubsub.count_receivers
         for database, key, value, deadline_ms in values.rows:
             part = self.space.by_id[database]
@@ -245,7 +288,7 @@ class Scratch:
                 part.set_deadline(key, deadline_ms)
         for database, count in counts.items():
             self.space.by_id[database].size = count
-        self._are_borrowed = values.are_borrowed
+        self._are_borrowed = values.are_borrowed or values.read_other is not None
         self._undo = [effect.apply(self.space) for effect in values.changes]
         self.effects: list[Effect] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
@@ -257,6 +300,7 @@ class Scratch:
             for number, count in enumerate(survey.sizes):
                 counts[number] = counts.get(number, 0) + count
             for names in survey.names:
+                self.space.begins_long(len(names.keys))
                 database = self.space.by_id[names.database]
                 if not isinstance(database, Whole):
                     database = self.space.by_id[names.database] = Whole(names.database, names.database)
@@ -295,6 +339,7 @@ class Scratch:
 
     def close(self) -> None:
         """Leaves what was borrowed, or guessed, as it was."""
+        self.space.begins_long(len(self._undo))
         while self._undo and (self._are_borrowed or self.missing):
             self._undo.pop().apply(self.space)
 

@@ -106,6 +106,16 @@ class SnapshotReads:
         value = database.get(key)
         return None if value is None else (value, database.expires.get(key, 0))
 
+    def read_any(self, name: Name) -> tuple[Value, int] | None:
+        """The same in whichever shard of the snapshot has the key, which need not be its present one."""
+        number, key = name
+        for local in self.shards.snapshot.local.values():
+            database = local.space.databases[number]
+            value = database.get(key)
+            if value is not None:
+                return value, database.expires.get(key, 0)
+        return None
+
     def survey(self, walks: Collection[int]) -> list[Surveyed]:
         """What commands on all keys need to know of each shard."""
         return [survey(local.space, walks) for local in self.shards.snapshot.local.values()]

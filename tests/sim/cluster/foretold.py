@@ -68,6 +68,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "server.shards.pipelines.STEPS_FIRST": (2, 4),
     "server.shards.performing.CUT_BYTES": (10, 200),
     "server.shards.requests.REDIRECTIONS_MAX": (0, 1),
+    "server.shards.router.RUNS_MAX": (1, 2),
     "server.shards.router._NAMES_PER_TURN": (1, 5),
     "server.shards.scratch.WEIGHT_MIN": (0, 2),
     "txn.handover.SCAN_KEYS": (1, 3),
