@@ -16,6 +16,9 @@ nodes:
     port: 6380
     # For clients that speak TLS; 0: nowhere. It takes certificates: see `parameters` below.
     tls_port: 0
+    # Where cluster clients are sent, without and with TLS; 0: to the ports above. Needed with several shards.
+    cluster_client_port: 0
+    cluster_client_tls_port: 0
     # Where the other nodes connect. Default: port + 10000.
     peer_port: 16380
     # Metrics for Prometheus, health, and a page that shows the cluster; 0: none.
@@ -32,6 +35,8 @@ nodes:
     announce_host: ""
     announce_port: 0
     announce_tls_port: 0
+    announce_cluster_client_port: 0
+    announce_cluster_client_tls_port: 0
     announce_peer_host: ""
     announce_peer_port: 0
   n2:

@@ -14,6 +14,9 @@ nodes:
     # Address for clients and peers.
     host: 127.0.0.1
     port: 6380
+    # Cluster clients are sent here by CLUSTER SLOTS. They ask every node for its keys and add up, so on this port DBSIZE,
+    # KEYS and SCAN cover the shards that the node leads; on `port`, all. With TLS: `cluster_client_tls_port`.
+    cluster_client_port: 7380
     # Where the other nodes connect. Default: port + 10000.
     peer_port: 16380
     # Metrics for Prometheus, health, and a page that shows the cluster; 0: none.
@@ -27,6 +30,7 @@ nodes:
     id: 2
     host: 127.0.0.1
     port: 6381
+    cluster_client_port: 7381
     peer_port: 16381
     http_port: 9381
     dir: ./makoredis-data-3shard/n2
@@ -35,6 +39,7 @@ nodes:
     id: 3
     host: 127.0.0.1
     port: 6382
+    cluster_client_port: 7382
     peer_port: 16382
     http_port: 9382
     dir: ./makoredis-data-3shard/n3
@@ -65,6 +70,7 @@ durability: sync
 reads: lease
 
 # What a node does with a command for another leader: `forward` it, or answer with `moved`, which cluster clients follow.
+# On `cluster_client_port` it is always `moved`.
 redirect: forward
 
 # Whether clients can see the cluster (ROLE, INFO, CLUSTER). If not, each node looks like a single server, which suits

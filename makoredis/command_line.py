@@ -215,6 +215,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     except (BadValue, BadTls) as error:
         raise ConfigError(f"{file.path}: parameters: {error}") from None
     config.file = options.config
+    config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
     config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed
     config.stated = [*file.parameters, *options.redis_conf.passed_over]
     if file.path is None:
@@ -277,6 +278,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         witnesses=tuple(sorted(NodeId(each.id) for each in first if each.witness)),
         addresses={NodeId(each.id): each.peer_address for each in file.nodes},
         clients={NodeId(each.id): each.client_address for each in file.nodes},
+        cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
         announced=announced,
         redirects=file.redirect == "moved",
         shows_cluster=file.shows_cluster,
@@ -322,14 +324,15 @@ def _repair(repair: Repair, config: Config, settings: NodeSettings) -> int:
 
 def _listen(config: Config, loading: Loading) -> Listeners:
     """Opens the ports for clients and for HTTP. Raises: ConfigError."""
-    places = config.places
+    plain, with_tls = config.cluster_client_ports
+    places = replace(config.places, cluster_client_port=plain, cluster_client_tls_port=with_tls)
     for host in places.hosts:
         wait_for_own_name(host, partial(console.log, "warning"))
     listeners = Listeners(loading, config.table.integer("tcp-backlog"))
     try:
         listeners.move(places)
     except OSError as error:
-        ports = " and ".join(str(port) for port in (places.port, places.tls_port) if port)
+        ports = " and ".join(str(port) for port in (places.port, places.tls_port, plain, with_tls) if port)
         raise ConfigError(f"cannot listen on {' '.join(places.hosts)} port {ports}: {error.strerror}") from None
     loading.web = _listen_for_web(config)
     if unix_path := config.table["unixsocket"]:

@@ -45,6 +45,9 @@ NODE_KEYS = {
     "host": "Address for clients and peers.",
     "port": "Port for clients.",
     "tls_port": "Port for clients that speak TLS; 0: what `tls-port` says. With one, `port: 0` is none.",
+    "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](operations.md#cluster-clients); "
+    "0: they use `port`.",
+    "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
     "http_port": "Port for [metrics, health and a page](operations.md#metrics-and-health) about the cluster; 0: none.",
     "dir": "Where log and checkpoints are.",
@@ -55,6 +58,8 @@ NODE_KEYS = {
     "announce_host": "The address that clients are told, [behind NAT](operations.md#behind-nat). Default: `host`.",
     "announce_port": "The port that clients are told. Default: `port`.",
     "announce_tls_port": "The port that TLS clients are told. Default: `tls_port`.",
+    "announce_cluster_client_port": "The port that cluster clients are told. Default: `cluster_client_port`.",
+    "announce_cluster_client_tls_port": "The same with TLS. Default: `cluster_client_tls_port`.",
     "announce_peer_host": "The address that the other nodes dial. Default: `host`, or `announce_host` if that is "
     "`0.0.0.0` or `::`.",
     "announce_peer_port": "The port that the other nodes dial. Default: `peer_port`.",

@@ -38,6 +38,9 @@ class NodeConfig:
     host: str = "127.0.0.1"
     port: int = DEFAULT_PORT
     tls_port: int = 0
+    cluster_client_port: int = 0
+    cluster_client_tls_port: int = 0
+    """Where CLUSTER SLOTS sends cluster clients, so that the node can tell them from plain ones; 0: nowhere else."""
     peer_port: int = 0
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
@@ -51,6 +54,8 @@ class NodeConfig:
     announce_host: str = ""
     announce_port: int = 0
     announce_tls_port: int = 0
+    announce_cluster_client_port: int = 0
+    announce_cluster_client_tls_port: int = 0
     """What clients are told, where NAT or a container's port mapping makes it differ from what the node listens on."""
     announce_peer_host: str = ""
     announce_peer_port: int = 0
@@ -60,6 +65,15 @@ class NodeConfig:
     def client_address(self) -> Address:
         """Where clients reach this node; port 0 if it takes only TLS."""
         return self.announce_host or self.host, self.port and (self.announce_port or self.port)
+
+    @property
+    def announced_cluster_client_ports(self) -> tuple[int, int]:
+        """Where cluster clients reach this node, without and with TLS; 0: at the ordinary port."""
+        plain, with_tls = self.cluster_client_port, self.cluster_client_tls_port
+        return (
+            plain and (self.announce_cluster_client_port or plain),
+            with_tls and (self.announce_cluster_client_tls_port or with_tls),
+        )
 
     @property
     def peer_address(self) -> Address:
@@ -151,10 +165,14 @@ _RANGES = {
     "id": (1, NODE_ID_MAX),
     "port": (0, 65_535),
     "tls_port": (0, 65_535),
+    "cluster_client_port": (0, 65_535),
+    "cluster_client_tls_port": (0, 65_535),
     "peer_port": (0, 65_535),
     "http_port": (0, 65_535),
     "announce_port": (0, 65_535),
     "announce_tls_port": (0, 65_535),
+    "announce_cluster_client_port": (0, 65_535),
+    "announce_cluster_client_tls_port": (0, 65_535),
     "announce_peer_port": (0, 65_535),
 }
 _BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "witness", "join")
@@ -362,7 +380,13 @@ def _check_ports(config: FileConfig) -> None:
         if node.port and node.port == node.peer_port:
             raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: {node.port} is its port for clients")
         ports = [node.port, node.peer_port]
-        for name, port in (("tls_port", node.tls_port), ("http_port", node.http_port)):
+        if node.cluster_client_port and not node.port:
+            text = "takes no TLS, and port is 0; use cluster_client_tls_port instead"
+            raise ConfigError(f"{config.path}: nodes.{node.name}.cluster_client_port: {text}")
+        if node.cluster_client_tls_port and not (node.tls_port or has_tls):
+            raise ConfigError(f"{config.path}: nodes.{node.name}.cluster_client_tls_port: takes a tls_port too")
+        for name in ("tls_port", "http_port", "cluster_client_port", "cluster_client_tls_port"):
+            port = getattr(node, name)
             if port and port in ports:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is its port for something else")
             ports.append(port)
@@ -376,7 +400,8 @@ def _check_ports(config: FileConfig) -> None:
 def _check_announced(config: FileConfig) -> None:
     announced: dict[Address, str] = {}
     for node in config.nodes:
-        for address in (node.client_address, node.peer_address):
+        for_clusters = [(node.client_address[0], port) for port in node.announced_cluster_client_ports]
+        for address in (node.client_address, node.peer_address, *for_clusters):
             if address[1] and announced.setdefault(address, node.name) != node.name:
                 text = f"{address_text(*address)} is announced by {announced[address]} too"
                 raise ConfigError(f"{config.path}: nodes.{node.name}: {text}")

@@ -119,6 +119,8 @@ class Callers:
         """Where they listen for clients."""
         self.tls_ports: dict[NodeId, int] = {}
         """The same for those who speak TLS."""
+        self.cluster_client_ports: dict[NodeId, tuple[int, int]] = {}
+        """The same for cluster clients, without and with TLS."""
         self.formats: dict[NodeId, int] = {}
         """The latest format of data that each reads."""
         self.take_pieces: set[NodeId] = set()
@@ -330,6 +332,7 @@ class Callers:
         if hello.client_port or hello.client_tls_port:
             self.clients[node] = (hello.client_host, hello.client_port)
             self.tls_ports[node] = hello.client_tls_port
+            self.cluster_client_ports[node] = hello.cluster_client_ports
         if hello.peer_port:
             self.transport.call_back(node, (hello.host, hello.peer_port))
 

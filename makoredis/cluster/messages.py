@@ -46,6 +46,8 @@ class Hello(Wire, tag=1):
     takes_pieces: bool = False
     """Whether long messages may come in pieces (`lanes`), and scripts to the leader of their keys. An earlier version
     does not know either."""
+    cluster_client_ports: tuple[int, int] = (0, 0)
+    """Where cluster clients reach it, without and with TLS; 0: at the ordinary port."""
 
 
 class Consensus(Wire, tag=2):

@@ -217,6 +217,7 @@ class Node:
             settings.secret,
             FORMAT_VERSION,
             takes_pieces=True,
+            cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional
@@ -267,6 +268,15 @@ class Node:
                 tls_port = tls_ports.get(node, 0)
                 addresses[node] = (host, (tls_port or port) if has_tls else (port or tls_port))
         return addresses
+
+    def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
+        """The same for cluster clients: a member's port for them, where it has one."""
+        heard = {} if self.transport is None else self.transport.callers.cluster_client_ports
+        ports = {**self.settings.cluster_client_ports, **heard}
+        return {
+            node: (host, ports.get(node, (0, 0))[int(has_tls)] or port)
+            for node, (host, port) in self.client_addresses(has_tls=has_tls).items()
+        }
 
     def groups(self) -> dict[ShardId, Group]:
         """What is here of every group."""

@@ -41,6 +41,8 @@ class NodeSettings:
     """Where clients reach each node."""
     tls_ports: dict[NodeId, int] = field(default_factory=dict)
     """The same for those who speak TLS."""
+    cluster_client_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
+    """The same for cluster clients, without and with TLS; 0: they use the ordinary port."""
     announced: Announced = field(default_factory=Announced)
     """Of this node, as far as the file says."""
     tls: Tls | None = None

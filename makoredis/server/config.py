@@ -61,6 +61,8 @@ class Config:
         self.notify_events = 0
         """Which keyspace notifications this node's clients hear: a mask of `makoredis.data.events` classes."""
         self._notify_elsewhere = 0
+        self.cluster_client_ports = (0, 0)
+        """Without and with TLS; from the file."""
         self._refresh()
 
     def _refresh(self) -> None:

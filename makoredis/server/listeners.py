@@ -1,5 +1,6 @@
 """Where the server listens, and how that changes while it runs (CONFIG SET bind, port, tls-port)."""
 
+import errno
 import os
 import socket
 from collections.abc import Sequence
@@ -28,6 +29,9 @@ class Places:
     """0: any free one, or none if there is a port for TLS."""
     tls_port: int = 0
     """0: none."""
+    cluster_client_port: int = 0
+    cluster_client_tls_port: int = 0
+    """Each is open only while the ordinary port of its kind is. 0: none."""
 
 
 Endpoint = tuple[str, int, bool]
@@ -53,12 +57,13 @@ class Listeners:
 
         Raises: OSError when an address is taken or not ours; then everything is as before.
         """
+        ports = [port for port, _ in _ports(places)]
+        if (places.cluster_client_port or places.cluster_client_tls_port) and len(set(ports)) < len(ports):
+            raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
         wanted: dict[Endpoint, bool] = {}
         for text in places.hosts:
-            if places.port or not places.tls_port:
-                wanted[_host(text), places.port, False] = text.startswith("-")
-            if places.tls_port:
-                wanted[_host(text), places.tls_port, True] = text.startswith("-")
+            for port, has_tls in _ports(places):
+                wanted[_host(text), port, has_tls] = text.startswith("-")
         opened: dict[Endpoint, socket.socket] = {}
         for endpoint, is_optional in wanted.items():
             if endpoint in self._open:
@@ -113,8 +118,19 @@ class Listeners:
                 os.unlink(self._unix.getsockname())
 
     def bound(self) -> list[Endpoint]:
-        """Where clients get in over the network, with the ports that they connect to."""
-        return [(host, sock.getsockname()[1], has_tls) for (host, _, has_tls), sock in self._open.items()]
+        """Where plain clients get in over the network, with the ports that they connect to."""
+        return [(host, sock.getsockname()[1], has_tls) for (host, _, has_tls), sock in self._ordinary()]
+
+    def _ordinary(self) -> list[tuple[Endpoint, socket.socket]]:
+        return [each for each in self._open.items() if not self._is_cluster_port(each[0][1])]
+
+    def _is_cluster_port(self, port: int) -> bool:
+        return port > 0 and port in (self.places.cluster_client_port, self.places.cluster_client_tls_port)
+
+    def is_for_cluster_clients(self, local_address: str) -> bool:
+        """Whether a connection with this local `host:port` came in at a port for cluster clients."""
+        port = local_address.rpartition(":")[2]
+        return port.isdigit() and self._is_cluster_port(int(port))
 
     def bound_port(self, *, has_tls: bool = False) -> int:
         """The port that clients connect to (of use when 0 was asked for); 0 if there is none."""
@@ -134,10 +150,20 @@ class Listeners:
 
     def bound_address(self) -> Endpoint:
         """One at which clients of this machine get through, preferably without TLS; port 0 if there is none."""
-        for endpoint, listener in sorted(self._open.items(), key=lambda each: each[0][2]):
+        for endpoint, listener in sorted(self._ordinary(), key=lambda each: each[0][2]):
             name = listener.getsockname()
             return name[0], name[1], endpoint[2]
         return "", 0, False
+
+
+def _ports(places: Places) -> list[tuple[int, bool]]:
+    """Those to listen on, and whether clients speak TLS there."""
+    ports = [(places.port, False)] if places.port or not places.tls_port else []
+    if places.port and places.cluster_client_port:
+        ports.append((places.cluster_client_port, False))
+    if places.tls_port:
+        ports += [(port, True) for port in (places.tls_port, places.cluster_client_tls_port) if port]
+    return ports
 
 
 def _host(text: str) -> str:

@@ -338,9 +338,14 @@ class Server:
         self._next_session_id += 1
         self.stats.connections_received += 1
         session = Session(self._next_session_id, sock, address, laddress, self.now, self.config.request_limits)
+        session.is_cluster_client = self.listeners.is_for_cluster_clients(laddress)
         self.log_out(session)
         self.by_id[session.id] = session
         return session
+
+    def redirects(self, session: Session) -> bool:
+        """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""
+        return session.is_cluster_client or self.node.settings.redirects
 
     def discard_transaction(self, session: Session) -> None:
         """Leaves MULTI without EXEC. The leader may watch keys for this session, and is to forget them, too."""

@@ -79,6 +79,7 @@ class Session:
         "held_bytes",
         "id",
         "in_exec",
+        "is_cluster_client",
         "is_full",
         "is_monitor",
         "is_special",
@@ -163,6 +164,8 @@ class Session:
         """Watched keys there, and the time up to which their writes don't count."""
         self.guard_term = 0
         """The leadership that keeps the versions of this session's watched keys; 0 if it watches none."""
+        self.is_cluster_client = False
+        """Whether it came in at a port for cluster clients."""
         self.reads_here = False
         """READONLY: reads may be answered by a follower."""
         self.address = address

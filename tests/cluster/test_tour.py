@@ -24,7 +24,7 @@ from tests.cluster.processes import ROOT, WAIT_SECONDS, wait_for
 from tools.ports import free_ports
 from tools.server_command import is_current
 
-PORT = re.compile(r"\b(?:6|9|16)38[0-2]\b")
+PORT = re.compile(r"\b(?:6|7|9|16)38[0-2]\b")
 PROMPT = re.compile(r"127\.0\.0\.1:(\d+)(?:\(TX\))?> (.*)")
 READY = re.compile(r"ready on .*")
 
@@ -62,7 +62,7 @@ class Desk:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        originals = [base + node for node in range(3) for base in (6380, 9380, 16380)]
+        originals = [base + node for node in range(3) for base in (6380, 7380, 9380, 16380)]
         self.ports = dict(zip(originals, free_ports(len(originals))))
         self.servers: list[subprocess.Popen[bytes]] = []
         (folder / "conf").mkdir()

@@ -144,7 +144,7 @@ class Batcher:
             self._declined.remove(session.id)
         elif not (session.is_special and session.has_modes()):
             step_count = self._measure(session, commands, at, caution, shards)
-        redirects = self.server.node.settings.redirects
+        redirects = self.server.redirects(session)
         if at + max(len(shards), 1) < len(commands) and not redirects and caution != Stop.SPLIT:
             count = self.pipelines.begin(session, commands, at, step_count)
             if count:
@@ -170,7 +170,7 @@ class Batcher:
         """
         server, table = self.server, self.shards.slots.table
         # The notifications of one transaction over several shards would be announced shard by shard.
-        may_spread = not (caution == Stop.SPLIT or server.node.settings.redirects or server.config.data.notify_events)
+        may_spread = not (caution == Stop.SPLIT or server.redirects(session) or server.config.data.notify_events)
         is_spread = is_in_multi = is_watch = False
         shard = size = step_count = whole = 0
         for place in range(at, min(at + limits.COMMANDS_MAX, len(commands))):

@@ -64,7 +64,7 @@ def moved(server: "Server", session: Session, slot: int) -> ClientError | None:
     shard = next(each for each in _shards(server) if any(first <= slot <= last for first, last in each.slots))
     if shard.leader is None or shard.is_doubtful or shard.leader == server.node.settings.id:
         return None
-    address = server.node.client_addresses(has_tls=session.has_tls).get(shard.leader)
+    address = server.node.cluster_client_addresses(has_tls=session.has_tls).get(shard.leader)
     return None if address is None else ClientError(f"MOVED {slot} {address[0]}:{address[1]}")
 
 
@@ -81,7 +81,7 @@ def _need_followers(server: "Server") -> None:
 def _nodes(server: "Server", session: Session, leader: NodeId | None) -> list[tuple[NodeId, str, int]]:
     """Id, host and port for clients like this one of every node, the leader of a shard first. Of log witnesses only
     the one that is asked: clients would subscribe there."""
-    clients, settings = server.node.client_addresses(has_tls=session.has_tls), server.node.settings
+    clients, settings = server.node.cluster_client_addresses(has_tls=session.has_tls), server.node.settings
     order = sorted(clients, key=lambda node: (node != leader, node))
     return [(node, *clients[node]) for node in order if node == settings.id or node not in settings.witnesses]
 

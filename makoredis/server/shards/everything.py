@@ -3,15 +3,14 @@
 SCAN's cursor is a place in the order of all keys (`makoredis.data.slot_table`), so it goes from run to run, and it
 makes no difference to it when keys move to another shard on the way.
 
-Clients of nodes that redirect ask every master, and put the answers together: DBSIZE, KEYS, RANDOMKEY and SCAN are
-about the shards that the node leads then.
+Cluster clients ask every master, and put the answers together: for them DBSIZE, KEYS, RANDOMKEY and SCAN are about the
+shards that the node leads (`shares`).
 """
 
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import ShardId
 from makoredis.base.record import wire_encode
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
 RUNS_MAX = 8
 """Over so many runs of keys one SCAN goes while it has found fewer keys than it may: over all of a few shards that have
 few keys, as clients expect of a small keyspace, and not over each of a thousand runs where slots were moved a lot."""
+CURSOR_DIGITS_MAX = 20
 
 
 def start(router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
@@ -42,7 +42,7 @@ def start(router: "Router", session: "Session", route: Route, argv: list[bytes])
     elif route.is_write:
         _change(router, session, route, argv)
     elif route.name == "SCAN":
-        _scan(router, session, route, argv)
+        _Scan(router, session, route, argv).go_on()
     else:
         _look(router, session, route, argv)
 
@@ -67,15 +67,13 @@ def _change(router: "Router", session: "Session", route: Route, argv: list[bytes
 
 def _look(router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
     operation = Look(session.database, argv)
-    if router.snapshot.may_read(session) and router.snapshot.has_all():
-        _reply(router, session, route, argv, router.snapshot.look(operation))
+    # As in Redis's cluster, where clients ask any node for time series.
+    everything = [int(each) for each in router.slots.shards]
+    shards = everything if route.name in SELECTIONS else router.shares.shards_of(session)
+    if not shards or (router.snapshot.may_read(session) and router.snapshot.has_all()):
+        _reply(router, session, route, argv, [router.snapshot.look(operation, shard)[0] for shard in shards])
         return
     encoded = wire_encode(operation)
-    # As in Redis's cluster, where clients ask any node for time series.
-    shards = [int(each) for each in router.slots.shards] if route.name in SELECTIONS else _asked_about(router, session)
-    if not shards:
-        _reply(router, session, route, argv, [])
-        return
     parts = {shard: Part(encoded, lock_on_all(is_exclusive=False)) for shard in shards}
 
     def finished(result: Finished) -> None:
@@ -83,15 +81,6 @@ def _look(router: "Router", session: "Session", route: Route, argv: list[bytes])
 
     again = partial(_look, router, session, route, argv)
     router.requests.coordinate(session, parts, finished, again, is_read_only=True)
-
-
-def _asked_about(router: "Router", session: "Session") -> list[int]:
-    """The shards whose keys a client means by all."""
-    shards = router.shards
-    everything = [int(shard) for shard in router.slots.shards]
-    if not router.server.node.settings.redirects or session.reads_here or session.is_internal:
-        return everything
-    return [shard for shard in everything if shards.leaders.of(ShardId(shard))[0] == shards.node]
 
 
 def _reply(router: "Router", session: "Session", route: Route, argv: list[bytes], parts: list[Looked]) -> None:
@@ -124,52 +113,53 @@ def _answer(router: "Router", session: "Session", route: Route, argv: list[bytes
     router.requests.reply(session, reply)
 
 
-def _scan(
-    router: "Router",
-    session: "Session",
-    route: Route,
-    argv: list[bytes],
-    found: tuple[bytes, ...] = (),
-    runs: int = 1,
-    micros: int = 0,
-) -> None:
-    """Goes on where the cursor is, over at most `RUNS_MAX` runs of keys, each of which belongs to one shard.
+class _Scan:
+    """One SCAN: goes on at the cursor, over at most `RUNS_MAX` runs of keys, each of which is in one shard."""
 
-    Args:
-        found: in the runs before this one, the first of which was the one that the client's cursor is in.
-        runs: how many there are with this one.
-        micros: how long those before took.
-    """
-    place = min(int(argv[1]), POSITION_MAX) if argv[1].isdigit() else 0
-    _, last, shard = router.slots.table.run_at(place)
-    shards = _asked_about(router, session)
-    while shard not in shards:
-        if last == POSITION_MAX:
-            _answer(router, session, route, argv, encode([b"0", list(found)], session.protocol), micros)
+    def __init__(self, router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
+        self.router, self.session, self.route, self.argv = router, session, route, argv
+        self.is_number = argv[1].isdigit() and len(argv[1]) <= CURSOR_DIGITS_MAX
+        self.tag, self.ranges, self.place = router.shares.scan(session, int(argv[1]) if self.is_number else 0)
+        self.found: list[bytes] = []
+        self.runs = 0
+        self.micros = 0
+
+    def go_on(self) -> None:
+        router, session, argv = self.router, self.session, self.argv
+        at = min(self.place, POSITION_MAX)
+        first, end = next((each for each in self.ranges if each[1] >= at), (0, -1))
+        if end < 0:
+            self._answer([b"0", self.found])
             return
-        place = last + 1
-        _, last, shard = router.slots.table.run_at(place)
-    operation = Look(session.database, argv, shard, place, last)
+        self.place, at = max(self.place, first), max(at, first)
+        _, last, shard = router.slots.table.run_at(at)
+        last = min(last, end)
+        cursor = b"%d" % self.place if self.is_number or self.runs else argv[1]  # a shard says what is wrong with it
+        operation = Look(session.database, [argv[0], cursor, *argv[2:]], shard, at, last)
+        if router.snapshot.may_read(session) and router.snapshot.has_all(shard) and router.snapshot.has_run(operation):
+            self._looked(router.snapshot.look(operation, shard)[0], last)
+            return
+        part = Part(wire_encode(operation), lock_on_all(is_exclusive=False))
+        router.requests.ask(
+            session, shard, part, lambda results, ts: self._looked(decode_looked(results), last), self.go_on
+        )
 
-    def answered(looked: Looked) -> None:
+    def _looked(self, looked: Looked, last: int) -> None:
+        self.runs += 1
+        self.micros += looked.micros
         if looked.error:
-            error = router.server.error_reply(ClientError(looked.error))
-            _answer(router, session, route, argv, encode(error, session.protocol), micros + looked.micros)
+            self._answer(self.router.server.error_reply(ClientError(looked.error)))
             return
-        keys = (*found, *(key for key in looked.keys if position_of(key) <= last))
-        following = looked.number
-        if not 0 < following <= last:
-            following = last + 1 if last < POSITION_MAX else 0
-            if following and runs < RUNS_MAX and len(keys) < parse_scan_options(tuple(argv[2:]), SCAN_TAKES).count:
-                further = [argv[0], b"%d" % following, *argv[2:]]
-                _scan(router, session, route, further, keys, runs + 1, micros + looked.micros)
-                return
-        reply = encode([b"%d" % following, list(keys)], session.protocol)
-        _answer(router, session, route, argv, reply, micros + looked.micros)
+        self.found += [key for key in looked.keys if position_of(key) <= last]
+        if 0 < looked.number <= last:
+            self._answer([b"%d" % (self.tag + looked.number), self.found])
+        elif last >= self.ranges[-1][1]:
+            self._answer([b"0", self.found])
+        elif self.runs < RUNS_MAX and len(self.found) < parse_scan_options(tuple(self.argv[2:]), SCAN_TAKES).count:
+            self.place = last + 1
+            self.go_on()
+        else:
+            self._answer([b"%d" % (self.tag + last + 1), self.found])
 
-    if router.snapshot.may_read(session) and router.snapshot.has_all(shard) and router.snapshot.has_run(operation):
-        answered(router.snapshot.look(operation, shard)[0])
-        return
-    part = Part(wire_encode(operation), lock_on_all(is_exclusive=False))
-    again = partial(_scan, router, session, route, argv, found, runs, micros)
-    router.requests.ask(session, shard, part, lambda results, ts: answered(decode_looked(results)), again)
+    def _answer(self, reply: Any) -> None:
+        _answer(self.router, self.session, self.route, self.argv, encode(reply, self.session.protocol), self.micros)

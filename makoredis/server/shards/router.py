@@ -50,6 +50,7 @@ from makoredis.server.shards.performing import failed, perform
 from makoredis.server.shards.pipelines import Pipelines, Together
 from makoredis.server.shards.requests import Outstanding, Requests
 from makoredis.server.shards.scratch import NAMES_MAX
+from makoredis.server.shards.shares import Shares
 from makoredis.server.shards.snapshot_reads import SnapshotReads
 from makoredis.server.shards.waiting import Waiting
 from makoredis.txn.executor import Announcement
@@ -76,6 +77,7 @@ class Router:
         self.slots = shards.slots
         self.requests = Requests(server, shards, partial(part_of, server))
         self.snapshot = SnapshotReads(server, shards)
+        self.shares = Shares(server, shards)
         self.waiting = Waiting(server, self)
         self.reaches = {name: reach_of(route) for name, route in server.routes.by_name.items()}
         self.combining = Combining(self)
@@ -149,8 +151,8 @@ class Router:
         return data is not None
 
     def _redirection(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
-        """Where a client is sent that follows redirections (`redirect: moved`), if all keys are led elsewhere."""
-        if not self.server.node.settings.redirects or session.reads_here or session.is_internal:
+        """Where a client is sent that follows redirections, if all keys are led elsewhere."""
+        if not self.server.redirects(session) or session.reads_here or session.is_internal:
             return None
         divided = divide(self.slots, names_of(route, argv, session.database, self.server.config.databases))
         if len(divided) != 1:

@@ -10,7 +10,7 @@ from tests.sim.cluster.shards_node import SHARDS, Client, ShardsNode, ShardsProc
 
 
 class RedirectingNode(ShardsNode):
-    def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
+    def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
         """The port is the node's number."""
         return {node: ("sim", node) for node in self.settings.members}
 
