@@ -9,10 +9,12 @@ import redis
 
 from makoredis.admin import makoctl
 from makoredis.base.ids import NodeId
-from makoredis.storage.layout import key_shard
+from makoredis.storage.layout import FORMAT_VERSION, key_shard
 from makoredis.storage.store import open_store
 from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.release import UpgradableCluster, extract_release
 from tests.cluster.test_resharding import ACCOUNTS, BALANCE, COUNTERS, Load
+from tests.cluster.test_survivor import write_file
 from tests.cluster.threads import Threads
 
 SMALL: dict[str, Any] = {"disk_free_bytes_min": 0, "disk_ballast_bytes": 0, "cluster": "test"}
@@ -183,6 +185,58 @@ def test_changes_finish_although_nodes_are_killed_at_every_step(tmp_path: Path) 
         assert sum(int(contents[key.encode()]) for key in ACCOUNTS) == BALANCE * len(ACCOUNTS)
         for key in COUNTERS:
             assert 0 <= int(contents.get(key.encode(), 0)) - load.acknowledged[key] <= load.unknown[key], key
+
+
+@pytest.mark.long
+def test_repair_and_a_lone_survivor_keep_the_shards(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 3, shards=2, **SMALL).start() as cluster:
+        one, repaired = cluster[1], cluster[3]
+        wait_for(lambda: one.client().mset(KEYS), "the shards have leaders")
+        assert ctl(one, "add-shard") == 0 and ctl(one, "remove-shard", 1) == 0
+        repaired.kill()
+        repaired.start("--repair")
+        wait_for(lambda: "this node is a voter of every group now" in repaired.output(), "it is repaired")
+        wait_for_replicas(repaired, {2, 3})
+        assert cluster.wait_equal() == KEYS
+        for node in cluster.nodes:
+            node.kill()
+        repaired.config = tmp_path / "alone.yml"
+        write_file(cluster, repaired.config, "new", joining=("n1", "n2"))
+        repaired.start("--alone")
+        assert wait_for(lambda: repaired.contents(is_replica=False), "it answers") == KEYS
+        assert ctl(repaired, "add-shard") == 0 and ctl(repaired, "rebalance") == 0
+        assert set(slot_counts(repaired)) == {2, 3, 4} and cluster.wait_equal() == KEYS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("settings", [{}, {"consensus": "paxos", "execution": "synchronous"}], ids=["raft", "paxos"])
+def test_a_witness_votes_in_a_new_shard(tmp_path: Path, settings: dict[str, Any]) -> None:
+    cluster = Cluster(tmp_path, 3, shards=2, **SMALL, **settings)
+    one, two, witness = cluster.nodes
+    witness.settings["witness"] = True
+    cluster.write_config()
+    with cluster.start():
+        wait_for(lambda: one.client().mset(KEYS), "the shards have leaders")
+        two.kill()
+        assert ctl(witness, "add-shard") == 0 and ctl(witness, "remove-shard", 1) == 0
+        wait_for_replicas(witness, {2, 3})
+        assert witness.contents(is_replica=False) == KEYS
+        cluster.start(two)
+        assert cluster.wait_equal(one, two) == KEYS
+
+
+def test_a_cluster_of_the_release_grows_after_its_upgrade(tmp_path: Path) -> None:
+    (tmp_path / "release").mkdir()
+    cluster = UpgradableCluster(tmp_path, 1, shards=3, first_shards=2, **SMALL)
+    with cluster.use(extract_release(tmp_path / "release")).start():
+        node = cluster[1]
+        node.client().mset(KEYS)
+        assert ctl(node, "transfer", 1, "--shard", 1) == 0  # its configuration has changed since the first start
+        node.kill()
+        cluster.use(None).start()
+        assert ctl(node, "add-shard") == 0 and ctl(node, "rebalance") == 0
+        assert slot_counts(node) == dict.fromkeys((1, 2, 3, 4), 4096) and cluster.wait_equal() == KEYS
+        assert json.loads((node.data / "identity.json").read_text())["format_version"] == FORMAT_VERSION
 
 
 def shard_set(node: Node) -> dict[bytes, Any]:
