@@ -14,7 +14,7 @@ from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.txn.messages import Part, Watermark
 
-PROTOCOL_VERSION = 8
+PROTOCOL_VERSION = 7
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
 LONG_BYTES = 8 * 1024 * 1024
 """A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""
@@ -46,6 +46,9 @@ class Hello(Wire, tag=1):
     takes_pieces: bool = False
     """Whether long messages may come in pieces (`lanes`), and scripts to the leader of their keys. An earlier version
     does not know either."""
+    unused_1: bool = False
+    unused_2: bool = False
+    """Protocol 6 has flags here. Either version must decode the other's hello, to say why it refuses it."""
     cluster_client_ports: tuple[int, int] = (0, 0)
     """Where cluster clients reach it, without and with TLS; 0: at the ordinary port."""
 

@@ -416,3 +416,8 @@ def test_short_messages_pass_a_long_one() -> None:
                     said += [assembly.take(frame)] if frame[0] == PIECE else frame
         assert [message for message in said if message is not None][1:] == [b"a", b"b", value, b"c"]
         assert transport.take_moving() == {2} and transport.is_complete()
+
+
+def test_a_hello_of_the_release_is_decoded_so_that_its_version_is_named() -> None:
+    released = msgspec.msgpack.encode([1, 6, "c", 2, 7, 0, "h", 1, "h", 2, 0, b"", 2, True, True, True])
+    assert decode_peer_message(released).version == 6
