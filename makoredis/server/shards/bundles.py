@@ -6,7 +6,8 @@ So they share messages and records, and a hot key changes hands once for all of 
 * Jobs go together if they need the same other nodes, or write the same keys: they fail together in any case.
 * A bundle takes the locks that are free. Jobs that want others leave it, and cost those that stay nothing.
 * Jobs that have to wait for locks go in *waves*: they stay here until the last wave has run. So the leaders' queues are
-  short however many clients there are.
+  short however many clients there are. A wave has about as many jobs as there is time to run, oldest first, so the work
+  per job does not grow with the number of clients either.
 * If jobs touch keys that they have not named, the run counts for nothing and the bundle *grows*: one with these keys,
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
 * A bundle has a single attempt. If it is refused for locks, as one that has a single job or grows may be, its jobs go
@@ -47,6 +48,10 @@ HOT_JOBS = 2
 this node are in its way. At 50 ms and without hot keys, waves for all had twice the 99th percentile."""
 WAVE_PATIENCE = 4
 """The next wave waits for the last one so many times as long as a coordinator does for votes: a second by default."""
+WAVE_JOBS_FIRST = 1000
+"""The limit on a wave's jobs at the start. It doubles with each wave that reaches it, and falls when a bundle runs out
+of time or fails. Jobs beyond it wait for a later wave."""
+WAVE_JOBS_MIN = 100
 CONFLICTS_MAX = 2
 """So often a job's bundle is refused for others' keys; then it waits with them."""
 SETBACKS_MAX = 4
@@ -101,7 +106,7 @@ class Bundles:
         """Bundles."""
         self.committed_jobs = 0
         """In all of them."""
-        self.solo = Solo(self.shards.coordinator, combining.coordinate, self.add)
+        self.solo = Solo(self.shards.coordinator, combining.coordinate, self._rejoin)
         self._ready: list[Member] = []
         self._readers: dict[Name, int] = {}
         self._writers: dict[Name, int] = {}
@@ -110,10 +115,14 @@ class Bundles:
         self._wave: set[Bundle] = set()
         """The bundles of the last one that are locking."""
         self._wave_began = 0.0
+        self._wave_jobs_max = WAVE_JOBS_FIRST
 
     def add(self, member: Member) -> None:
         """Has a job begin at the end of the turn."""
         self._ready.append(member)
+
+    def _rejoin(self, member: Member) -> None:
+        self._next_wave.append(member)
 
     def has_work(self) -> bool:
         """Whether `begin` has something to do."""
@@ -135,9 +144,11 @@ class Bundles:
         # A node that is lost may have left locks in any shard, and nobody is to wait for them on another's account.
         is_outage = not self.shards.coordinator.hears(self.shards.slots.shards)
         if self._next_wave and not self._wave:
-            wave, self._next_wave = self._next_wave, []
+            wave, self._next_wave = self._next_wave[: self._wave_jobs_max], self._next_wave[self._wave_jobs_max :]
             self._wave = set(self._begin(wave, is_ordered=True, are_apart=is_outage))
             self._wave_began = self.server.node.now()
+            if self._wave and self._next_wave:
+                self._wave_jobs_max *= 2
         ready, self._ready = self._ready, []
         is_far = any(replica.knows_early for replica in self.shards.replicas.values())
         free: list[Member] = []
@@ -289,7 +300,10 @@ class Bundles:
             if missing:
                 member.missing.names.update(dict.fromkeys(islice(missing.names, before, None)))
                 member.missing.sizes, member.missing.walks = missing.sizes, set(missing.walks)
-            if missing.sizes or missing.walks or now() > latest:
+            is_late = now() > latest
+            if is_late and count < len(bundle.members):
+                self._wave_jobs_max = max(WAVE_JOBS_MIN, 2 * count)
+            if missing.sizes or missing.walks or is_late:
                 self._ready += bundle.members[count:]
                 bundle.members = bundle.members[:count]
                 return
@@ -345,6 +359,7 @@ class Bundles:
             elif may_repeat and member.may_join and member.setbacks < SETBACKS_MAX:
                 self._ready.append(member)
             else:
+                self._wave_jobs_max = WAVE_JOBS_MIN  # long turns may be why it has failed
                 self.solo.add(member)
 
     def _answer(self, member: Member, verdict: Verdict, ts: int) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import ShardId
-from makoredis.server.shards import solo
+from makoredis.server.shards import bundles, solo
 from makoredis.txn.messages import KeyLock
 from tests.sim.cluster.shards_node import Client, ShardsProcess
 from tests.sim.cluster.spread import SpreadWorld, replies
@@ -136,6 +136,21 @@ def test_the_collapse_is_noticed_without_admission_control(world: SpreadWorld, m
     crowd.run(1500)
     assert crowd.run(1000)[0] < rate_before / 10
     assert crowd.longest_queue > QUEUE_MAX
+
+
+def test_the_work_per_job_does_not_grow_with_the_backlog(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A bundle has time for 50 jobs. The others leave it, and were packed and sent for nothing."""
+    node, combining = world.node(1).node, world.node(1).server.router.combining
+    now, run, add = node.now, combining.run, bundles.Bundle.add
+    ran, packed = [], []
+    monkeypatch.setattr(bundles, "SECONDS_MAX", 49.5e-6)
+    monkeypatch.setattr(node, "now", lambda: now() + 1e-6 * len(ran))
+    monkeypatch.setattr(combining, "run", lambda job, scratch: (ran.append(job), run(job, scratch)))
+    monkeypatch.setattr(bundles.Bundle, "add", lambda bundle, member: (packed.append(member), add(bundle, member)))
+    clients = [world.send(1, "MULTI", "INCR a", "INCR b", "INCR c", "EXEC") for _ in range(1500)]
+    world.run(6000)
+    assert sorted(last_replies(clients)) == [[count] * 3 for count in range(1, 1501)]
+    assert len(packed) <= 4 * len(clients)
 
 
 def test_jobs_that_cannot_share_a_transaction_wait_at_their_node(world: SpreadWorld) -> None:
