@@ -1,4 +1,4 @@
-"""Group commit over shards: jobs of several clients share one two-phase commit (docs/adr/0064).
+"""Group commit over shards: jobs of several clients share one two-phase commit (docs/adr/0043).
 
 A *bundle* locks the keys of all its jobs, runs them one after the other, and commits their effects as one transaction.
 So they share messages and records, and a hot key changes hands once for all of them instead of once for each.
