@@ -220,12 +220,22 @@ def test_every_implemented_command_has_a_summary() -> None:
     assert not silent, silent
 
 
+def _anchors(page: Path) -> set[str]:
+    """The anchors that GitHub derives from a page's headings."""
+    prose = re.sub(r"(?ms)^```.*?^```", "", page.read_text(encoding="utf-8"))
+    return {re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in re.findall(r"(?m)^#+ (.*)", prose)}
+
+
 def test_links_between_documents_lead_somewhere() -> None:
+    pages = {page: page.parent for page in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]}
+    pages[ROOT / "tools/performance.template"] = ROOT / "docs"
     broken = []
-    for page in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]:
-        for target in re.findall(r"\]\(([^)#\s]+)", page.read_text(encoding="utf-8")):
-            if "://" not in target and not (page.parent / target).exists():
-                broken.append(f"{_name(page)}: {target}")
+    for page, folder in pages.items():
+        for link in re.findall(r"\]\(([^)\s]+)", page.read_text(encoding="utf-8")):
+            name, _, anchor = link.partition("#")
+            target = folder / name if name else page
+            if "://" not in link and (not target.exists() or (anchor and anchor not in _anchors(target))):
+                broken.append(f"{_name(page)}: {link}")
     assert not broken, "\n".join(broken)
 
 

@@ -122,7 +122,8 @@ class Desk:
             while chunk := screen.read(4096):
                 output += chunk
         assert process.returncode == 0, (step.command, output, errors)
-        return output.decode().splitlines()
+        # redis-cli adds the time that a command took, if it was slow.
+        return [line for line in output.decode().splitlines() if not re.fullmatch(r"\(\d+\.\d+s\)", line)]
 
     def close(self) -> None:
         """Nodes of a launcher stop by themselves when it is gone."""
