@@ -41,7 +41,7 @@ HOT = {
     "forwarding proxies scripting latencies oversize",
     "makoredis/server/batching": "request batcher leader execute waiters multi_shard",
     "makoredis/server/shards": "router requests scratch parts waiting accounts keys performing job combining "
-    "borrowing bundles exec pipelines scripts snapshot_reads",
+    "borrowing bundles solo exec pipelines scripts snapshot_reads",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"
