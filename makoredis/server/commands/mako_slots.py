@@ -103,6 +103,12 @@ def _router(server: "Server") -> "Router":
     router: Router | None = server.router
     if router is None:
         raise ClientError("ERR this cluster has one shard, so there is nowhere to move slots to")
+    configured, known = server.node.settings.shards, router.slots.set.last
+    if configured > known:
+        raise ClientError(
+            f"TRYAGAIN this node's file says {configured} shards, and the cluster has {known} so far; "
+            "restart all nodes with that file"
+        )
     return router
 
 
