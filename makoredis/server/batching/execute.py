@@ -97,7 +97,8 @@ class Execution:
             if reply is None:
                 block, self._block = self._block, None
                 if block is not None and not at:  # its effects stay: XREADGROUP creates the consumer
-                    return Result(b"", 0, [], Stop.BLOCKED, blocked_of(block, request.protocol))
+                    started, self._clock = self._clock, perf_counter_ns()
+                    return Result(b"", 0, [self._clock - started], Stop.BLOCKED, blocked_of(block, request.protocol))
                 access.rollback_to(effect_count, undo_count)
                 del access.notices[notice_count:], nanos[at:]
                 stop = Stop.DECLINED if block is None else Stop.NONE

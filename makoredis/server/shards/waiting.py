@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
+from math import ceil
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
@@ -133,8 +134,8 @@ class Waiting:
     def _on_result(self, outstanding: Outstanding, result: Result, ts: int) -> None:
         waiter = self.waiters[outstanding.session.id]
         self._end_try(waiter)
+        waiter.micros += ceil(sum(max(each, ~each) for each in result.nanos) / 1000)
         if result.count:
-            waiter.micros += sum(max(each, ~each) for each in result.nanos) // 1000
             if outstanding.part is WAS_IT_EXECUTED and outstanding.attempt == 1:
                 waiter.known_by.pop(outstanding.shard, None)  # the leader has served it from its queue
             self._end(waiter, result.replies)
