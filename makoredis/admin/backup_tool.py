@@ -62,7 +62,7 @@ def save(address: Address, path: Path, seconds: float) -> Outcome:
             _download(wire, file)
             checked = BackupFile(file)
     except NotABackup as error:
-        raise Failed(f"what the node sent is no good: {error}") from None
+        raise Failed(f"the node sent an invalid backup: {error}") from None
     finally:
         wire.close()
     size = path.stat().st_size
@@ -121,7 +121,7 @@ def check(path: Path) -> Outcome:
     with path.open("rb") as file:
         head, space = _load(path, file, "")
     keys = sum(database.size for database in space.by_id)
-    text = f"{path}: {_described(head)}, {keys:,} keys, is undamaged"
+    text = f"{path}: {_described(head)}, {keys:,} keys, is intact"
     return {"file": str(path), "keys": keys, **_facts(head), "text": text}
 
 
@@ -181,8 +181,8 @@ def _write_all(wire: Wire, space: Keyspace) -> int:
             progress.show(written, f"{written:,} keys restored")
     except Refused as error:
         raise Failed(
-            f"{error}; stopped after {written:,} of {total:,} keys, which are in the cluster now (the rest is not; "
-            "--replace begins again)"
+            f"{error}; stopped after {written:,} of {total:,} keys, which are in the cluster now (the rest are not; "
+            "run again with --replace to start over)"
         ) from None
     finally:
         progress.end()

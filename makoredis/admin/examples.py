@@ -14,8 +14,8 @@ def main(arguments: list[str]) -> int:
     examples = {file.name.removesuffix(".yml"): file for file in folder.iterdir() if file.name.endswith(".yml")}
     parser = argparse.ArgumentParser(
         prog="makoredis example",
-        description="Prints an example configuration: makoredis example 3replica > makoredis.yml",
+        description="Print an example configuration file: makoredis example 3replica > makoredis.yml",
     )
-    parser.add_argument("name", choices=sorted(examples))
+    parser.add_argument("name", choices=sorted(examples), help="the example to print")
     sys.stdout.buffer.write(examples[parser.parse_args(arguments).name].read_bytes())
     return 0

@@ -95,7 +95,7 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
             raise NotLoaded(f"cannot load {source}: {error}. To start without it, move it away") from None
         progress(f"loaded {text} from {source} into {data}")
         if is_append_only:
-            console.log("warning", f"{source} is not written any more; to go back to Redis, use {files.dump.name}")
+            console.log("warning", f"{source} is no longer written; to go back to Redis, use {files.dump.name}")
         elif files.has_append_only():
             console.log("warning", f"the append-only file beside {source} is not loaded: appendonly is no")
 
@@ -129,7 +129,7 @@ def _load(config: Config, settings: NodeSettings, paths: list[Path], is_append_o
                 else:
                     text = _described(import_contents(address, paths[0], replaces=False))
             if known != {path.name: [fingerprint(path)] for path in paths}:
-                raise Failed("it has changed meanwhile; stop the Redis that writes it, or use makoredis follow")
+                raise Failed("it changed during the load; stop the Redis that writes it, or use makoredis follow")
             write_known(data, known)
             directory.change_identity(_move_up(staging / DEFAULT_DIRECTORY, data))
         finally:
@@ -167,7 +167,7 @@ def _replay(config: Config, address: Address, parts: list[Path]) -> str:
 
 def _described(contents: Contents) -> str:
     if contents.left_out:
-        raise Failed(f"{contents.left_out:,} indexes or dictionaries cannot be made here")
+        raise Failed(f"{contents.left_out:,} indexes or dictionaries cannot be created in makoredis")
     return f"{contents.keys:,} keys"
 
 
@@ -211,7 +211,7 @@ def _private_server(config: Config, staging: Path) -> Iterator[Address]:
             if process.returncode == 0:
                 return
         last_line = log.read_text(errors="replace").strip().rpartition("\n")[2]
-        raise Failed(f"the process that loads it has ended with status {process.returncode}: {last_line}")
+        raise Failed(f"the loader process exited with status {process.returncode}: {last_line}")
     finally:
         with process:
             process.kill()

@@ -41,13 +41,13 @@ def main(arguments: list[str]) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="makoredis follow",
-        description="Takes over the keys of a running Redis, and every write from then on, until Ctrl-C.",
+        description="Copy all keys of a running Redis to makoredis, then replicate its writes until Ctrl-C.",
     )
-    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="of the Redis")
-    parser.add_argument("--source-user", default="default", help="to log in there as; the password: REDISCLI_AUTH")
-    parser.add_argument("--folder", help="for a file of all keys meanwhile (the system's for temporary files)")
-    parser.add_argument("--replace", action="store_true", help="overwrite keys that exist")
-    parser.add_argument("--verify", action="store_true", help="at the end, compare all values with the Redis's")
+    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source Redis")
+    parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
+    parser.add_argument("--folder", help="directory for the temporary copy of the data (default: the system's)")
+    parser.add_argument("--replace", action="store_true", help="overwrite existing keys")
+    parser.add_argument("--verify", action="store_true", help="compare all values with the source at the end")
     add_options(parser, "source-")
     add_server_options(parser)
     return parser
@@ -89,7 +89,7 @@ class Follower:
         try:
             return self._take_over(replaces=replaces, verifies=verifies)
         except KeyboardInterrupt:
-            raise Failed(f"interrupted; the data of {self._name} is not known to be complete here") from None
+            raise Failed(f"interrupted; the copy of {self._name} may be incomplete") from None
         finally:
             self._progress.end()
             self._finish()
@@ -109,7 +109,7 @@ class Follower:
         # A replica passes its master's stream on as it is, so no SELECT comes first.
         self._replay.select(max(0, int(contents.facts.aux.get(b"repl-stream-db", b"0"))))
         self._is_following = True
-        print(f"the keys of {self._name} are here; its writes follow, until Ctrl-C", flush=True)
+        print(f"copied the keys of {self._name}; replicating its writes until Ctrl-C", flush=True)
         while self._is_following:
             self._apply_some(READ_BYTES)
         info = self._catch_up()
@@ -117,9 +117,9 @@ class Follower:
         if contents.left_out:
             raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
         if (lost := self._evicted() - evicted) > 0:
-            raise Failed(f"{self._target.place} has evicted {lost:,} keys meanwhile; raise its maxmemory")
+            raise Failed(f"{self._target.place} evicted {lost:,} keys during the copy; raise its maxmemory")
         writes = self._replay.writes
-        return f"{writes:,} writes of {self._name} followed; all that it had acknowledged is here{verified}"
+        return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}"
 
     def _evicted(self) -> int:
         return int(info_of(self._target, TIMEOUT_SECONDS)["evicted_keys"])
@@ -132,7 +132,7 @@ class Follower:
         feed.applied += len(data)
         self._progress.show(0, f"{self._replay.writes:,} writes, {feed.received - feed.applied:,} bytes behind")
         if self._parser.broken:
-            raise Failed(f"{self._name} has sent what is no command")
+            raise Failed(f"{self._name} sent data that is not a command")
         if end and not data:
             raise self._incomplete(end)
 
@@ -141,7 +141,7 @@ class Follower:
             self._apply_some(min(READ_BYTES, offset - self._feed.applied))
 
     def _incomplete(self, reason: str) -> Failed:
-        return Failed(f"{reason}; its first {self._replay.writes:,} writes are here, later ones may be missing")
+        return Failed(f"{reason}; its first {self._replay.writes:,} writes were copied, later ones may be missing")
 
     def _catch_up(self) -> dict[str, str]:
         """Applies everything that the Redis has written by now. Returns its INFO."""
@@ -149,7 +149,7 @@ class Follower:
             info = info_of(self._source)
         except Refused as error:
             self._apply_up_to(self._feed.received)
-            raise self._incomplete(f"{self._name} does not say how far it has written ({error})") from None
+            raise self._incomplete(f"{self._name} did not report its replication offset ({error})") from None
         # An offset means nothing in another history. The feed either continues in that one or ends.
         while (history := info.get("master_replid", self._feed.history)) != self._feed.history:
             self._apply_some(READ_BYTES)
@@ -177,6 +177,6 @@ class Follower:
             self._replay.finish()
         except (Refused, KeyboardInterrupt) as error:
             raise Failed(
-                f"{str(error) or 'interrupted'}; the keys here have not got their deadlines back and would never "
-                "expire: FLUSHALL here, and follow again"
+                f"{str(error) or 'interrupted'}; the TTLs of the copied keys were not restored, so they would never "
+                "expire: run FLUSHALL on makoredis, then follow again"
             ) from None

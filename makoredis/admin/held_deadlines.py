@@ -97,7 +97,7 @@ class HeldDeadlines:
 
     def _hold(self, db: int, keys: list[bytes], deadline_ms: int, *, of_fields: bool = False) -> int:
         if released(deadline_ms) != deadline_ms:
-            raise Failed(f"{keys[0]!r} has a deadline between the years 3554 and 3712, which cannot be taken over")
+            raise Failed(f"{keys[0]!r} expires between the years 3554 and 3712, which is not supported; change its TTL")
         if deadline_ms >= HELD_BEFORE_MS:
             return deadline_ms
         for key in keys:

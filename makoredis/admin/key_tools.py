@@ -11,11 +11,11 @@ from makoredis.admin.wire import Address, Failed, Refused
 
 def add_server_options(parser: argparse.ArgumentParser) -> None:
     """For `address_of`."""
-    parser.add_argument("--host", default="127.0.0.1", help="of the server (127.0.0.1)")
-    parser.add_argument("--port", type=int, default=6380, help="of the server (6380)")
-    parser.add_argument("--user", default="default", help="to log in as (default)")
+    parser.add_argument("--host", default="127.0.0.1", help="host of the makoredis server (default: 127.0.0.1)")
+    parser.add_argument("--port", type=int, default=6380, help="port of the makoredis server (default: 6380)")
+    parser.add_argument("--user", default="default", help="ACL user name (default: the user `default`)")
     secret = os.environ.get("MAKOREDIS_PASSWORD", "")
-    parser.add_argument("--password", default=secret, help="to log in with (MAKOREDIS_PASSWORD)")
+    parser.add_argument("--password", default=secret, help="password (default: $MAKOREDIS_PASSWORD)")
     add_options(parser)
 
 

@@ -63,9 +63,9 @@ async def _show_output(label: str, child: trio.Process, stopping: trio.Event) ->
             console.say(f"{label} | {line.decode(errors='replace')}")
     status = await child.wait()
     if _was_starting(child, stopping):
-        console.say(f"{label} | {console.line('info', 'ended before it was ready')}")
+        console.say(f"{label} | {console.line('info', 'exited before it was ready')}")
     else:
-        console.say(f"{label} | {console.line('warning' if status else 'info', f'ended with status {status}')}")
+        console.say(f"{label} | {console.line('warning' if status else 'info', f'exited with status {status}')}")
 
 
 def _was_starting(child: trio.Process, stopping: trio.Event) -> bool:

@@ -34,7 +34,7 @@ NOTICE_SECONDS = 4.0
 READ_BYTES = 64 * 1024
 LEADER_SECONDS = 3.0
 """For the leader of a shard to say how its shard is, and for a node to hear of the cluster's leader."""
-NO_PASSWORD = "the nodes ask for a password: set MAKOREDIS_PASSWORD, and --user if it is not the default one's"
+NO_PASSWORD = "the cluster requires a password: set MAKOREDIS_PASSWORD, and --user unless it is the default user"
 _ON_MEMBERS = ("remove", "drain", "undrain", "transfer")
 _ON_FILES = ("backup", "check", "restore")
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
@@ -80,7 +80,7 @@ class Client:
                 reply = self._ask(words)
             except TimeoutError:
                 self.close()
-                reason = "no answer in time (`makoctl status` says whether there is a leader)"
+                reason = "timed out (run `makoctl status` to see whether there is a leader)"
             except OSError as error:
                 self.close()
                 reason = error.strerror or str(error)
@@ -93,8 +93,8 @@ class Client:
             if time.monotonic() > self.deadline:
                 place = self.address.place
                 if self._unanswered and words[0] == "MAKO" and words[1] not in _LOOKS:
-                    unknown = "whether the change takes place is not known; it may still, see `makoctl status`"
-                    raise NotYet(f"{place}: no answer: {unknown}")
+                    unknown = "the change may or may not take effect; check with `makoctl status`"
+                    raise NotYet(f"{place}: no response: {unknown}")
                 raise Failure(f"{place}: {reason}")
             self._tell(reason)
             time.sleep(RETRY_SECONDS)
@@ -128,7 +128,7 @@ class Client:
             if condition(status):
                 return status
             if time.monotonic() > self.deadline:
-                raise NotYet(f"the change is accepted and goes on, but is not done yet: {what}")
+                raise NotYet(f"the change was accepted and is still in progress: {what}; check with `makoctl status`")
             time.sleep(RETRY_SECONDS)
 
     def close(self) -> None:
@@ -149,7 +149,7 @@ class Client:
         try:
             self._sock = address.connect(self._patience())
         except UnicodeError:
-            raise Failure(f"'{address.host}' is not the name of a host") from None
+            raise Failure(f"'{address.host}' is not a valid host name") from None
         except ssl.SSLCertVerificationError as error:
             text = f"its certificate is not trusted: {error.verify_message}; see --cacert"
             raise Failure(f"{address.place}: {text}") from None
@@ -172,7 +172,7 @@ class Client:
             except TimeoutError:
                 if time.monotonic() >= self.deadline:
                     raise
-                self._tell("no answer yet")
+                self._tell("no response yet")
                 self._sock.settimeout(self._patience())
                 continue
             if not data:
@@ -180,7 +180,7 @@ class Client:
             try:
                 replies = self._parser.parse(data)
             except ReplyError as error:
-                raise Failure(f"this is no makoredis: {error}") from None
+                raise Failure(f"not a makoredis server: {error}; check --host and --port") from None
             if replies:
                 return replies[0]
 
@@ -270,7 +270,7 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
     for node in status["nodes"] or client.call("MAKO", "STATUS")["nodes"]:
         name, address = str(node["id"]), _address_for(client, node)
         if address is None:
-            errors[name] = "where it listens for clients is not known; is it running?"
+            errors[name] = "its client address is unknown; check that it is running"
             continue
         try:
             answers[name] = _on_node(client, address, options.timeout, *options.words)
@@ -298,21 +298,21 @@ def _goal(options: argparse.Namespace, before: Status) -> tuple[Callable[[Status
     if command == "replace":
         old = {int(word) for word in options.words if "=" not in word}
         new = {int(word.partition("=")[0]) for word in options.words if "=" in word}
-        return lambda status: new <= voters(status) and not old & members(status), f"{sorted(new)} are to be voters"
+        return lambda status: new <= voters(status) and not old & members(status), f"{sorted(new)} do not vote yet"
     if command == "spread":
-        return is_spread, "the shards are to be led by different nodes"
+        return is_spread, "the shard leaders are not spread yet"
     node: int = options.id
     if command == "add":
-        return lambda status: node in voters(status) and not status["is_changing"], f"node {node} is to be a voter"
+        return lambda status: node in voters(status) and not status["is_changing"], f"node {node} is not a voter yet"
     if command == "remove":
-        return lambda status: node not in members(status) and not status["is_changing"], f"node {node} is to be gone"
+        return lambda status: node not in members(status) and not status["is_changing"], f"node {node} is leaving"
     if command == "transfer" and options.shard is not None:
         shards = {options.shard, *(str(shard["id"]) for shard in before["shards"] if options.shard.lower() == "all")}
-        return lambda status: _leads_all(status, node, shards), f"node {node} is to lead shard {options.shard}"
+        return lambda status: _leads_all(status, node, shards), f"node {node} does not lead shard {options.shard} yet"
     if command == "transfer":
-        return lambda status: status["leader"] == node, f"node {node} is to lead"
+        return lambda status: status["leader"] == node, f"node {node} is not the leader yet"
     if command == "drain":
-        return lambda status: _leads_nothing(status, node), f"other nodes than {node} are to lead"
+        return lambda status: _leads_nothing(status, node), f"leadership has not moved off node {node} yet"
     return lambda status: True, ""
 
 
@@ -362,11 +362,11 @@ def table(status: Status) -> str:
         lines += ["", *_shard_lines(status)]
     for text in status.get("warnings", ()):
         lines += ["", f"warning: {text}"]
-    goal = f", on the way to voters {status['goal']}" if status["goal"] else ""
+    goal = f", changing voters to {status['goal']}" if status["goal"] else ""
     leader = f"node {status['answered_by']} knows no leader"
     if status["leader"] is not None:
         leader = f"leader {status['leader']}"
-    title = f"cluster {status['cluster']}: {leader}, term {status['term']}, chosen up to {status['commit_index']}{goal}"
+    title = f"cluster {status['cluster']}: {leader}, term {status['term']}, commit index {status['commit_index']}{goal}"
     return "\n".join([title, "", *lines])
 
 
@@ -435,7 +435,7 @@ def main(arguments: list[str] | None = None) -> int:
         place = error.filename or getattr(options, "file", options.command)
         return _fail(f"{place}: {error.strerror or error}", 1, as_json=options.json)
     except KeyboardInterrupt:
-        text = "interrupted; a change that was accepted goes on"
+        text = "interrupted; an accepted change continues, check it with `makoctl status`"
         return _fail(text, 128 + signal.SIGINT, as_json=options.json)
     finally:
         client.close()

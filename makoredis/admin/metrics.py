@@ -116,7 +116,7 @@ class NodeMetrics:
 
     def _databases(self) -> Iterator[Metric]:
         keys = GaugeMetricFamily("redis_db_keys", "Keys of a database on this node", labels=["db"])
-        expiring = GaugeMetricFamily("redis_db_keys_expiring", "Those with a deadline", labels=["db"])
+        expiring = GaugeMetricFamily("redis_db_keys_expiring", "Keys with a TTL", labels=["db"])
         for name, text in section(self.server, "keyspace").items():
             facts = dict(fact.split("=") for fact in cast(str, text).split(","))
             keys.add_metric([name], int(facts["keys"]))
@@ -126,7 +126,7 @@ class NodeMetrics:
     def _peers(self) -> Iterator[Metric]:
         node = self.server.node
         up = GaugeMetricFamily("makoredis_peer_up", "Whether this node has a connection to another", labels=["node"])
-        offsets = GaugeMetricFamily("makoredis_peer_clock_offset_seconds", "A peer's clock ahead", labels=["node"])
+        offsets = GaugeMetricFamily("makoredis_peer_clock_offset_seconds", "Clock offset of a peer", labels=["node"])
         for peer in node.transport.links if node.transport is not None else ():
             up.add_metric([str(peer)], node.is_connected(peer))
         for peer, offset_us in node.clocks.offsets_us.items():
@@ -137,11 +137,11 @@ class NodeMetrics:
         """Of each group of replicas that this node takes part in; 0 is the members' own, or the only one."""
         described = {
             "is_leader": "Whether this node leads a shard",
-            "leader": "The node that leads it; 0: unknown",
-            "term": "The number of its leadership",
-            "commit_index": "How far its log is chosen",
-            "applied_index": "How far its log is applied here",
-            "lag_entries": "On its leader: entries that the slowest replica lacks",
+            "leader": "Id of the shard's leader; 0 if unknown",
+            "term": "Current term of the shard",
+            "commit_index": "Commit index of the shard's log",
+            "applied_index": "Last log index applied on this node",
+            "lag_entries": "Entries that the slowest replica lacks; reported by the leader",
         }
         families = {
             name: GaugeMetricFamily(f"makoredis_shard_{name}", text, labels=["shard"])
@@ -160,7 +160,7 @@ class NodeMetrics:
             }
             for name, value in values.items():
                 families[name].add_metric([str(shard)], value)
-        text = "How old what is final of a shard is; 0: all is"
+        text = "Age of the shard's watermark; 0 if all is final"
         behind = GaugeMetricFamily("makoredis_shard_watermark_lag_seconds", text, labels=["shard"])
         for shard, lag_us in watermark_lags_us(self.server).items():
             behind.add_metric([str(shard)], lag_us / 1e6)

@@ -22,7 +22,7 @@ def written_beside(path: Path) -> Iterator[Path]:
     descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
     try:
         if not _is_ours(descriptor, temporary):
-            raise Failed(f"{path}: another process is writing it; wait for that, or name another file")
+            raise Failed(f"{path}: another process is writing it; wait for it to finish, or name another file")
         try:
             yield temporary
             os.replace(temporary, path)

@@ -36,34 +36,39 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="makoctl", description="Looks at a makoredis cluster and changes its members", parents=[_shared()]
+        prog="makoctl",
+        description="Inspect and administer a makoredis cluster. `makoctl COMMAND --help` describes a command.",
+        epilog="Exit status: 0 done, 1 refused or failed, 2 invalid arguments, 3 still in progress after --timeout.",
+        parents=[_shared()],
     )
     parser.set_defaults(**DEFAULTS, password=os.environ.get("MAKOREDIS_PASSWORD"))
     commands = _Commands(parser.add_subparsers(dest="command", required=True, metavar="COMMAND"), _shared())
-    commands.add("status", "members, roles, and how far each one is")
+    commands.add("status", "show the nodes and shards, with their roles and replication lag")
     add = commands.add("add", "add a node that was started with `join: true`")
-    add.add_argument("id", type=_node)
-    add.add_argument("address", type=_address, metavar="HOST:PEER_PORT")
-    replace = commands.add("replace", "replace nodes by others in one change: 1 2 4=host:port 5=host:port")
-    replace.add_argument("words", nargs="+", type=_replacement, metavar="ID|ID=HOST:PEER_PORT")
-    commands.add("remove", "remove a node").add_argument("id", type=_node)
-    drain = "make a node hand the leadership away, and not lead while others can"
-    commands.add("drain", drain).add_argument("id", type=_node)
-    commands.add("undrain", "let a drained node lead again").add_argument("id", type=_node)
-    transfer = commands.add("transfer", "hand a leadership to a node")
-    transfer.add_argument("id", type=_node)
-    which = "of one of several shards, or of all, from now on"
+    add.add_argument("id", type=_node, help="the new node's `id` in its configuration file")
+    add.add_argument("address", type=_address, metavar="HOST:PEER_PORT", help="its peer address, not its client port")
+    replace = commands.add("replace", "replace nodes in one membership change")
+    nodes = "the nodes to remove and the nodes to add, for example: 1 4=10.0.0.4:16380"
+    replace.add_argument("words", nargs="+", type=_replacement, metavar="ID|ID=HOST:PEER_PORT", help=nodes)
+    node = "the node's id, as `makoctl status` shows it"
+    commands.add("remove", "remove a node from the cluster").add_argument("id", type=_node, help=node)
+    drain = "move all leadership off a node, for example before maintenance"
+    commands.add("drain", drain).add_argument("id", type=_node, help=node)
+    commands.add("undrain", "let a drained node lead again").add_argument("id", type=_node, help=node)
+    transfer = commands.add("transfer", "transfer leadership to a node")
+    transfer.add_argument("id", type=_node, help="the id of the new leader")
+    which = "pin this shard, or all shards, to the node (default: transfer the metadata group or the only shard)"
     transfer.add_argument("--shard", type=_shard, metavar="N|all", help=which)
-    commands.add("spread", "have the shards led by different nodes again")
+    commands.add("spread", "unpin the shard leaders and spread them evenly over the nodes")
     resharding.add_parsers(commands.add)
-    commands.add("snapshot", "write a checkpoint of the node that is asked, now")
-    each = commands.add("each", "send a command to every node: what is each node's own, users for example")
-    each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND")
-    commands.add("backup", "write all data, as of now, to a file").add_argument("file")
-    commands.add("check", "read a backup to its end and say what it holds").add_argument("file")
-    restore = commands.add("restore", "write a backup into an empty cluster")
-    restore.add_argument("file")
-    restore.add_argument("--replace", action="store_true", help="delete what is in the cluster first")
+    commands.add("snapshot", "write a checkpoint on the node at --host and --port")
+    each = commands.add("each", "run a Redis command on every node, to change per-node settings such as users")
+    each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")
+    commands.add("backup", "write a consistent backup to a file").add_argument("file", help="the file to write")
+    commands.add("check", "verify a backup and show what it holds").add_argument("file", help="the backup file")
+    restore = commands.add("restore", "load a backup into an empty cluster")
+    restore.add_argument("file", help="a file written by `makoctl backup`")
+    restore.add_argument("--replace", action="store_true", help="delete all data in the cluster first")
     return parser
 
 
@@ -77,20 +82,21 @@ class _Commands:
         self.shared = shared
 
     def add(self, name: str, text: str) -> argparse.ArgumentParser:
-        return self.commands.add_parser(name, help=text, parents=[self.shared])
+        description = f"{text[0].upper()}{text[1:]}."
+        return self.commands.add_parser(name, help=text, description=description, parents=[self.shared])
 
 
 def _shared() -> argparse.ArgumentParser:
     """The options of all commands. What is not given leaves no trace, so that neither place overrules the other; for
     that each place needs options of its own, as defaults are theirs."""
     shared = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
-    shared.add_argument("--host", help="a node of the cluster, any one (127.0.0.1)")
-    shared.add_argument("-p", "--port", type=_port, help=f"its port for clients ({DEFAULT_PORT})")
-    shared.add_argument("--user", help="to log in as (default)")
-    shared.add_argument("-a", "--password", help="to log in with (MAKOREDIS_PASSWORD)")
+    shared.add_argument("--host", help="host of any node of the cluster (default: 127.0.0.1)")
+    shared.add_argument("-p", "--port", type=_port, help=f"client port of that node (default: {DEFAULT_PORT})")
+    shared.add_argument("--user", help="ACL user name (default: the user `default`)")
+    shared.add_argument("-a", "--password", help="password (default: $MAKOREDIS_PASSWORD)")
     add_options(shared)
-    shared.add_argument("--timeout", type=_seconds, metavar="S", help="seconds to wait for a change (120; status: 5)")
-    shared.add_argument("--no-wait", action="store_true", help="return when a change is accepted, not when it is done")
+    shared.add_argument("--timeout", type=_seconds, metavar="S", help="seconds to wait (default: 120; status: 5)")
+    shared.add_argument("--no-wait", action="store_true", help="return as soon as a change is accepted")
     shared.add_argument("--json", action="store_true", help="print JSON")
     return shared
 
@@ -144,7 +150,7 @@ def _check_replacement(parser: argparse.ArgumentParser, words: Sequence[str]) ->
     old = [int(word) for word in words if "=" not in word]
     new = [int(word.partition("=")[0]) for word in words if "=" in word]
     if not old or not new:
-        parser.error("replace: needs ids of nodes that leave and id=host:peer-port of others that come")
+        parser.error("replace: needs at least one ID to remove and one ID=HOST:PEER_PORT to add")
     twice = [node for node in (*old, *new) if (*old, *new).count(node) > 1]
     if twice:
         parser.error(f"replace: node {twice[0]} is named twice")

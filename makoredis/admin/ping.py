@@ -30,13 +30,13 @@ def main() -> int:
                 sock.recv(64)
                 return 0
             sock.sendall(b"PING\r\n")
-            return 0 if sock.recv(64)[:1] in (b"+", b"-") else _fail("it does not answer")
+            return 0 if sock.recv(64)[:1] in (b"+", b"-") else _fail("it does not respond")
     except (OSError, ValueError) as error:
         return _fail(str(error))
 
 
 def _fail(why: str) -> int:
-    print(f"no makoredis: {why}", file=sys.stderr)
+    print(f"makoredis is not healthy: {why}", file=sys.stderr)
     return 1
 
 

@@ -25,7 +25,7 @@ def processors(text: str) -> set[int]:
     for word in text.split(","):
         match = _PROCESSORS.fullmatch(word.strip())
         if match is None or match[3] == "0":
-            raise BadProcessors(f"server_cpulist: '{text}' is no list like 0,2 or 4-7 or 0-7:2")
+            raise BadProcessors(f"server_cpulist: '{text}' is not a CPU list such as 0,2 or 4-7 or 0-7:2")
         found.update(range(int(match[1]), int(match[2] or match[1]) + 1, int(match[3] or 1)))
     return found
 
@@ -44,7 +44,7 @@ def stay_on(text: str) -> None:
         try:
             os.sched_setaffinity(0, processors(text))
         except (OSError, OverflowError) as error:
-            raise BadProcessors(f"server_cpulist: '{text}': this process may not run there ({error})") from None
+            raise BadProcessors(f"server_cpulist: '{text}': this process may not use these CPUs ({error})") from None
 
 
 def go_on_alone() -> Callable[[], None]:
@@ -100,4 +100,4 @@ def tell_systemd(state: str) -> None:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
             sock.sendto(state.encode("ascii"), f"\0{address[1:]}" if address[0] == "@" else address)
     except OSError as error:
-        console.log("warning", f"systemd cannot be told '{state}': {error.strerror}")
+        console.log("warning", f"cannot send '{state}' to systemd: {error.strerror}")

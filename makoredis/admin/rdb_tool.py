@@ -76,20 +76,20 @@ def main(arguments: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="makoredis", description="Keys from and to Redis's RDB files")
+    parser = argparse.ArgumentParser(prog="makoredis", description="Import and export Redis RDB files.")
     actions = parser.add_subparsers(dest="action", required=True)
     texts = {
-        "import": "write the keys of a file to a running server",
-        "export": "write all keys of a running server to a file",
+        "import": "load the keys of an RDB file into a running server",
+        "export": "write all keys of a running server to an RDB file",
     }
     for name, text in texts.items():
         action = actions.add_parser(name, help=text, description=f"{text[0].upper()}{text[1:]}.")
-        action.add_argument("file", metavar="FILE.rdb")
+        action.add_argument("file", metavar="FILE.rdb", help=f"the RDB file to {name}")
         add_server_options(action)
         if name == "import":
-            action.add_argument("--replace", action="store_true", help="overwrite keys that exist")
+            action.add_argument("--replace", action="store_true", help="overwrite existing keys")
         else:
-            action.add_argument("--pause", action="store_true", help="hold all writes meanwhile: one moment's keys")
+            action.add_argument("--pause", action="store_true", help="pause writes for a consistent export")
     return parser
 
 
@@ -225,7 +225,7 @@ def _write_all(
     except (Refused, BadFormat, KeyboardInterrupt) as error:
         raise Failed(
             f"{str(error) or 'interrupted'}; stopped after {written:,} of {checked.keys:,} keys, which are in the "
-            "server now (the rest is not; --replace begins again)"
+            "server now (the rest are not; run again with --replace to start over)"
         ) from None
     finally:
         progress.end()
@@ -282,7 +282,7 @@ def _check_has_all(wire: Wire) -> None:
     """Raises: Failed if this is one node of several that redirect clients, each for a part of the keys."""
     replies = wire.ask_all([(b"EXISTS", b"%d" % number) for number in range(PROBES)])
     if any(isinstance(reply, Error) and error_text(reply).startswith("MOVED ") for reply in replies):
-        raise Failed("this server knows a part of the keys only and redirects clients for the others (redirect: moved)")
+        raise Failed("this server redirects clients for some keys (redirect: moved); use a node with redirect: forward")
 
 
 @contextmanager
@@ -306,7 +306,7 @@ def _writes_held(address: Address) -> Iterator[None]:
     finally:
         wire.close()
     if has_lapsed.is_set():
-        raise Failed(f"the server was busy for more than {PAUSE_SECONDS:.0f} s, and went on writing before the end")
+        raise Failed(f"the server was busy for more than {PAUSE_SECONDS:.0f} s and resumed writes early; export again")
 
 
 def _hold(wire: Wire) -> float:

@@ -72,13 +72,13 @@ class Repair:
             if member is None and not status[b"is_changing"]:
                 return
             if member is not None and member[b"live"]:
-                self._pause(deadline, f"node {self.node.id} seems to run; a node that runs is not repaired")
+                self._pause(deadline, f"node {self.node.id} appears to be running; stop it first")
             elif member is not None and self._is_leaving(status):
-                self._pause(deadline, f"some shard does not do without node {self.node.id} yet")
+                self._pause(deadline, f"node {self.node.id} has not been removed from every shard yet")
             elif member is not None:
                 self._ask((b"MAKO", b"REMOVE", b"%d" % self.node.id), deadline)
             else:
-                self._pause(deadline, "another change of the members is not done yet")
+                self._pause(deadline, "another membership change is in progress")
 
     def _is_leaving(self, status: Facts) -> bool:
         """Whether the others have been told to do without this node."""
@@ -144,7 +144,7 @@ class Repair:
                 raise Fatal(f"--repair: the other nodes belong to cluster {cluster!r}, not to '{self.cluster}'")
             if status[b"leader"] == status[b"answered_by"]:
                 return status
-            self._pause(deadline, "the others have no leader: a majority of the members has to run without this one")
+            self._pause(deadline, "the others have no leader; a majority must be running without this node")
 
     def _member(self, status: Facts) -> Facts | None:
         nodes = status[b"nodes"]
@@ -166,7 +166,7 @@ class Repair:
                     reason = str(error)
                     if reason.startswith(("ERR", "NOAUTH", "NOPERM", "WRONGPASS")):
                         raise Fatal(f"--repair: node {each.name} refuses {words[1].decode()}: {reason}") from None
-            self._pause(deadline, f"the other nodes do not answer ({reason})")
+            self._pause(deadline, f"the other nodes do not respond ({reason})")
 
     def _address(self, node: NodeConfig) -> Address:
         """The announced one, unless nodes reach each other where they listen and only clients come through NAT."""
@@ -196,5 +196,5 @@ def advice(file: FileConfig, node: str | None) -> str:
     """What to do about damaged data."""
     if len(file.nodes) > 1 and node is not None:
         command = f"makoredis --config {file.path} --node {node} --repair"
-        return f"the other replicas have it all: {command} fetches it from them"
-    return "do not start a node on it as it is; restore a backup into an empty directory"
+        return f"the other replicas have the data: {command} fetches it from them"
+    return "do not start a node on this directory; restore a backup into an empty directory"

@@ -107,7 +107,7 @@ class Replay:
             raise self._failure(request, "its arguments cannot be read") from None
 
     def _failure(self, request: Request, reason: str) -> Failed:
-        return Failed(f"{printable(request[0])}, which {self._source_name} has executed, fails here: {reason}")
+        return Failed(f"{printable(request[0])} succeeded on {self._source_name} but failed here: {reason}")
 
 
 def _batches(requests: Iterator[Request]) -> Iterator[list[Request]]:

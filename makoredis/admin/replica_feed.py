@@ -61,10 +61,10 @@ class ReplicaLink:
         """
         answer = self._full_resync()
         if answer[0] != "+FULLRESYNC":
-            raise Failed(f"{self._name} does not take replicas: {' '.join(answer)}")
+            raise Failed(f"{self._name} does not accept replicas: {' '.join(answer)}")
         while not (line := self._line()).startswith("$"):  # empty ones say that it is busy with the file
             if line:
-                raise Failed(f"{self._name} sends no keys: {line}")
+                raise Failed(f"{self._name} did not send its data: {line}")
         size = left = int(line[1:])
         with path.open("wb") as file:
             while left:
@@ -231,8 +231,8 @@ class ReplicaFeed:
                 pass
             else:
                 if answer[0] != "+CONTINUE":
-                    return f"the connection to {self._name} was lost, and it does not have all writes any more"
+                    return f"the connection to {self._name} was lost, and its backlog no longer has the missed writes"
                 self.history = answer[1] if answer[1:] else self.history
                 return ""
             time.sleep(POLL_SECONDS)
-        return f"{self._name} is gone"
+        return f"{self._name} is unreachable"

@@ -46,16 +46,17 @@ class Move:
 
 def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     """The command lines, each added by its name and a line of help."""
-    add("slots", "which slots each shard has, and what is being moved")
-    reshard = add("reshard", "move slots to a shard while everything goes on")
-    reshard.add_argument("first", type=_slot)
-    reshard.add_argument("last", type=_slot)
-    reshard.add_argument("shard", type=int)
-    rebalance = add("rebalance", "give all shards equally many slots")
+    add("slots", "show the slots of each shard and the slot migrations in progress")
+    reshard = add("reshard", "migrate a range of slots to a shard, without downtime")
+    reshard.add_argument("first", type=_slot, help=f"first slot of the range (0 to {SLOT_COUNT - 1})")
+    reshard.add_argument("last", type=_slot, help="last slot of the range, inclusive")
+    reshard.add_argument("shard", type=int, help="the shard that receives the slots")
+    rebalance = add("rebalance", "divide the slots evenly among the shards")
     rebalance.add_argument("--dry-run", action="store_true", help="print the plan and do nothing")
-    rebalance.add_argument("--only", metavar="SHARDS", help="have no slots in shards but these: 1,2,4")
-    add("add-shard", "add a shard without slots; `rebalance` gives it some")
-    add("remove-shard", "move a shard's slots to the others, and remove it").add_argument("shard", type=int)
+    rebalance.add_argument("--only", metavar="SHARDS", help="use only these shards, such as 1,2,4; empty the others")
+    add("add-shard", "add an empty shard; run `rebalance` to give it slots")
+    remove = add("remove-shard", "migrate a shard's slots to the other shards, then remove it")
+    remove.add_argument("shard", type=int, help="the shard to remove, as `makoctl slots` shows it")
 
 
 def _slot(text: str) -> int:
@@ -84,7 +85,7 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
         shards = _chosen(facts, options.only)
         moves = plan(runs(facts), shards)
         words = [("SLOTS", str(move.first), str(move.last), "TO", str(move.target)) for move in moves]
-    shown = "\n".join(map(_line, moves)) or "nothing is to be moved"
+    shown = "\n".join(map(_line, moves)) or "no slots need to move"
     if options.command == "rebalance" and options.dry_run:
         return {"moves": [_fields(move) for move in moves], "text": shown}
     if not options.json:
@@ -124,7 +125,7 @@ def _remove_shard(client: Caller, options: argparse.Namespace) -> Facts:
         return not left
 
     total = slots_left()
-    client.wait_for(slots_left, is_empty, "slots are still on their way")
+    client.wait_for(slots_left, is_empty, "slots are still migrating")
     _wait_for_set(client, lambda known: shard not in (*known["shards"], known["removing"]), "the shard is closing")
     facts: Facts = client.call("MAKO", "SLOTS")
     return {**facts, "shard": shard, "text": f"shard {shard} is removed\n{text(facts)}"}
@@ -146,7 +147,7 @@ def _wait(client: Caller, total: int, *, is_shown: bool) -> Facts:
             print("\r" + bar(total - left, total), end="\n" if not facts["moves"] else "", file=sys.stderr, flush=True)
         return not facts["moves"]
 
-    found: Facts = client.wait_for(lambda: client.call("MAKO", "SLOTS"), is_done, "slots are still on their way")
+    found: Facts = client.wait_for(lambda: client.call("MAKO", "SLOTS"), is_done, "slots are still migrating")
     return found
 
 
@@ -163,7 +164,7 @@ def runs(facts: Facts) -> list[Run]:
 def _check_run(facts: Facts, first: int, last: int, target: int) -> None:
     """Raises: Refused."""
     if first > last:
-        raise Refused(f"slots {first} to {last} are none; the first one comes first")
+        raise Refused(f"the slot range {first} to {last} is empty; give the lower slot first")
     _check_shard(str(target), [shard["id"] for shard in facts["shards"]])
 
 

@@ -40,21 +40,21 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     """
     first = [each.name for each in file.nodes if not each.join and each is not node]
     if node.join or first:
-        raise Fatal(f"--alone: {file.path} has to say `join: true` for all nodes but {node.name}, which begins alone")
+        raise Fatal(f"--alone: in {file.path}, set `join: true` for every node except {node.name}")
     old = _name_of(path, node)
     store = open_store(path, cluster=old, node_id=NodeId(node.id), now_ms=0)
     try:
         ops = _sole_member_ops(store, node)
         if ops and old == file.cluster:
             raise Fatal(
-                f"--alone: {file.path} has to give the cluster another name than '{old}', or a node of the old one "
-                "that turns up after all would be taken for one of this"
+                f"--alone: in {file.path}, set `cluster` to a name other than '{old}', so that a node of the old "
+                "cluster is refused if it comes back"
             )
         store.write_ops(ops, sync=True)
         store.rename_cluster(file.cluster)
     finally:
         store.close()
-    return f"this node goes on alone, as cluster '{file.cluster}', with all that it has of '{old}'"
+    return f"this node continues alone as cluster '{file.cluster}', with its data from '{old}'"
 
 
 def _name_of(path: Path, node: NodeConfig) -> str:
@@ -65,7 +65,7 @@ def _name_of(path: Path, node: NodeConfig) -> str:
     finally:
         directory.close()
     if identity is None:
-        raise Fatal(f"--alone: {path} has no data that could go on")
+        raise Fatal(f"--alone: {path} has no data to continue with")
     if identity.node_id != node.id:
         raise Fatal(f"--alone: {path} belongs to node {identity.node_id}, {node.name} is node {node.id}")
     return identity.cluster
@@ -87,7 +87,7 @@ def _sole_member_ops(store: Store, node: NodeConfig) -> Ops:
     ops: Ops = []
     for shard, (log, present) in groups.items():
         if own not in present.members() or own in present.witnesses:
-            raise Fatal(f"--alone: node {node.name} has no data: it was a witness, or no member")
+            raise Fatal(f"--alone: node {node.name} has no data: it was a witness or not a member")
         if present.members() == alone.members():
             continue
         state = states.get(shard, HardState())

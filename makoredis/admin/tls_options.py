@@ -8,11 +8,11 @@ from makoredis.admin.wire import Refused
 
 def add_options(parser: argparse.ArgumentParser, prefix: str = "") -> None:
     """To a command that talks to a server; a prefix tells those for another server from them."""
-    parser.add_argument(f"--{prefix}tls", action="store_true", help="speak TLS")
-    parser.add_argument(f"--{prefix}cacert", metavar="FILE", help="trusted authorities (the system's, by host name)")
-    parser.add_argument(f"--{prefix}cert", metavar="FILE", help="a certificate of one's own")
-    parser.add_argument(f"--{prefix}key", metavar="FILE", help="its key")
-    parser.add_argument(f"--{prefix}insecure", action="store_true", help="trust anybody")
+    parser.add_argument(f"--{prefix}tls", action="store_true", help="connect with TLS")
+    parser.add_argument(f"--{prefix}cacert", metavar="FILE", help="CA certificates (default: the system's)")
+    parser.add_argument(f"--{prefix}cert", metavar="FILE", help="client certificate")
+    parser.add_argument(f"--{prefix}key", metavar="FILE", help="private key of the client certificate")
+    parser.add_argument(f"--{prefix}insecure", action="store_true", help="do not verify the server's certificate")
 
 
 def tls_of(options: argparse.Namespace, prefix: str = "") -> ssl.SSLContext | None:

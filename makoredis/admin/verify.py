@@ -46,7 +46,7 @@ def verify(wire: Wire, path: Path, *, has_exact_deadlines: bool, allows_other_ke
             count += size - found[db]
             shown_differences.append(f"database {db} has {size - found[db]:,} keys that the source does not have")
     if count:
-        raise Failed("\n  ".join([f"the data is not equal; differences: {count:,}", *shown_differences]))
+        raise Failed("\n  ".join([f"the copy differs from the source; differences: {count:,}", *shown_differences]))
     return found.total()
 
 
@@ -87,11 +87,11 @@ def _difference(entry: Entry, payload: Reply, deadline_ms: Reply, compared: Call
     now_ms = time.time_ns() // 1_000_000
     value, original = (_without_expired_fields(each, now_ms) for each in (restore(payload), entry.value))
     if _content(value) != _content(original):
-        return "another value"
+        return "different value"
     if compared(max(0, deadline_ms)) != compared(entry.deadline_ms):
-        return "another deadline"
+        return "different expiry time"
     ours, theirs = ({field: compared(at) for field, at in field_deadlines(v).items()} for v in (value, original))
-    return "" if ours == theirs else "other deadlines of fields"
+    return "" if ours == theirs else "different expiry times of fields"
 
 
 def _without_expired_fields(value: Value, now_ms: int) -> Value:

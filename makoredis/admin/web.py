@@ -26,6 +26,8 @@ from makoredis.admin.metrics import NodeMetrics
 from makoredis.admin.wire import plain
 from makoredis.base import console
 from makoredis.base.addresses import address_text
+from makoredis.base.ids import ShardId
+from makoredis.cluster.reports import group_name
 from makoredis.server.commands.mako import local_status
 from makoredis.server.info import section
 from makoredis.server.info_cluster import unserved_groups
@@ -58,6 +60,11 @@ Responder = Callable[[str, str, str], Answer]
 """From method, target and accepted formats to the answer."""
 
 
+def _group_names(groups: list[ShardId], server: "Server") -> str:
+    """As `makoctl status` knows them: it shows no shard 0."""
+    return "the cluster" if server.node.shards is None else ", ".join(map(group_name, groups))
+
+
 class Pages:
     """What there is, by path."""
 
@@ -80,9 +87,9 @@ class Pages:
         """
         page = self.by_path.get(target.partition("?")[0])
         if page is None:
-            return _text(404, f"there is: {' '.join(self.by_path)}")
+            return _text(404, f"not found; valid paths: {' '.join(self.by_path)}")
         if method not in ("GET", "HEAD"):
-            return _text(405, "only GET")
+            return _text(405, "only GET and HEAD are allowed")
         return page(accept)
 
     def _metrics(self, accept: str) -> Answer:
@@ -91,7 +98,7 @@ class Pages:
 
     def _ready(self, accept: str) -> Answer:
         if waiting := unserved_groups(self.server):
-            return _text(503, f"no leader can be reached of shard {', '.join(map(str, waiting))}")
+            return _text(503, f"no leader is reachable for {_group_names(waiting, self.server)}")
         return _text(200, "ready")
 
     def _status(self, accept: str) -> Answer:
@@ -161,7 +168,7 @@ class Web:
         except (trio.BrokenResourceError, h11.RemoteProtocolError):
             pass  # the client has hung up, or does not speak HTTP
         except Exception:  # noqa: BLE001 - a fault in what is shown must not end the node
-            console.log("error", f"internal error on the port for HTTP:\n{traceback.format_exc()}")
+            console.log("error", f"internal error on the HTTP port:\n{traceback.format_exc()}")
         finally:
             if scope in self._open:
                 self._open.remove(scope)

@@ -106,9 +106,9 @@ class Wire:
                     raise Refused("the server has closed the connection")
                 replies += self._parser.parse(data)
         except TimeoutError:
-            raise Refused("no answer in time (`makoctl status` says whether there is a leader)") from None
+            raise Refused("timed out (run `makoctl status` to see whether there is a leader)") from None
         except (OSError, ReplyError) as error:
-            raise Refused(f"the connection is lost: {error}") from None
+            raise Refused(f"connection lost: {error}") from None
         return replies
 
 

@@ -130,7 +130,7 @@ def _voters(configuration: Configuration) -> list[NodeId]:
 
 def group_name(shard: ShardId) -> str:
     """How people are told of a group."""
-    return f"shard {shard}" if shard else "the members' group"
+    return f"shard {shard}" if shard else "the metadata group"
 
 
 def _list(nodes: Iterable[NodeId]) -> str:

@@ -43,7 +43,7 @@ def test_a_node_is_ready_as_long_as_it_reaches_the_leaders(tmp_path: Path, shard
         cluster[1].kill()
         cluster[2].kill()
         # First those that others have led; a shard that is led here when its lease ends.
-        refusal = "no leader can be reached of shard 0"
+        refusal = "no leader is reachable for " + ("the cluster" if shards == 1 else "the metadata group")
         wait_for(lambda: _get(ports[3], "/ready")[1].startswith(refusal), "without a majority it is not")
         assert _get(ports[3], "/ready")[0] == 503
         assert _get(ports[3], "/live")[0] == 200

@@ -47,7 +47,7 @@ def test_one_command_starts_and_stops_all_nodes(tmp_path: Path) -> None:
     for node in cluster.nodes:
         for said in ("info: makoredis .*ready on .*", "info: SIGTERM: stopping", "info: stopped"):
             assert re.search(rf"^{node} \| {TIME} {said}$", text, re.MULTILINE), text
-        assert re.search(rf"^{node} \| {TIME} info: ended with status 0$", text, re.MULTILINE)
+        assert re.search(rf"^{node} \| {TIME} info: exited with status 0$", text, re.MULTILINE)
     assert "Traceback" not in text
 
 
@@ -65,7 +65,7 @@ def test_a_stop_while_the_nodes_are_starting_is_no_failure(tmp_path: Path) -> No
     finally:
         launcher.kill()
     text = log.read_text()
-    assert len(re.findall(rf"^n\d \| {TIME} info: ended before it was ready$", text, re.MULTILINE)) == 3, text
+    assert len(re.findall(rf"^n\d \| {TIME} info: exited before it was ready$", text, re.MULTILINE)) == 3, text
     assert "warning" not in text and "Traceback" not in text
 
 

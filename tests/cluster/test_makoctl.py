@@ -50,13 +50,13 @@ def test_a_node_comes_and_another_goes(tmp_path: Path, capsys: pytest.CaptureFix
         for node in (2, 3, 4):
             with cluster[node].client() as client:
                 assert client.config_get("slowlog-max-len") == {"slowlog-max-len": "77"}
-        assert "not done yet" in makoctl("--timeout", "5", "add", "9", "127.0.0.1:1", status=3)
+        assert "still in progress" in makoctl("--timeout", "5", "add", "9", "127.0.0.1:1", status=3)
         for command in ("drain", "undrain", "remove", "transfer"):
             assert "node 10 is not a member of cluster" in makoctl(command, "10", status=1)
         assert main(["--port", str(cluster[2].port), "remove", "10", "--json"]) == 1
         assert json.loads(capsys.readouterr().out)["status"] == 1
         refused = makoctl("each", "CONFIG", "SET", "nosuch", "1", status=1)
-        assert refused.count("Unknown option") == 3 and "node 9: where it listens" in refused
+        assert refused.count("Unknown option") == 3 and "node 9: its client address is unknown" in refused
 
 
 def test_a_script_that_does_not_end_is_ended(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -646,7 +646,7 @@ def test_clients_are_redirected_if_they_are_to_be(tmp_path: Path) -> None:
             with pytest.raises(redis.ResponseError, match="not found"):
                 client.function_delete("l")
         client.close()
-        with pytest.raises(Failed, match="a part of the keys"):
+        with pytest.raises(Failed, match="redirects clients for some keys"):
             export_file(Address("127.0.0.1", cluster[1].port, "default", ""), tmp_path / "all.rdb", pauses=False)
 
 

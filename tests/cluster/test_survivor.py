@@ -42,9 +42,9 @@ def test_a_survivor_goes_on(tmp_path: Path, shards: int) -> None:
 
         file = tmp_path / "new.yml"
         write_file(cluster, file, "test", joining=("n1", "n2"))
-        assert "another name than 'test'" in refusal(file, "n3")
+        assert "a name other than 'test'" in refusal(file, "n3")
         write_file(cluster, file, "new", joining=("n1",))
-        assert "`join: true` for all nodes but n3" in refusal(file, "n3")
+        assert "`join: true` for every node except n3" in refusal(file, "n3")
         settings = write_file(cluster, file, "new", joining=("n1", "n2"))
 
         cluster[3].config = file

@@ -39,7 +39,7 @@ def following(
     with log.open("wb") as output:
         process = subprocess.Popen(words, cwd=ROOT, stdout=output, stderr=output)
     try:
-        wait_for(lambda: "its writes follow" in log.read_text() or process.poll() is not None, "the keys are there")
+        wait_for(lambda: "replicating" in log.read_text() or process.poll() is not None, "the keys are there")
         yield process
     finally:
         process.kill()
@@ -73,7 +73,7 @@ def test_a_running_redis_is_taken_over(makoredis_server: ServerProcess, client: 
                     assert real.execute_command("CLIENT", "KILL", "TYPE", "replica") == 1
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 0, log.read_text()
-        assert re.search(r"\n[\d,]+ writes of 127\.0\.0\.1:\d+ followed; all that it had acknowledged", log.read_text())
+        assert re.search(r"\n[\d,]+ writes of 127\.0\.0\.1:\d+ replicated; every acknowledged write", log.read_text())
         assert re.search(r"; [\d,]+ keys verified", log.read_text())
         time.sleep(0.01)
         assert contents(client.client()) == contents(real)
@@ -185,4 +185,4 @@ def test_a_write_that_is_not_possible_here_ends_it(
         client.set("list", "is none")
         real.rpush("list", 1)
         assert process.wait(60) == 1
-    assert re.search(r"RPUSH, which \S+ has executed, fails here: WRONGTYPE", (tmp_path / "log").read_text())
+    assert re.search(r"RPUSH succeeded on \S+ but failed here: WRONGTYPE", (tmp_path / "log").read_text())

@@ -104,7 +104,7 @@ def test_deadlines_are_exact_after_a_replay(makoredis_server: ServerProcess, cli
     assert deadlines == [-1, far, LATE, LATE, LATE + 1, -2]
     assert client.hpexpiretime("hash", "f", "g") == [LATE, -1]
     assert 0 < client.ttl("relative") <= 100
-    with pytest.raises(Failed, match="cannot be taken over"):
+    with pytest.raises(Failed, match="which is not supported"):
         replay.held.hold_command(0, [b"EXPIREAT", b"k", b"51000000000"])
 
 
@@ -134,7 +134,7 @@ def test_a_source_that_is_gone(makoredis_server: ServerProcess, client: redis.Re
     with real_server(tmp_path) as real, following(real, makoredis_server, log) as process:
         kill(real)
         status, text = stop(process, log)
-    assert status == 1 and "later ones may be missing" in text and "all that it had" not in text
+    assert status == 1 and "later ones may be missing" in text and "every acknowledged write" not in text
 
 
 def test_a_source_with_another_history(makoredis_server: ServerProcess, client: redis.Redis, tmp_path: Path) -> None:
@@ -146,7 +146,7 @@ def test_a_source_with_another_history(makoredis_server: ServerProcess, client: 
         real.client_kill_filter(_type="replica")
         process.send_signal(signal.SIGINT)
         process.send_signal(signal.SIGCONT)
-        assert process.wait(60) == 1 and "does not have all writes any more" in log.read_text()
+        assert process.wait(60) == 1 and "no longer has the missed writes" in log.read_text()
 
 
 def test_groups_and_verification(makoredis_server: ServerProcess, client: redis.Redis, tmp_path: Path) -> None:
@@ -166,9 +166,10 @@ def test_groups_and_verification(makoredis_server: ServerProcess, client: redis.
         client.function_flush()
         status, text = stop(process, log)
     assert status == 1 and "differences: 5" in text, text
-    for line in ("'gone' in database 0: missing", "'changed' in database 0: another value", "name=lib': missing"):
+    for line in ("'gone' in database 0: missing", "'changed' in database 0: different value", "name=lib': missing"):
         assert line in text
-    assert "'timed' in database 0: another deadline" in text and "database 0 has 1 keys that the source" in text
+    assert "'timed' in database 0: different expiry time" in text
+    assert "database 0 has 1 keys that the source" in text
 
 
 def test_valkey_is_followed_once_it_has_loaded(

@@ -243,5 +243,5 @@ def test_a_pause_is_short_and_renewed(
 
     monkeypatch.setattr(rdb_tool, "PAUSE_SECONDS", 0.001)
     before = pauses()
-    with pytest.raises(rdb_tool.Failed, match="went on writing"), rdb_tool._writes_held(address):
+    with pytest.raises(rdb_tool.Failed, match="resumed writes early"), rdb_tool._writes_held(address):
         wait_for(lambda: pauses() > before + 1, "the pause is renewed too late")

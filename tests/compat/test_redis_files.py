@@ -161,7 +161,7 @@ MANIFEST = "appendonlydir/appendonly.aof.manifest"
     ("files", "reason"),
     [
         ({"dump.rdb": VALKEY.read_bytes()[:-20]}, "it ends too early"),
-        ({"appendonly.aof": commands("SET a 1", "GRAPH.QUERY g x")}, "GRAPH.QUERY, which Redis has executed, fails"),
+        ({"appendonly.aof": commands("SET a 1", "GRAPH.QUERY g x")}, "GRAPH.QUERY succeeded on Redis but failed"),
         ({"appendonly.aof": commands("SET a 1")[:-3]}, "ends inside a command"),
         ({"appendonlydir/appendonly.aof.1.incr.aof": b""}, "no appendonly.aof.manifest"),
         ({MANIFEST: b"file gone.aof seq 1 type i\n"}, "No such file"),

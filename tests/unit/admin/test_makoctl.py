@@ -60,7 +60,7 @@ def test_a_node_that_takes_the_connection_and_does_not_answer(
         assert client.call("PING") == "OK"
         client.close()
         server.join()
-    assert "no answer yet; waiting for up to " in capsys.readouterr().err
+    assert "no response yet; waiting for up to " in capsys.readouterr().err
 
 
 def test_a_change_that_was_sent_and_not_answered_may_still_take_place() -> None:
@@ -78,8 +78,8 @@ def test_a_change_that_was_sent_and_not_answered_may_still_take_place() -> None:
         server = threading.Thread(target=serve)
         server.start()
         for words, kind, text in (
-            (("MAKO", "REMOVE", "3"), makoctl.NotYet, "whether the change takes place is not known; it may still, see"),
-            (("MAKO", "STATUS"), makoctl.Failure, "no answer in time"),
+            (("MAKO", "REMOVE", "3"), makoctl.NotYet, "the change may or may not take effect; check with"),
+            (("MAKO", "STATUS"), makoctl.Failure, "timed out"),
         ):
             client = client_of(listener.getsockname()[1], 0.2)
             with pytest.raises(makoctl.Failure, match=text) as caught:

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.admin.makoctl import main
-from makoredis.admin.options import parse
+from makoredis.admin.options import _parser, parse
 
 
 @pytest.mark.parametrize(
@@ -21,8 +21,8 @@ from makoredis.admin.options import parse
         ("add 9 nowhere", "'nowhere' is not host:peer-port"),
         ("add 9 :1", "':1' is not host:peer-port"),
         ("add 9 host:99999", "'host:99999' is not host:peer-port"),
-        ("replace 1 2", "needs ids of nodes that leave and id=host:peer-port"),
-        ("replace 4=h:1", "needs ids of nodes that leave and id=host:peer-port"),
+        ("replace 1 2", "needs at least one ID to remove and one ID=HOST:PEER_PORT"),
+        ("replace 4=h:1", "needs at least one ID to remove and one ID=HOST:PEER_PORT"),
         ("replace 1 1 4=h:1", "node 1 is named twice"),
         ("replace 1 1=h:1", "node 1 is named twice"),
         ("replace 1 4=h:1 4=h:2", "node 4 is named twice"),
@@ -60,9 +60,16 @@ def test_what_is_sent_to_each_node_is_not_looked_at() -> None:
 
 def test_a_host_that_cannot_be(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--host", "a..b", "--timeout", "0", "status"]) == 1
-    assert capsys.readouterr().err == "makoctl: 'a..b' is not the name of a host\n"
+    assert capsys.readouterr().err == "makoctl: 'a..b' is not a valid host name\n"
 
 
 @pytest.mark.parametrize(("words", "seconds"), [("status", 5), ("add 4 h:1", 120), ("status --timeout 60", 60)])
 def test_how_long_is_waited(words: str, seconds: float) -> None:
     assert parse(words.split()).timeout == seconds
+
+
+def test_help_describes_every_command_and_argument() -> None:
+    [commands] = [action for action in _parser()._actions if action.dest == "command"]
+    for name, command in commands.choices.items():
+        assert command.description, name
+        assert [action.dest for action in command._actions if not action.help] == [], name

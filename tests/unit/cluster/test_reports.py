@@ -60,7 +60,7 @@ def test_the_members_group_has_a_name_of_its_own() -> None:
     statuses = {ShardId(0): replace(STATUS, leader=None)}
     assert reports.look(statuses, [], 0.0) == []
     ((level, text),) = reports.look(statuses, [], 10.0)
-    assert level == "warning" and text.startswith("the members' group has no leader for 10 s")
+    assert level == "warning" and text.startswith("the metadata group has no leader for 10 s")
 
 
 def test_who_has_no_vote_does_not_complain() -> None:
