@@ -42,7 +42,7 @@ from makoredis.base.ids import NodeId
 from makoredis.base.tls import BadTls
 from makoredis.cluster.messages import PROTOCOL_VERSION
 from makoredis.cluster.names import wait_for_own_name
-from makoredis.cluster.node import open_node
+from makoredis.cluster.node import Node, open_node
 from makoredis.cluster.own_address import OwnAddress
 from makoredis.cluster.settings import Announced, NodeSettings
 from makoredis.consensus.core import ElectionRule
@@ -63,7 +63,7 @@ from makoredis.version import VERSION, build_kind
 if TYPE_CHECKING:
     from makoredis.admin.web import Web
 
-_VERSIONS = f"makoredis {VERSION} (the nodes' protocol {PROTOCOL_VERSION}, format on disk {FORMAT_VERSION})"
+_VERSIONS = f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION})"
 STDIN = 0
 READ_BYTES = 4096
 
@@ -83,7 +83,7 @@ def main(arguments: list[str] | None = None) -> int:
         options, file = _read(words)
         for name in ("repair", "alone"):
             if getattr(options, name) and options.node is None:
-                raise ConfigError(f"--{name} needs --node NAME, of a file with several nodes")
+                raise ConfigError(f"--{name} needs --node NAME and a configuration file with several nodes")
         if len(file.nodes) > 1 and options.node is None and not options.check_config:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
@@ -119,7 +119,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
     words, lines = split_command_line(words)
     options = _parser().parse_args(words)
     if options.file and options.config:
-        raise ConfigError(f"there are two configuration files: {options.file} and {options.config}")
+        raise ConfigError(f"two configuration files given: {options.file} and {options.config}; use one")
     path = options.config = options.config or options.file
     redis_conf = RedisConf()
     file = FileConfig()
@@ -147,32 +147,36 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="makoredis",
         description="A Redis-compatible, durable, serializable database",
-        epilog="Redis's parameters may follow, as with redis-server: --maxmemory 2gb. "
-        "makoredis import FILE.rdb and makoredis export FILE.rdb move keys from and to Redis's own files; "
-        "makoredis follow HOST:PORT takes over a running Redis; "
-        "makoredis example single|3replica|3shard prints a configuration file.",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="Redis parameters are accepted as with redis-server, for example --maxmemory 2gb.\n\n"
+        "other commands (each has its own --help):\n"
+        "  makoredis import FILE.rdb    load a Redis RDB file into a running server\n"
+        "  makoredis export FILE.rdb    write all keys to an RDB file\n"
+        "  makoredis follow HOST:PORT   copy a running Redis and replicate its writes\n"
+        "  makoredis example NAME       print a configuration: single, 3replica or 3shard",
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="the same as --config")
-    parser.add_argument("--config", metavar="FILE", help="configuration file (see `example` below), or a redis.conf")
-    parser.add_argument("--node", metavar="NAME", help="which node of the file to run")
-    parser.add_argument("--port", type=int, metavar="N", help="port for clients (6380)")
-    parser.add_argument("--bind", metavar="ADDRESS", help="address for clients (127.0.0.1)")
-    parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health and a page (none)")
-    parser.add_argument("--dir", metavar="D", help="where the data is (./makoredis-data)")
+    parser.add_argument("--config", metavar="FILE", help="YAML configuration file, or a redis.conf")
+    parser.add_argument("--node", metavar="NAME", help="the node of the file to run (default: all of them)")
+    parser.add_argument("--port", type=int, metavar="N", help="client port (default: 6380)")
+    parser.add_argument("--bind", metavar="ADDRESS", help="address to listen on for clients (default: 127.0.0.1)")
+    parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health checks and status page")
+    parser.add_argument("--dir", metavar="D", help="data directory (default: ./makoredis-data)")
     parser.add_argument(
         "--durability",
         type=str.lower,
         choices=("sync", "interval", "memory"),
-        help="what an acknowledged write survives",
+        help="when a write reaches the disk: before its reply (sync, the default), within a second (interval), "
+        "or only at SAVE and shutdown (memory)",
     )
     parser.add_argument(
-        "--repair", action="store_true", help="put this node's data aside and fetch it anew from the other replicas"
+        "--repair", action="store_true", help="move this node's data aside and fetch it from the other replicas"
     )
     parser.add_argument(
-        "--alone", action="store_true", help="go on with this node's data: a majority of the others is lost for good"
+        "--alone", action="store_true", help="continue with only this node's data after a majority is permanently lost"
     )
-    parser.add_argument("--stop-with-stdin", action="store_true", help="stop in order when standard input ends")
-    parser.add_argument("--check-config", action="store_true", help="print the configuration as understood, and end")
+    parser.add_argument("--stop-with-stdin", action="store_true", help="shut down when standard input closes")
+    parser.add_argument("--check-config", action="store_true", help="validate and print the configuration, then exit")
     parser.add_argument("--version", action="version", version=f"{_VERSIONS}, {build_kind()}")
     return parser
 
@@ -249,7 +253,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
     Raises: ConfigError for what one node can do and several cannot.
     """
     if file.shards == 1 and file.execution != "speculative":
-        raise ConfigError(f"{file.path}: execution: '{file.execution}' is for several shards; valid is: speculative")
+        raise ConfigError(f"{file.path}: execution: '{file.execution}' needs several shards; use speculative")
     announced = Announced(node.announce_host, node.announce_port, node.announce_tls_port)
     if len(file.nodes) < 2 and not node.join and file.shards == 1:
         return NodeSettings(
@@ -262,14 +266,14 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
             disk_ballast_bytes=file.disk_ballast_bytes,
         )
     if not file.nodes:
-        raise ConfigError(f"{file.path}: shards: {file.shards} takes nodes, if only one: 'nodes: {{n1: {{id: 1}}}}'")
+        raise ConfigError(f"{file.path}: shards: {file.shards} needs `nodes`, for example: 'nodes: {{n1: {{id: 1}}}}'")
     if (durability or file.durability) == "memory":
         place = "--durability" if durability else f"{file.path}: durability"
         raise ConfigError(f"{place}: 'memory' is for a single node; use 'interval' or 'sync'")
     if file.first_shards > file.shards:
         raise ConfigError(f"{file.path}: first_shards: {file.first_shards} is more than shards: {file.shards}")
     if file.redirect == "moved" and not file.shows_cluster:
-        raise ConfigError(f"{file.path}: redirect: 'moved' names other nodes, which takes shows_cluster: true")
+        raise ConfigError(f"{file.path}: redirect: 'moved' needs shows_cluster: true")
     first = [] if node.join else [each for each in file.nodes if not each.join]
     return NodeSettings(
         id=NodeId(node.id),
@@ -318,7 +322,7 @@ def _repair(repair: Repair, config: Config, settings: NodeSettings) -> int:
     _progress(f"the other nodes have removed node {settings.id}")
     aside = repair.put_aside(Path(config.directory))
     if aside is not None:
-        _progress(f"the old data is in {aside} now; remove it when nobody needs it any more")
+        _progress(f"the old data is in {aside} now; delete it when you no longer need it")
     return serve(config, replace(settings, members=(), witnesses=()), repair.add)
 
 
@@ -421,19 +425,13 @@ def serve(
     begin_log(config)
     _raise_open_files(config)
     server, web = _start(config, settings, before_clients)
-    node = server.node
-    keys = sum(database.size for space in node.spaces() for database in space.by_id)
     addresses = ", ".join(_addresses(config, server))
     banner = (
         f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
-        f"{keys:,} keys recovered in {time.monotonic() - started:.2f} s"
+        f"{_recovered(server.node, time.monotonic() - started)}"
     )
     if web is not None:
         banner += f"; watch it on http://{web.address}/"
-    log_bytes = node.keepers.log_bytes()
-    if node.is_replicated and log_bytes:
-        size = f"{log_bytes:,} bytes" if log_bytes < 100_000 else f"{log_bytes / 1e6:.1f} MB"
-        banner += f"; {size} of log wait for a leader to confirm them"
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy's, once it is loaded: other processors are for others
     stay_on(config.table["server_cpulist"])
 
@@ -453,11 +451,22 @@ def serve(
             raise
         # The node stops with one line, not with a trace: what is wrong is outside of the program.
         error = _first(fatal)
-        console.log("error", f"this node ends: {error}")
+        console.log("error", f"this node stops: {error}")
         raise error from None
     server.close()
     console.log("info", "stopped")
     return 0
+
+
+def _recovered(node: Node, seconds: float) -> str:
+    """What the start found. A replica applies its log only once a leader commits it, so it cannot count its keys."""
+    keys = sum(database.size for space in node.spaces() for database in space.by_id)
+    log_bytes = node.keepers.log_bytes()
+    if not node.is_replicated or not log_bytes:
+        return f"{keys:,} keys recovered in {seconds:.2f} s"
+    size = f"{log_bytes:,} bytes" if log_bytes < 100_000 else f"{log_bytes / 1e6:.1f} MB"
+    checkpoint = f"a checkpoint of {keys:,} keys and " if keys else ""
+    return f"{checkpoint}{size} of log recovered in {seconds:.2f} s; the log is applied once there is a leader"
 
 
 def _unexpanded_secrets(config: Config) -> Iterator[str]:
@@ -538,5 +547,5 @@ async def _stop_with_stdin(server: Server) -> None:
     await trio.lowlevel.wait_readable(STDIN)
     while os.read(STDIN, READ_BYTES):
         await trio.lowlevel.wait_readable(STDIN)
-    console.log("info", "standard input has ended: stopping")
+    console.log("info", "standard input closed: stopping")
     server.stop_event.set()

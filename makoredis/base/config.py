@@ -255,7 +255,7 @@ def _converted(name: str, text: str) -> str | int | bool:
     if isinstance(text, Null) or not text:
         if name in _OPTIONAL_TEXTS:
             return ""
-        raise ValueError("is no value in YAML; put it in quotes if it is meant as text")
+        raise ValueError("is null in YAML; put it in quotes if it is meant as text")
     return _host(text) if name.endswith("host") else text
 
 
@@ -314,7 +314,7 @@ def _parameter(path: Path, name: str, value: object) -> str:
         case {"file": str(file), **rest} if not rest:
             source, secret = file, _secret_file(place, file)
         case _:
-            raise ConfigError(f"{place}: is a text (in quotes if it has brackets), {{env: NAME}} or {{file: PATH}}")
+            raise ConfigError(f"{place}: must be text (quoted if it has brackets), {{env: NAME}} or {{file: PATH}}")
     if not secret:  # it would mean that no password is needed
         raise ConfigError(f"{place}: {source} is empty or not set")
     return secret
@@ -343,7 +343,7 @@ def _check_whole(config: FileConfig) -> None:
     first = [node for node in config.nodes if not node.join]
     if first and all(node.witness for node in first):
         names = ", ".join(node.name for node in first)
-        raise ConfigError(f"{config.path}: nodes: {names} are witnesses; one has to keep data")
+        raise ConfigError(f"{config.path}: nodes: {names} are all witnesses; at least one node must store data")
     directories: dict[tuple[str, Path], str] = {}
     for node in config.nodes:
         other = directories.setdefault((node.machine, Path(node.dir)), node.name)
@@ -351,16 +351,16 @@ def _check_whole(config: FileConfig) -> None:
             raise ConfigError(f"{config.path}: nodes.{node.name}.dir: {node.dir} is used by {other} too")
     if 0 < config.disk_ballast_bytes <= WRITE_BUFFERS_BYTES:
         raise ConfigError(
-            f"{config.path}: disk_ballast_bytes: {config.disk_ballast_bytes} is neither 0 (none) nor more than the "
-            f"{WRITE_BUFFERS_BYTES} that opening the store may take"
+            f"{config.path}: disk_ballast_bytes: {config.disk_ballast_bytes} must be 0 (none) or more than "
+            f"{WRITE_BUFFERS_BYTES}, the space that opening the store may need"
         )
     if config.election_ms < 4 * config.heartbeat_ms:
         raise ConfigError(
-            f"{config.path}: election_ms: {config.election_ms} is not at least 4 × heartbeat_ms ({config.heartbeat_ms})"
+            f"{config.path}: election_ms: {config.election_ms} is less than 4 × heartbeat_ms ({config.heartbeat_ms})"
         )
     if config.election_ms < 2 * config.max_clock_offset_ms:
         raise ConfigError(
-            f"{config.path}: election_ms: {config.election_ms} is not at least 2 × max_clock_offset_ms "
+            f"{config.path}: election_ms: {config.election_ms} is less than 2 × max_clock_offset_ms "
             f"({config.max_clock_offset_ms})"
         )
 
@@ -371,14 +371,14 @@ def _check_ports(config: FileConfig) -> None:
     has_tls = config.parameters.get("tls-port", "0") != "0"
     for node in config.nodes:
         if len(config.nodes) > 1 and not (node.port or node.tls_port or has_tls):
-            raise ConfigError(f"{config.path}: nodes.{node.name}.port: 0 takes a tls_port; give one of them")
+            raise ConfigError(f"{config.path}: nodes.{node.name}.port: 0 needs a tls_port; set one of the two")
         if len(config.nodes) > 1 and not node.peer_port:
-            raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: give one, as port is 0")
+            raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: must be set when port is 0")
         if has_peers and node.peer_port > _RANGES["peer_port"][1]:
-            text = f"port + {PEER_PORT_OFFSET} is {node.peer_port}, which is no port; give one"
+            text = f"port + {PEER_PORT_OFFSET} is {node.peer_port}, which is not a valid port; set one"
             raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: {text}")
         if node.port and node.port == node.peer_port:
-            raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: {node.port} is its port for clients")
+            raise ConfigError(f"{config.path}: nodes.{node.name}.peer_port: {node.port} is also its client port")
         ports = [node.port, node.peer_port]
         if node.cluster_client_port and not node.port:
             text = "takes no TLS, and port is 0; use cluster_client_tls_port instead"
@@ -388,7 +388,7 @@ def _check_ports(config: FileConfig) -> None:
         for name in ("tls_port", "http_port", "cluster_client_port", "cluster_client_tls_port"):
             port = getattr(node, name)
             if port and port in ports:
-                raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is its port for something else")
+                raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is used twice on this node")
             ports.append(port)
         for port in ports:
             other = addresses.setdefault((node.machine, port), node.name)

@@ -159,7 +159,7 @@ class Tls:
                 raise BadTls(f"there is no {name}")
         has_authorities = settings.authorities or settings.authorities_directory
         if not has_authorities and (has_peers or settings.asks_clients != "no"):
-            raise BadTls("tls-ca-cert-file or tls-ca-cert-dir has to say whose certificates are trusted")
+            raise BadTls("tls-ca-cert-file or tls-ca-cert-dir must be set to the trusted CA certificates")
         own = (settings.certificate, settings.key, settings.key_password)
         of_client = _context(ssl.PROTOCOL_TLS_SERVER, settings, own)
         modes = {"yes": ssl.CERT_REQUIRED, "optional": ssl.CERT_OPTIONAL, "no": ssl.CERT_NONE}

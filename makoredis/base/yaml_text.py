@@ -53,7 +53,7 @@ class _Loader(yaml.SafeLoader):
         for key, _ in mapping.value:
             if isinstance(key, yaml.ScalarNode):
                 if key.value in seen:
-                    raise yaml.MarkedYAMLError(None, None, f"'{key.value}' stands here a second time", key.start_mark)
+                    raise yaml.MarkedYAMLError(None, None, f"'{key.value}' appears twice", key.start_mark)
                 seen.add(key.value)
         return mapping
 

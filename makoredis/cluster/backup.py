@@ -144,7 +144,7 @@ def open_backup(
     if host.applied_index < index_min or not host.is_consistent():
         raise ClientError("TRYAGAIN this replica has not caught up yet")
     if not store.is_open:
-        raise ClientError("TRYAGAIN the store is being opened anew, because the disk was full")
+        raise ClientError("TRYAGAIN the store is being reopened after the disk was full")
     engine = store.engine
     snapshot = engine.snapshot()
     try:
@@ -278,14 +278,14 @@ class BackupFile:
             if head is None:
                 head = self._decoded_head(kind, body)
         if head is None:
-            raise self._damaged("there is no head")
+            raise self._damaged("the header is missing")
         return head
 
     def _decoded_head(self, kind: int, body: bytes) -> BackupHead:
         try:
             head: BackupHead = _decode_head(body)
         except msgspec.DecodeError as error:
-            raise self._damaged(f"the head cannot be read: {error}") from None
+            raise self._damaged(f"the header cannot be read: {error}") from None
         if kind != _HEAD or head.version not in (FORMAT_VERSION, FORMAT_VERSION_SHARDS):
             raise NotABackup(
                 f"a backup of format {head.version}, made by makoredis {head.software}; "
@@ -298,7 +298,7 @@ class BackupFile:
         file = self._file
         file.seek(0)
         if file.read(len(MAGIC)) != MAGIC:
-            raise NotABackup("this is no backup of makoredis")
+            raise NotABackup("this is not a makoredis backup")
         self._crc = crc32(MAGIC)
         count = 0
         while True:
@@ -306,9 +306,9 @@ class BackupFile:
             kind, body = self._frame()
             if kind == _LAST:
                 if body != _END.pack(count, crc32(_FRAME.pack(_END.size, _LAST), before)):
-                    raise self._damaged("the checksum does not fit")
+                    raise self._damaged("the checksum does not match")
                 if file.read(1):
-                    raise self._damaged("something follows its end")
+                    raise self._damaged("there is data after its end")
                 return
             count += 1
             yield kind, body
@@ -319,7 +319,7 @@ class BackupFile:
             raise self._damaged("it is cut off")
         length, kind = _FRAME.unpack(start)
         if length > FRAME_BYTES_MAX:
-            raise self._damaged(f"a frame says that it has {length:,} bytes")
+            raise self._damaged(f"a frame has an invalid length of {length:,} bytes")
         body = self._file.read(length)
         if len(body) < length:
             raise self._damaged("it is cut off")

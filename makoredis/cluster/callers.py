@@ -221,7 +221,7 @@ class Callers:
 
         def failed(why: str) -> None:
             wrapped.close()
-            self.transport.say(f"a peer is refused: no TLS: {why or CLOSED}")
+            self.transport.say(f"refused a peer: TLS handshake failed: {why or CLOSED}")
 
         self.greetings.begin(wrapped, lambda: self._take(wrapped), failed)
 
@@ -254,12 +254,12 @@ class Callers:
         try:
             self._hear(caller, data)
         except (msgspec.DecodeError, _BadPeer) as error:
-            self.transport.say(f"a peer is refused: {error}")
+            self.transport.say(f"refused a peer: {error}")
             self._hang_up(caller)
             return
         except _BadClock as error:
             if self.clocks.is_worth_a_line(error.node):
-                self.receiver.log("warning", f"a peer is refused: {error}")
+                self.receiver.log("warning", f"refused a peer: {error}")
             self._hang_up(caller)
             return
         caller.held_bytes = caller.parser.held_bytes
@@ -268,13 +268,13 @@ class Callers:
             if caller.held_bytes:
                 self.moving.add(caller.node)
         if caller.parser.broken:
-            self.transport.say("a peer is refused: it does not speak the nodes' protocol")
+            self.transport.say("refused a peer: it does not use the peer protocol; clients must use the client port")
             self._hang_up(caller)
 
     def _greet_caller(self, caller: _Caller) -> None:
         """A connection that was taken without TLS begins with it."""
         if self.tls is None:
-            self.transport.say("a peer is refused: it speaks TLS, this node does not (tls-cluster)")
+            self.transport.say("refused a peer: it uses TLS and this node does not; check tls-cluster")
             self._hang_up(caller)
             return
         del self.by_fd[caller.sock.fileno()]
@@ -299,7 +299,7 @@ class Callers:
                 try:
                     message = decode_peer_message(encoded)
                 except RecursionError:
-                    raise _BadPeer("it sends lists within lists without end") from None
+                    raise _BadPeer("its message is nested too deeply") from None
                 self._handle(caller, message)
         if was_stranger and caller.node is not None:
             caller.parser.authenticated = True
@@ -340,8 +340,8 @@ class Callers:
         own = self.transport.hello
         if hello.version != PROTOCOL_VERSION:
             raise _BadPeer(
-                f"node {hello.node} speaks version {hello.version} of the nodes' protocol, this node "
-                f"{PROTOCOL_VERSION}; all nodes have to run versions of makoredis that speak the same one"
+                f"node {hello.node} uses version {hello.version} of the peer protocol, this node "
+                f"{PROTOCOL_VERSION}; run makoredis versions with the same protocol on all nodes"
             )
         if hello.format < self.format:
             raise _BadPeer(
@@ -351,7 +351,7 @@ class Callers:
         if hello.cluster != own.cluster:
             raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")
         if not compare_digest(hello.secret, own.secret):
-            raise _BadPeer(f"node {hello.node} does not know the secret of this cluster (masterauth)")
+            raise _BadPeer(f"node {hello.node} has a different masterauth; set the same secret on all nodes")
 
     def _check_clock(self, node: NodeId, clock_us: int) -> None:
         refusal = self.clocks.refusal(node, clock_us)

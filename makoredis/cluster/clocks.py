@@ -39,7 +39,7 @@ class PeerClocks:
         self.ahead.add(node)
         return (
             f"the clock of node {node} is {offset_us // 1000} ms ahead of this node's, at most {self.offset_ms_max} "
-            "are allowed (max_clock_offset_ms); set the clocks, it is taken as soon as they fit"
+            "are allowed (max_clock_offset_ms); the node is refused until you synchronize the clocks"
         )
 
     def is_worth_a_line(self, node: NodeId) -> bool:

@@ -136,6 +136,6 @@ class Connectivity:
         target = self._successors.setdefault(shard, Successors()).next(best, now)
         if target is not None:
             lost = ", ".join(map(str, sorted({*self._reports[target].linked} - {self.node, *self._own.linked})))
-            self._log("warning", f"no link with node {lost}: node {target} is asked to lead {group_name(shard)}")
+            self._log("warning", f"no link with node {lost}: asking node {target} to lead {group_name(shard)}")
             with suppress(NotLeader, Busy, ClientError):
                 membership.group.transfer_leadership(target)

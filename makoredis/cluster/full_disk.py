@@ -68,8 +68,8 @@ class SpaceReports:
             return None
         self._said, self._said_at = is_short, now
         if shortage is None:
-            return "info", "there is space on the disk again: writes are taken"
-        return "warning", f"the disk is full: {shortage}; this node takes no writes until there are"
+            return "info", "there is space on the disk again: writes are accepted"
+        return "warning", f"the disk is full: {shortage}; this node refuses writes until you free some space"
 
 
 class FullDisk:
@@ -116,5 +116,5 @@ class FullDisk:
             able = [node for node, peer in peers if peer.is_live and peer.is_caught_up and may_lead(node)]
             node = self._successors.setdefault(shard, Successors()).next(able, now)
             if node is not None:
-                self._log("warning", f"the disk is full: node {node} is asked to lead {group_name(shard)}")
+                self._log("warning", f"the disk is full: asking node {node} to lead {group_name(shard)}")
                 group.transfer_leadership(node)

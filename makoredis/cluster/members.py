@@ -114,7 +114,7 @@ def leaving(current: Configuration, node: NodeId) -> Configuration:
     notes = notes_of(current)
     goal = {*(notes.goal or current.voters)} - {node}
     if not goal - {*current.witnesses}:
-        raise ClientError("ERR nobody would be left to keep the data")
+        raise ClientError("ERR no node would be left to store the data; add a node first")
     return _noted(current, _with(notes, notes.addresses, goal), current.members())
 
 
@@ -125,18 +125,18 @@ def replaced(current: Configuration, old: Collection[NodeId], new: dict[NodeId, 
     """
     notes = notes_of(current)
     if current.is_joint:
-        raise ClientError("TRYAGAIN another change of the members is under way")
+        raise ClientError("TRYAGAIN another membership change is in progress")
     for node in old:
         if node not in current.voters:
             raise ClientError(f"ERR node {node} is not a voter of the cluster")
     for node in new:
         if node in current.voters:
-            raise ClientError(f"ERR node {node} is a voter of the cluster already; REPLACE takes nodes that are not")
+            raise ClientError(f"ERR node {node} is already a voter; REPLACE can only add new nodes")
     goal = ({*current.voters} - {*old}) | {*new}
     if notes.goal and set(notes.goal) != goal:
-        raise ClientError("TRYAGAIN another change of the members is under way")
+        raise ClientError("TRYAGAIN another membership change is in progress")
     if not goal - {*current.witnesses}:
-        raise ClientError("ERR nobody would be left to keep the data")
+        raise ClientError("ERR no node would be left to store the data; add a node first")
     learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
     return _checked(current, current.voters, learners, _with(notes, _with_addresses(notes, new), goal))
 
@@ -150,7 +150,7 @@ def drained(current: Configuration, node: NodeId, *, is_drained: bool) -> Config
     notes = notes_of(current)
     nodes = {*notes.drained, node} if is_drained else {*notes.drained} - {node}
     if is_drained and not {*current.voters} - {*current.witnesses} - nodes:
-        raise ClientError("ERR nobody would be left to lead")
+        raise ClientError("ERR no node would be left to lead; undrain or add a node first")
     return _noted(current, changed(notes, drained=sorted(nodes)))
 
 

@@ -130,7 +130,7 @@ class ShardReplica(LogOwner):
         self.snapshot.local[self.shard] = new
         self.applied_index = metadata.index
         self.log_size.clear()
-        self._log(f"took a snapshot of its leader, up to entry {metadata.index}")
+        self._log(f"installed a snapshot from the leader, up to entry {metadata.index}")
 
     def _log(self, text: str) -> None:
         console.log("info", f"shard {self.shard}: {text}")

@@ -52,7 +52,7 @@ class GroupReports:
             self._votes = False
         elif all(_is_chosen(status) for status in statuses.values()):
             if self._votes is False:
-                reports.append(("info", "this node is a voter of every group now: it counts for a majority"))
+                reports.append(("info", "this node is now a voter in every group and counts toward the majority"))
             self._votes = True
         reports += self._membership(statuses[SOLE_SHARD], now)
         return reports
@@ -64,12 +64,12 @@ class GroupReports:
         if self._is_member:
             self._is_told = True
         elif was_member:
-            yield "info", "this node is no member of the cluster any more: stop it; its directory is of no more use"
+            yield "info", "this node was removed from the cluster; you can stop it and delete its data directory"
         elif members and not self._is_told:
             self._outside_since = now if self._outside_since is None else self._outside_since
             if now - self._outside_since >= LEADERLESS_SECONDS:
                 self._is_told = True
-                yield "warning", f"this node is no member of the cluster, which has {_list(sorted(members))}"
+                yield "warning", f"this node is not a member of the cluster ({_list(sorted(members))}); see makoctl add"
 
     def _leader(
         self, shard: ShardId, status: Status, connected: Collection[NodeId], now: float
@@ -86,11 +86,11 @@ class GroupReports:
             voters = _voters(status.configuration)
             reached = sorted({status.node, *connected} & set(voters))
             text = (
-                f"{group_name(shard)} has no leader for {now - led_at:.0f} s; a majority is needed of its voters "
-                f"{_list(voters)}, this node reaches {_list(reached)}"
+                f"{group_name(shard)} has had no leader for {now - led_at:.0f} s; it needs a majority of nodes "
+                f"{_list(voters)}, and this node reaches {_list(reached)}"
             )
             if len(reached) > len(voters) // 2:
-                text += "; it may have been removed meanwhile: ask `makoctl status` at another node"
+                text += "; this node may have been removed: run `makoctl status` on another node"
             yield "warning", text
 
 

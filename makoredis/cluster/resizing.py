@@ -117,12 +117,12 @@ class Resizer:
         for shard in new.replicated():
             if shard not in shards.replicas:
                 replicas.create(shard, new.founders if self._is_founder(new, shard) else Configuration())
-                self._log(f"shard {shard} is part of the cluster: it has a replica here now")
+                self._log(f"shard {shard} was added: this node now has a replica of it")
         for shard, replica in list(shards.replicas.items()):
             # Above `last` is what this node's file has added to the cluster's shards.
             if new.is_removed(shard) or (shard > new.last and replica.is_blank()):
                 replicas.destroy(shard)
-                self._log(f"shard {shard} is not part of the cluster any more: its replica here is deleted")
+                self._log(f"shard {shard} was removed: this node deleted its replica")
         for tombstone in new.tombstones:
             if tombstone.watermark is not None and tombstone.shard not in self._swept:
                 self._swept.add(tombstone.shard)

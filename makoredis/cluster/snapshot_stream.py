@@ -84,7 +84,7 @@ class StreamReader:
         try:
             header: StreamHeader = _decode_header(body)
         except msgspec.DecodeError as error:
-            raise Damaged(file.name, f"is no snapshot ({error})") from error
+            raise Damaged(file.name, f"is not a snapshot ({error})") from error
         if header.version != STREAM_VERSION:
             raise Damaged(file.name, f"a snapshot of version {header.version}, this makoredis reads {STREAM_VERSION}")
         self.blob = header.blob
@@ -103,7 +103,7 @@ class StreamReader:
             yield row
             count += 1
         if self._file.read() != _END.pack(count, self._crc):
-            raise Damaged(self._file.name, "the snapshot's end does not fit what comes before it")
+            raise Damaged(self._file.name, "the snapshot's trailer does not match its contents")
 
     def _frame(self) -> bytes:
         head = self._file.read(_LENGTH.size)

@@ -26,14 +26,14 @@ def check_members(stored: Configuration, node: NodeId, configured: Collection[No
     members = stored.members()
     if is_alone and members != {node}:
         raise Fatal(
-            f"the data is that of a cluster with the nodes {_list(members)}, the configuration describes a single "
+            f"this directory belongs to a cluster of nodes {_list(members)}, but the configuration describes a single "
             "node; start it with the cluster's file: --config FILE --node NAME"
         )
     # A cluster that has shrunk to one member knows that one's address; a single node never had one.
     if len(configured) > 1 and members == {node} and not notes_of(stored).addresses:
         raise Fatal(
-            f"the data is that of a single node, the configuration has the nodes {_list(configured)} from the "
-            f"beginning, of which the others would be a cluster without this data; say `join: true` for all but node "
+            f"this directory belongs to a single node, but the configuration has the initial members "
+            f"{_list(configured)}, which would form a cluster without this data; set `join: true` for all but node "
             f"{node}, start them with empty directories, and add them with makoctl add"
         )
 
@@ -46,8 +46,8 @@ def moved_address(stored: Configuration, node: NodeId, listens_on: Address | Non
         return None
     here = address_text(*listens_on)
     return (
-        f"the other nodes know this one at {address_text(*at)}, it listens for them on {here}; unless that is the same "
-        f"place, tell them at any other node: makoctl add {node} {here}"
+        f"the other nodes dial this node at {address_text(*at)}, but it listens on {here}; if these are different "
+        f"endpoints, run on any other node: makoctl add {node} {here}"
     )
 
 
@@ -58,12 +58,12 @@ def check_shards(stored: Collection[ShardId], shards: int) -> None:
     """
     if stored and shards == 1:
         raise Fatal(
-            "the data was written with several shards, the configuration says shards: 1; say the number that the "
-            "cluster began with, and remove shards with makoctl remove-shard"
+            "this directory holds several shards, but the configuration says shards: 1; set the number that the "
+            "cluster started with, and remove shards with makoctl remove-shard"
         )
     if not stored and shards > 1:
         raise Fatal(
-            f"the data was written with shards: 1, the configuration says {shards}; say shards: 1, or restore a backup "
+            f"this directory holds 1 shard, but the configuration says {shards}; set shards: 1, or restore a backup "
             "into a new cluster with several"
         )
 

@@ -54,6 +54,7 @@ DIAL_SECONDS = 2.0
 a machine is back which was gone for as long."""
 RETRANSMISSIONS_MAX = 5
 """What TCP has sent again so often, for some six seconds, does not arrive. It would try for a quarter of an hour."""
+NOT_A_MEMBER = "it is not in this node's member list"
 SHORT_SECONDS = 1.0
 """A connection that ends sooner was in vain: the next pause is longer."""
 CLOCK_SECONDS = 5.0
@@ -172,7 +173,8 @@ class Transport:
             if node not in addresses and self.callers.has(node):
                 self.guests.add(node)
             elif addresses.get(node) != self.links[node].address:
-                self._down(self.links.pop(node), "removed")
+                why = "its address has changed" if node in addresses else NOT_A_MEMBER
+                self._down(self.links.pop(node), why, is_failure=False)
         self.guests -= addresses.keys()
         for node, address in addresses.items():
             if node not in self.links:
@@ -185,7 +187,7 @@ class Transport:
             self.hello = hello
             for link in self.links.values():
                 if link.state == "up":
-                    self._down(link, "this node announces another address")
+                    self._down(link, "this node announces a new address", is_failure=False)
 
     def close(self) -> None:
         """Hangs up on everybody."""
@@ -206,7 +208,7 @@ class Transport:
         """A node has hung up: if it is no member, so does this one."""
         if node in self.guests:
             self.guests.discard(node)
-            self._down(self.links.pop(node), "has left")
+            self._down(self.links.pop(node), NOT_A_MEMBER, is_failure=False)
 
     # -- sending
 
@@ -331,7 +333,7 @@ class Transport:
     def _write_lanes(self, link: _Link) -> None:
         lanes = link.lanes
         if lanes.bytes > LANES_BYTES_MAX and lanes.bytes - lanes.longest() > LANES_BYTES_MAX:
-            self._down(link, "it does not keep up")
+            self._down(link, "it reads too slowly")
         else:
             self._write(link)
 
@@ -365,7 +367,7 @@ class Transport:
             if link.out and not link.is_held:
                 self._end_frame(link)
                 if link.queued_bytes > QUEUE_BYTES_MAX and _waiting_bytes(link) > QUEUE_BYTES_MAX:
-                    self._down(link, "it does not keep up")
+                    self._down(link, "it reads too slowly")
                 else:
                     self._write(link)
 
@@ -449,7 +451,7 @@ class Transport:
         for link in list(self.links.values()):
             if link.state == "up" and link.sock is not None and is_cut(link.sock):
                 # The peer's machine is gone, or the way there: nothing will come on what it has dialled either.
-                self._down(link, "it does not answer")
+                self._down(link, "it does not respond")
                 self.callers.hang_up(link.node)
             elif link.state == "dialling" and link.retry_at <= self.now():
                 self._down(link, "no answer")
@@ -484,7 +486,7 @@ class Transport:
             return  # the next tick looks again
         link.lookup = None
         if not host:
-            self.say(f"node {link.node} is not found: {name}: {lookup.failure}")
+            self.say(f"cannot resolve the address of node {link.node}: {name}: {lookup.failure}")
             self._down(link, lookup.failure)
             return
         sock = socket.socket(family_of(host), socket.SOCK_STREAM)
@@ -510,7 +512,7 @@ class Transport:
             if code:
                 self._down(link, errno.errorcode.get(code, str(code)))
             elif calls_itself(sock):
-                self._down(link, "the call reached itself")
+                self._down(link, "the socket connected to itself")
             elif event & WRITABLE:
                 self._greet(link, sock)
             return
@@ -537,8 +539,8 @@ class Transport:
             self._up(link)
 
         def failed(why: str) -> None:
-            consequence = "; it is called without" if self.is_tls_optional else ""
-            self.say(f"no TLS with node {link.node}: {why or CLOSED}{consequence}")
+            consequence = "; retrying without TLS" if self.is_tls_optional else ""
+            self.say(f"TLS handshake failed with node {link.node}: {why or CLOSED}{consequence}")
             self._down(link, why)
             link.is_plain = self.is_tls_optional
 
@@ -565,7 +567,7 @@ class Transport:
         self._write(link)
         self.receiver.peer_connected(link.node)
 
-    def _down(self, link: _Link, reason: str) -> None:
+    def _down(self, link: _Link, reason: str, *, is_failure: bool = True) -> None:
         was_up = link.state == "up"
         was_short = self.now() - link.up_at < SHORT_SECONDS
         if was_up and not was_short:
@@ -584,8 +586,10 @@ class Transport:
         link.lanes = Lanes(self._numbers)
         link.out.clear()
         if was_up:
-            if was_short and reason == CLOSED:
-                self.say(f"connection to node {link.node} ended at once: {reason} (if it runs, its log says why)")
+            if not is_failure:
+                self.receiver.log("info", f"closed the connection to node {link.node}: {reason}")
+            elif was_short and reason == CLOSED:
+                self.say(f"connection to node {link.node} ended at once: {reason} (check that node's log)")
             else:
                 self.receiver.log("warning", f"connection to node {link.node} lost: {reason}")
             self.receiver.peer_lost(link.node)

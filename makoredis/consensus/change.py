@@ -73,11 +73,11 @@ def _append(state: RaftState, configuration: Configuration) -> Index:
 
 def _check_idle(state: RaftState) -> None:
     if state.membership.index > state.log.commit_index or state.configuration.is_joint:
-        raise ChangeRefused("a configuration change is under way")
+        raise ChangeRefused("a configuration change is in progress")
     if not state.has_committed_in_term:
         raise ChangeRefused("the leader has not committed an entry of its term yet")
     if state.transfer_to is not None:
-        raise ChangeRefused("the leadership is being handed over")
+        raise ChangeRefused("a leadership transfer is in progress")
 
 
 def _check_caught_up(state: RaftState, current: Configuration, target: Configuration) -> None:

@@ -85,7 +85,7 @@ def check_target(current: Configuration, target: Configuration) -> None:
     """
     voters, witnesses = set(target.voters), set(target.witnesses)
     if target.outgoing:
-        raise ClientError("ERR a joint configuration cannot be asked for, it is passed through")
+        raise ClientError("ERR a joint configuration cannot be requested directly")
     if not voters - witnesses:
         raise ClientError("ERR a configuration needs a voter that keeps data")
     if not witnesses <= voters:

@@ -154,7 +154,7 @@ class Raft:
         if not state.is_leader:
             raise NotLeader(state.leader)
         if state.transfer_to is not None:
-            raise Busy(f"the leadership is being handed over to node {state.transfer_to}")
+            raise Busy(f"leadership is being transferred to node {state.transfer_to}")
         retention.check_room(state, len(payload))
         if state.is_quiesced:
             quiesce.rouse(state)

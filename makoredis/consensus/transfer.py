@@ -27,9 +27,9 @@ def begin(state: RaftState, node: NodeId) -> None:
     if node == state.node:
         return
     if state.transfer_to is not None:
-        raise Busy(f"the leadership is being handed over to node {state.transfer_to}")
+        raise Busy(f"leadership is being transferred to node {state.transfer_to}")
     if not state.configuration.may_lead(node) or node not in state.peers:
-        raise ClientError(f"ERR node {node} may not lead: it is no voter, or a log witness")
+        raise ClientError(f"ERR node {node} may not lead: it is a witness or not a voter")
     state.transfer_to = node
     state.transfer_since = state.now
     state.active_at = state.now

@@ -201,7 +201,7 @@ class Config:
         try:
             self.load_tls()
         except BadTls as error:
-            server.log("warning", f"TLS stays as it was: {error}")
+            server.log("warning", f"the TLS configuration is unchanged: {error}")
             raise BadValue("Unable to update TLS configuration. Check server logs.") from None
         port = self.table.integer("tls-port")
         if port != server.listeners.places.tls_port:

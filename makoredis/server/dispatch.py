@@ -270,7 +270,7 @@ class Dispatcher:
         """A browser was made to talk to this port: whatever follows comes from somebody else's page."""
         self.server.log(
             "warning",
-            f"possible attack: {session.address} sends HTTP, maybe a cross protocol scripting attempt; hung up",
+            f"possible attack: {session.address} sends HTTP, maybe a cross protocol scripting attempt; closed",
         )
         session.close_after_reply = True
         session.refresh_special()
@@ -360,7 +360,7 @@ class Dispatcher:
         server = self.server
         if session.reads_here and "readonly" in route.row.flags and server.forwarding.is_stale():
             limit_ms = int(server.node.settings.max_staleness_seconds * 1000)
-            stale = ClientError(f"STALE this replica has not heard of its leader for more than {limit_ms} ms")
+            stale = ClientError(f"STALE this replica has not heard from its leader for more than {limit_ms} ms")
             self.answer(session, server.error_reply(stale), None)
             return
         if server.node.settings.redirects and not server.node.host.is_leader and not session.remote_count:

@@ -92,7 +92,7 @@ class Doors:
         def failed(why: str) -> None:
             client.close()
             if why:  # else it only wanted to know whether somebody is here
-                self._say("info", f"no TLS with client {_address_text(client.family, address)}: {why}")
+                self._say("info", f"TLS handshake failed with client {_address_text(client.family, address)}: {why}")
 
         self.greetings.begin(client, lambda: self.admit(client, address), failed)
 

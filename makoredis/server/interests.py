@@ -161,7 +161,7 @@ class Interests:
         wanted = self.server.config.notify_events & ~(events.KEYSPACE | events.KEYEVENT)
         for peer in peers:
             if wanted & ~self._configured.get(peer, 0):
-                self.server.feed.close_notified(f"node {peer} was out of touch and has another notify-keyspace-events")
+                self.server.feed.close_notified(f"node {peer} was away and has a different notify-keyspace-events")
 
     def _find_events(self) -> None:
         wanted = 0

@@ -40,7 +40,7 @@ NOT_READ = Error(b"IOERR error or timeout reading to target instance")
 NO_KEY = Simple(b"NOKEY")
 NO_ANSWER_HERE = Error(b"ERR this server did not answer in time; the keys may be at both servers")
 CHANGED = Error(
-    b"ERR a key was written whenever it had been sent; it is here as it is now, and the target has it as it was"
+    b"ERR a key changed during every attempt to send it; it stays here, and the target has an older value"
 )
 
 Words = tuple[bytes, ...]

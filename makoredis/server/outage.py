@@ -15,7 +15,7 @@ from makoredis.commands.table import CommandRow
 from resp.numbers import parse_double, parse_integer
 from resp.replies import Error
 
-_NOT_EXECUTED: Final = "CLUSTERDOWN no leader answered in time; the command did not take place"
+_NOT_EXECUTED: Final = "CLUSTERDOWN no leader answered in time; the command was not executed"
 NOT_EXECUTED: Final = Error(_NOT_EXECUTED.encode())
 OVERDUE: Final = ClientError(_NOT_EXECUTED)
 UNKNOWN_OUTCOME: Final = Error(b"UNKNOWN no leader answered in time; the command may or may not have taken effect")

@@ -24,8 +24,8 @@ MEASURED_SECONDS = 60.0
 """So long after the last one everything is measured."""
 OTHER_SHARE = 10
 """This part of an entry is left to what else it says."""
-TOO_LARGE = ClientError("ERR this transaction writes more than the log takes at once; nothing of it took place")
-_TAKEN_BACK = ClientError("ERR more was written at once than the log takes; nothing of it took place. Connect anew")
+TOO_LARGE = ClientError("ERR this transaction is too large for one log entry; nothing was written. Split it up")
+_TAKEN_BACK = ClientError("ERR these writes are too large for one log entry; nothing was written. Reconnect")
 
 
 class Oversize:

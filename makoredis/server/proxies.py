@@ -273,7 +273,7 @@ class Proxies:
             self._check_room([route for route, _ in queued])
             for route, _ in queued:
                 if not (route.is_data or is_for_leader(route)):
-                    raise ClientError(f"ERR {route.name.replace('|', ' ')} is for the client's own node")
+                    raise ClientError(f"ERR {route.name.replace('|', ' ')} must run on the client's own node")
             transactions.run(server, session, queued, message.guard_term)
             server.blocking.serve()
         elif message.kind == ForwardKind.SERIES:
@@ -341,7 +341,7 @@ class Proxies:
         replies, session.out[:] = session.out[:], []
         for reply in replies:
             if not proxy.expected:
-                self.server.log("error", f"dropped what no client of {session.address} has asked for: {reply[:64]!r}")
+                self.server.log("error", f"dropped a spurious reply for a client of {session.address}: {reply[:64]!r}")
                 return
             sequence = proxy.expected.popleft()
             if len(reply) <= KEPT_BYTES_MAX:

@@ -22,7 +22,7 @@ _LISTS = (*_GATHERED, "bind", "latency-tracking-info-percentiles", "oom-score-ad
 """Several words, which Redis reads as several arguments."""
 _REFUSED = {
     "cluster-enabled": "conf/3shard.yml describes a cluster of makoredis",
-    "loadmodule": "there are no modules, but for those of Redis 8, which are built in",
+    "loadmodule": "modules cannot be loaded; those of Redis 8 are built in",
     "replicaof": "conf/3replica.yml describes replicas; makoredis follow HOST:PORT takes over a running Redis",
 }
 """Directives that nobody would want to be passed over, with what there is in their place."""

@@ -150,7 +150,7 @@ class Saves:
         try:
             self._writer = os.fork()
         except OSError as error:
-            self._fail(f"no process can be forked: {error.strerror}")
+            self._fail(f"cannot fork: {error.strerror}")
             return
         if not self._writer:
             _write_and_exit(self._server, temporary, server_pid)
@@ -161,7 +161,7 @@ class Saves:
             return
         code = os.waitstatus_to_exitcode(status)
         if code:
-            self._fail(os.strerror(code) if 0 < code < _BROKEN else f"its process has ended with status {code}")
+            self._fail(os.strerror(code) if 0 < code < _BROKEN else f"the child process exited with status {code}")
         else:
             try:
                 self._install()
@@ -223,7 +223,7 @@ def _write_and_exit(server: "Server", path: Path, server_pid: int) -> NoReturn:
 
 
 def _write(server: "Server", path: Path, server_pid: int) -> None:
-    """Raises: OSError, also when the server has gone."""
+    """Raises: OSError, also when the server has exited."""
     config, definitions = server.config.data, server.node.host.space
     hashes = (value for _, _, value, _ in _entries(server) if isinstance(value, Hash))
     with path.open("xb") as file:
@@ -238,7 +238,7 @@ def _write(server: "Server", path: Path, server_pid: int) -> None:
         for entry in _entries(server):
             writer.put(*entry)
             if os.getppid() != server_pid:
-                raise OSError(errno.ESRCH, "the server has gone")
+                raise OSError(errno.ESRCH, "the server has exited")
         writer.finish()
         file.flush()
         os.fsync(file.fileno())

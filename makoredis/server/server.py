@@ -508,7 +508,7 @@ class Server:
 
     def log_failed_together(self, what: str) -> None:
         """Says which defect has requests that came together run one by one: nobody would notice it otherwise."""
-        self.log("error", f"{what}: what was to run together has failed, and runs apart:\n{traceback.format_exc()}")
+        self.log("error", f"{what}: a batch failed; its requests run one by one:\n{traceback.format_exc()}")
 
     def close(self) -> None:
         """Ends all connections, writes what is left, and releases the directory."""

@@ -28,4 +28,4 @@ def witness_refusal(server: "Server", route: Route, argv: list[bytes]) -> Client
         needs_log = is_run_here and route.name.startswith(("FCALL", "FT."))
     if not needs_log:
         return None
-    return ClientError(f"ERR this node is a witness: it has no data for '{route.name.lower()}'; ask another node")
+    return ClientError(f"ERR this node is a witness: it has no data for '{route.name.lower()}'; use another node")

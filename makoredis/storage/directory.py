@@ -94,7 +94,7 @@ class DataDirectory:
                 int(fields["created_ms"]),
             )
         except (ValueError, KeyError, TypeError) as error:
-            raise Damaged(str(file), f"is not an identity ({error!r})") from error
+            raise Damaged(str(file), f"is not a valid identity file ({error!r})") from error
         except OSError as error:
             raise StorageError(f"{file}: {error.strerror}; check the disk") from error
         if identity.format_version > FORMAT_VERSION:
@@ -199,7 +199,7 @@ def _refuse_foreign(path: Path) -> None:
     if not has_identity and not is_empty(path):
         raise DirectoryRefused(
             f"{path}: is not empty and has no {IDENTITY_FILE}, so it is not a makoredis data directory; "
-            "set another one, or restore the file if it was lost; a replica can do without: move the directory away "
+            "set another one, or restore the file if it was lost; on a replica, you can move the directory away "
             "and start with --repair"
         )
 

@@ -156,7 +156,7 @@ class _MappedErrors:
         if isinstance(error, plyvel.Error):
             text = _text(error)
             if os.strerror(errno.ENOSPC) in text or os.strerror(errno.EDQUOT) in text:
-                raise DiskFull(f"{place}: the disk is full ({text}); free some space, then the node goes on") from error
+                raise DiskFull(f"{place}: the disk is full ({text}); free some space to continue") from error
             raise StorageError(f"{place}: {text}; check the disk and the kernel's log, then start again") from error
         if isinstance(error, RuntimeError):
             raise StorageError(f"{place}: {error}; it was closed, probably after an earlier failure") from error

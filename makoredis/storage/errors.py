@@ -3,7 +3,7 @@
 from makoredis.base.errors import StorageError
 
 REPAIR_ADVICE = (
-    "do not start a node on it as it is: restore a backup into an empty directory, or, if there are other replicas, "
+    "do not start a node on this directory: restore a backup into an empty directory, or, if there are other replicas, "
     "start this node with --repair"
 )
 

@@ -95,7 +95,7 @@ def encode_payload(entry: EntryPayload) -> bytes:
     try:
         encoded = wire_encode(entry)
     except EncodeError as error:
-        raise ClientError(f"ERR the log does not take this: {error}") from None
+        raise ClientError(f"ERR cannot write this to the log: {error}") from None
     return encoded if len(encoded) < _COPIED_BYTES_MIN else bytes(memoryview(encoded))
 
 

@@ -122,7 +122,7 @@ def test_announced_ports_reach_nodes_whose_files_lack_them(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("keys", "error"),
     [
-        ("port: 7000, cluster_client_port: 7000", "cluster_client_port: 7000 is its port for something else"),
+        ("port: 7000, cluster_client_port: 7000", "cluster_client_port: 7000 is used twice on this node"),
         ("port: 0, tls_port: 7000, cluster_client_port: 7001", "use cluster_client_tls_port"),
         ("port: 7000, cluster_client_tls_port: 7001", "takes a tls_port"),
     ],

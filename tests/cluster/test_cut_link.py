@@ -61,10 +61,10 @@ def test_it_takes_five_seconds_and_leaders_return(tmp_path: Path, shards: int, i
         print(f"{shards} shards, quiesced {is_quiesced}: all served {seconds:.2f} s after the cut")
         assert seconds < 5
         wait_for(lambda: cluster.leader() is third, "the third node leads")
-        handed_over = [node.output().count("is asked to lead") for node in cluster.nodes]
+        handed_over = [node.output().count("asking node") for node in cluster.nodes]
         while time.monotonic() < cut_at + 20:
             use_all(cluster)
             time.sleep(0.2)
-        assert [node.output().count("is asked to lead") for node in cluster.nodes] == handed_over
+        assert [node.output().count("asking node") for node in cluster.nodes] == handed_over
         cluster.heal()
         cluster.wait_spread().wait_equal()

@@ -134,12 +134,12 @@ def test_transactions_over_several_shards_while_disks_fill_up(tmp_path: Path) ->
             with ThreeKeys(cluster) as writers:
                 writers.wait_for_more(50)
                 fill(tmp_path / "n2" / "fill", leaving=6 << 20)
-                wait_for(lambda: "takes no writes" in cluster[2].output(), "n2 says it")
+                wait_for(lambda: "refuses writes" in cluster[2].output(), "n2 says it")
                 writers.wait_for_more(50)
                 for name in ("n1", "n3"):
                     fill(tmp_path / name / "fill", leaving=6 << 20)
                 for node in cluster.nodes:
-                    wait_for(lambda node=node: "takes no writes" in node.output(), f"{node} says it")  # type: ignore[misc]
+                    wait_for(lambda node=node: "refuses writes" in node.output(), f"{node} says it")  # type: ignore[misc]
                 for node in cluster.nodes:
                     with pytest.raises(redis.ResponseError, match="MISCONF"):
                         node.client().mset({"x": 1, "y": 1, "z": 1})
@@ -204,14 +204,14 @@ def test_all_disks_full_refuse_writes_and_answer_reads(tmp_path: Path, shards: i
             for name in names:
                 fill(tmp_path / name / "fill")
             for node in cluster.nodes:
-                wait_for(lambda node=node: "takes no writes" in node.output(), f"{node} says it")  # type: ignore[misc]
+                wait_for(lambda node=node: "refuses writes" in node.output(), f"{node} says it")  # type: ignore[misc]
             for node in cluster.nodes * 5:
                 client = node.client()
                 for write in _WRITES:
                     with pytest.raises(redis.ResponseError, match="MISCONF"):
                         client.execute_command(*write)
                 assert client.get("key") == b"value" and client.mget("a", "b", "key") == [None, None, b"value"]
-            assert all(node.output().count("asked to lead") <= 6 * (1 + shards) for node in cluster.nodes)
+            assert all(node.output().count("asking node") <= 6 * (1 + shards) for node in cluster.nodes)
             for name in names:
                 (tmp_path / name / "fill").unlink()
             wait_for(lambda: cluster[2].client().set("key", "last"), "writes are taken again")

@@ -85,7 +85,7 @@ def test_a_node_whose_cable_was_pulled_for_long(cluster: NetworkedCluster, netwo
         waiting.connection.send_command("BLPOP", "jobs", 0)
         wait_for(lambda: leader.info("mako")["proxies"] == 1, "its client waits on the leader")
         network.unplug(cut.id)
-        wait_for(lambda: "does not answer" in leader.output(), "the leader gives the connection up")
+        wait_for(lambda: "does not respond" in leader.output(), "the leader gives the connection up")
         client.rpush("jobs", "one")
         assert client.lrange("jobs", 0, -1) == [b"one"]
         time.sleep(7)  # TCP would ask next 13 s behind the last time

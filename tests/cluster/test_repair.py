@@ -160,7 +160,7 @@ def test_a_repair_through_a_symbolic_link_stays_on_its_disk(tmp_path: Path) -> N
         disk = broken.data.rename(tmp_path / "disk")
         broken.data.symlink_to(disk)
         broken.start("--repair")
-        wait_for(lambda: "this node is a voter" in broken.output(), "it is repaired")
+        wait_for(lambda: "this node is now a voter" in broken.output(), "it is repaired")
         assert cluster.wait_equal() == {b"key": b"value"}
         assert broken.data.is_symlink() and len(list(disk.glob("damaged-*/identity.json"))) == 1
 

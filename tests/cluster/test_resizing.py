@@ -195,7 +195,7 @@ def test_repair_and_a_lone_survivor_keep_the_shards(tmp_path: Path) -> None:
         assert ctl(one, "add-shard") == 0 and ctl(one, "remove-shard", 1) == 0
         repaired.kill()
         repaired.start("--repair")
-        wait_for(lambda: "this node is a voter of every group now" in repaired.output(), "it is repaired")
+        wait_for(lambda: "this node is now a voter in every group" in repaired.output(), "it is repaired")
         wait_for_replicas(repaired, {2, 3})
         assert cluster.wait_equal() == KEYS
         for node in cluster.nodes:

@@ -30,10 +30,10 @@ def test_a_damaged_replica_gets_its_data_anew(tmp_path: Path, loses_another: boo
 
         broken.start("--repair")
         wait_for(lambda: is_voter_everywhere(broken, cluster[1]), "it is a voter of every group again")
-        wait_for(lambda: "this node is a voter of every group now" in broken.output(), "it says so")
+        wait_for(lambda: "this node is now a voter in every group" in broken.output(), "it says so")
         assert len(cluster.wait_equal()) == 401
         assert list(tmp_path.glob(f"{broken.name}.damaged-*"))
-        assert "took a snapshot of its leader" in broken.output()
+        assert "installed a snapshot from the leader" in broken.output()
 
         if loses_another:
             cluster[2].kill()  # now every write needs the repaired one

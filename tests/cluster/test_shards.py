@@ -675,7 +675,7 @@ def test_a_node_that_was_away_gets_what_the_logs_have_lost(tmp_path: Path) -> No
         reader = cluster[3].client(single_connection_client=True)
         reader.execute_command("READONLY")
         wait_for(lambda: reader.mget(list(values)) == list(values.values()), "n3 has everything")
-        wait_for(lambda: "took a snapshot of its leader" in cluster[3].output(), "n3 was sent a snapshot")
+        wait_for(lambda: "installed a snapshot from the leader" in cluster[3].output(), "n3 was sent a snapshot")
         assert cluster[3].client().info("mako")["snapshots_installed"] >= 1
         for node in cluster.nodes:
             node.kill()

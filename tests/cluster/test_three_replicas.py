@@ -136,7 +136,7 @@ def test_a_client_of_a_follower_that_asks_for_much_and_does_not_read(cluster: Cl
         received = len(sock.recv(1 << 20))
         assert received, "the connection was closed"
         left -= received
-    assert not any("does not keep up" in node.output() for node in cluster.nodes)
+    assert not any("reads too slowly" in node.output() for node in cluster.nodes)
 
 
 def test_messages_reach_subscribers_of_every_node(cluster: Cluster) -> None:

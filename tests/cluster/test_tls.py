@@ -34,7 +34,7 @@ def test_a_cluster_whose_nodes_speak_tls(authority: Authority, tmp_path: Path) -
         leader = cluster.leader()
         with socket.create_connection(("127.0.0.1", leader.peer_port), 60) as stranger:
             stranger.sendall(b"*1\r\n$4\r\nPING\r\n" * 100)
-            wait_for(lambda: "a peer is refused: no TLS: " in leader.output(), "it is refused")
+            wait_for(lambda: "refused a peer: TLS handshake failed: " in leader.output(), "it is refused")
         leader.kill()
         with cluster.followers(leader)[0].client() as client:
             wait_for(lambda: client.incr("counter"), "the others go on")
@@ -51,12 +51,12 @@ def test_who_does_not_know_the_secret_or_the_authority(authority: Authority, tmp
         log = cluster[1].log_path
 
         start_with(cluster[3], masterauth="open")
-        refusal = "a peer is refused: node 3 does not know the secret of this cluster (masterauth)"
+        refusal = "refused a peer: node 3 has a different masterauth"
         wait_for(lambda: refusal in log.read_text("utf-8"), "node 3 is refused")
         cluster[3].kill()
 
         start_with(cluster[3], **Authority(tmp_path / "others").parameters())
-        refusal = "no TLS with node 3: certificate verify failed"
+        refusal = "TLS handshake failed with node 3: certificate verify failed"
         wait_for(lambda: refusal in log.read_text("utf-8"), "it is refused without a certificate of the authority")
         cluster[3].kill()
 
@@ -83,7 +83,7 @@ def test_nodes_get_a_secret_and_begin_to_speak_tls_while_the_cluster_runs(author
             wait_for(lambda: {each.info("mako")["connected_peers"] for each in cluster.nodes} == {2}, mode)
         assert cluster.wait_equal() == {b"counter": b"4"}
         log = cluster[3].output()
-        assert "a peer is refused: it speaks TLS, this node does not (tls-cluster)" in log
+        assert "refused a peer: it uses TLS and this node does not; check tls-cluster" in log
 
 
 def test_a_secret_of_any_bytes(tmp_path: Path) -> None:
@@ -93,7 +93,7 @@ def test_a_secret_of_any_bytes(tmp_path: Path) -> None:
             with cluster[id].client() as client:
                 client.config_set("masterauth", b"\xff\xfe")
         cluster[3].start()
-        refusal = "does not know the secret"
+        refusal = "has a different masterauth"
         wait_for(lambda: refusal in cluster[3].output(), "the others call with it")
         with cluster[1].client() as client:
             assert client.set("key", "value")
@@ -112,7 +112,7 @@ def test_makoctl_asks_every_node_over_tls(
         assert {f":{port} " in answers[str(number)] for number, port in enumerate(ports, 1)} == {True}
         assert makoctl.main(["-p", str(ports[1]), "--tls", "--insecure", "status"]) == 1
         log = cluster[2].output()
-        assert "no TLS with client 127.0.0.1:" in log, "it may have hung up before the tool has read why"
+        assert "TLS handshake failed with client 127.0.0.1:" in log, "it may have hung up before the tool has read why"
 
 
 def with_tls_ports(cluster: Cluster) -> list[int]:

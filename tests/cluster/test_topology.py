@@ -131,10 +131,10 @@ def test_nodes_dial_the_announced_peer_address(tmp_path: Path) -> None:
         cluster.start()
         cluster[3].start()
         wait_for(lambda: ask(cluster[1], "MAKO", "ADD", "3", f"127.0.0.1:{mapping.port}"), "it is added")
-        wait_for(lambda: "this node is a voter" in cluster[3].output(), "it votes")
+        wait_for(lambda: "this node is now a voter" in cluster[3].output(), "it votes")
         cluster[3].kill()
         cluster.start(cluster[3])
-        assert "the other nodes know this one at" not in cluster[3].output()
+        assert "the other nodes dial this node at" not in cluster[3].output()
 
 
 def test_makoctl_warns_of_an_open_peer_port_until_its_advice_is_followed(

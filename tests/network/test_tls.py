@@ -68,7 +68,7 @@ def test_who_shows_no_certificate_is_not_let_in(new_server: ServerFactory, autho
     with pytest.raises(redis.ConnectionError):
         client_at(port, authority.client_options(None)).ping()
     # The alert leaves within the handshake, before the server can say anything.
-    wait_for(lambda: "no TLS with client 127.0.0.1:" in server.read_output(), "nothing is said")
+    wait_for(lambda: "TLS handshake failed with client 127.0.0.1:" in server.read_output(), "nothing is said")
     server.client().config_set("tls-auth-clients", "optional")
     assert client_at(port, authority.client_options(None)).ping()
 

@@ -22,7 +22,7 @@ BACKUPS_MAX = 4
 """At a time; each keeps the disk from giving up what it shows."""
 
 
-@session_command("MAKO|BACKUP", "Begins, reads or ends a backup of the whole keyspace as of one moment.")
+@session_command("MAKO|BACKUP", "Begins, reads or ends a backup of the whole keyspace at one point in time.")
 def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     word = action.upper()
     if word == b"BEGIN":
@@ -41,7 +41,7 @@ def _begin(server: "Server", session: Session) -> Map:
         raise ClientError("ERR this node is a witness: it has no data to back up")
     close(server, session)
     if len(server.backups) >= BACKUPS_MAX:
-        raise ClientError(f"TRYAGAIN {BACKUPS_MAX} backups are under way")
+        raise ClientError(f"TRYAGAIN {BACKUPS_MAX} backups are in progress")
     if node.shards is not None:
         node.shards.freshness.want(session.seen_ts)
     try:
@@ -74,11 +74,11 @@ def _begin(server: "Server", session: Session) -> Map:
 def _read(server: "Server", session: Session) -> bytes:
     backup: Backup | None = server.backups.get(session.id)
     if backup is None:
-        raise ClientError("ERR no backup is under way on this connection: MAKO BACKUP BEGIN comes first")
+        raise ClientError("ERR no backup is in progress on this connection; send MAKO BACKUP BEGIN first")
     store = server.node.store
     if not store.is_open or backup.engine is not store.engine:
         close(server, session)
-        raise ClientError("ERR the store was opened anew, because the disk was full: begin the backup again")
+        raise ClientError("ERR the store was reopened after the disk was full; start the backup again")
     try:
         return backup.read(READ_BYTES)
     except StorageError as error:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 
-@session_command("MAKO|STATUS", "Returns the members of the cluster, their roles, and how far each one is.")
+@session_command("MAKO|STATUS", "Returns the members of the cluster, their roles and their replication lag.")
 def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise ClientError("ERR syntax error")
@@ -167,8 +167,8 @@ def _check_majority(server: "Server", current: Configuration, node: NodeId) -> N
     if node in current.voters and left and 2 * len(answering) <= len(left):
         missing = ", ".join(str(each) for each in sorted(left - answering))
         raise ClientError(
-            f"ERR without node {node} there would be no majority: {missing} of the {len(left)} voters left "
-            "does not answer; start or remove what is down first"
+            f"ERR without node {node} there would be no majority: of the {len(left)} remaining voters, these are down: "
+            f"{missing}; start or remove them first"
         )
 
 
@@ -193,11 +193,11 @@ def _split_replacement(words: Sequence[bytes]) -> tuple[list[NodeId], dict[NodeI
             id, _, address = word.partition(b"=")
             new[_node_id(id)] = _address(address)
     if not old or not new or new.keys() & set(old):
-        raise ClientError("ERR REPLACE needs ids of nodes that leave and id=host:peer-port of others that come")
+        raise ClientError("ERR REPLACE needs at least one id to remove and one id=host:peer-port to add")
     return old, new
 
 
-@session_command("MAKO|TRANSFER", "Hands the leadership to a node.")
+@session_command("MAKO|TRANSFER", "Transfers leadership to a node.")
 def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) -> Reply:
     _need_cluster(server)
     node = _node_id(id)
@@ -223,7 +223,7 @@ def _led_by(current: Configuration, node: NodeId, pins: dict[int, int]) -> Confi
     if node in notes.drained:
         raise ClientError(f"ERR node {node} cannot lead: it is drained")
     if not current.may_lead(node):
-        raise ClientError(f"ERR node {node} may not lead: it is no voter, or a log witness")
+        raise ClientError(f"ERR node {node} may not lead: it is a witness or not a voter")
     return pinned(current, {**notes.pinned, **pins})
 
 
@@ -231,7 +231,7 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[int]:
     """`SHARD <number> | ALL`. Raises: ClientError."""
     shards = server.node.shards
     if shards is None:
-        raise ClientError("ERR this cluster has one shard: TRANSFER takes the id of a node alone")
+        raise ClientError("ERR this cluster has one shard: use TRANSFER without SHARD")
     if len(words) != 2 or words[0].upper() != b"SHARD":
         raise ClientError("ERR syntax error")
     if words[1].upper() == b"ALL":
@@ -241,7 +241,7 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[int]:
     return [int(words[1])]
 
 
-@session_command("MAKO|SPREAD", "Has the shards led by different nodes again, as far as possible.")
+@session_command("MAKO|SPREAD", "Spreads the shard leaders evenly over the nodes.")
 def mako_spread(server: "Server", session: Session) -> Reply:
     shards = server.node.shards
     if shards is None:
@@ -292,7 +292,7 @@ def _change_shards(
     return _change(server, session, argv, with_target)
 
 
-@session_command("MAKO|DRAIN", "Makes a node hand the leadership away and not lead until it is undrained.")
+@session_command("MAKO|DRAIN", "Moves all leadership off a node until it is undrained.")
 def mako_drain(server: "Server", session: Session, *ids: bytes) -> Reply:
     node = _this_or(server, ids)
     argv = [b"MAKO", b"DRAIN", b"%d" % node]
@@ -306,7 +306,7 @@ def mako_undrain(server: "Server", session: Session, *ids: bytes) -> Reply:
     return _change(server, session, argv, lambda current: drained(current, node, is_drained=False))
 
 
-@session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and answers when it is on the disk.")
+@session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and replies when it is on disk.")
 def mako_snapshot(server: "Server", session: Session) -> Reply:
     server.save(session)
     return NO_REPLY
@@ -317,7 +317,7 @@ def mako_help(server: "Server", session: Session) -> Reply:
     return help_reply(
         "MAKO",
         "STATUS [LOCAL]",
-        "    Return the members, their roles and how far each one is, as the leader (LOCAL: this node) sees it.",
+        "    Return the members, their roles and their replication lag, as the leader (LOCAL: this node) sees it.",
         "ADD <id> <host:peer-port>",
         "    Add a node that was started with `join: true`. It gets the data first and votes once it has caught up.",
         "    For a member: correct its address.",
@@ -326,11 +326,11 @@ def mako_help(server: "Server", session: Session) -> Reply:
         "REPLACE <old-id> [<old-id> ...] <new-id>=<host:peer-port> [<new-id>=<host:peer-port> ...]",
         "    Replace voters by other nodes in one change, once these have caught up.",
         "TRANSFER <id> [SHARD <number>|ALL]",
-        "    Hand the leadership to a node: of the members, or of shards, which it then leads whenever it can.",
+        "    Transfer leadership to a node. With SHARD, the node leads that shard whenever it can.",
         "SPREAD",
-        "    Have the shards led by different nodes again.",
+        "    Spread the shard leaders evenly over the nodes.",
         "DRAIN [<id>]",
-        "    Make a node (default: this one) hand the leadership away, and not lead while others can.",
+        "    Move all leadership off a node (default: this one). It leads only if no other node can.",
         "UNDRAIN [<id>]",
         "    Let a drained node lead again.",
         "ADDSHARD <shard>",
@@ -338,15 +338,15 @@ def mako_help(server: "Server", session: Session) -> Reply:
         "REMOVESHARD <shard>",
         "    Move the slots of a shard to the others, and then remove it.",
         "MOVE SLOTS <first-slot> <last-slot> TO <shard>",
-        "    Have slots moved to a shard, from wherever they are, while everything goes on.",
+        "    Migrate a range of slots to a shard, without downtime.",
         "MOVE STOP",
-        "    Leave all slots where they are now.",
+        "    Stop all slot migrations.",
         "SLOTS",
-        "    Return which slots each shard has, and what is still to be moved.",
+        "    Return the slots of each shard and the slot migrations in progress.",
         "SNAPSHOT",
         "    Write a checkpoint of this node now.",
         "BACKUP BEGIN|READ|END",
-        "    Read a backup of the whole keyspace as of one moment, piece by piece until READ returns an empty string.",
+        "    Read a consistent backup of the whole keyspace in chunks, until READ returns an empty string.",
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
     )
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _SYNTAX = ClientError("ERR syntax error, MAKO MOVE SLOTS <first-slot> <last-slot> TO <shard> or MAKO MOVE STOP")
 
 
-@session_command("MAKO|MOVE", "Has slots moved to a shard while everything goes on, or leaves them where they are.")
+@session_command("MAKO|MOVE", "Starts an online migration of slots to a shard, or stops all slot migrations.")
 def mako_move(server: "Server", session: Session, *words: bytes) -> Reply:
     router = _router(server)
     what = words[0].upper()
@@ -35,7 +35,7 @@ def mako_move(server: "Server", session: Session, *words: bytes) -> Reply:
     elif what == b"SLOTS" and len(words) == 5 and words[3].upper() == b"TO":
         goal = Goal(_slot(words[1]), _slot(words[2]), _shard(router, words[4]))
         if goal.first > goal.last:
-            raise ClientError("ERR the first slot is behind the last one")
+            raise ClientError("ERR the first slot is greater than the last slot")
     else:
         raise _SYNTAX
     _move(router, session, goal)
@@ -50,7 +50,7 @@ def _move(router: "Router", session: Session, goal: Goal) -> None:
     router.requests.coordinate(session, aim(router.slots.shards, goal), finished, again, is_read_only=False)
 
 
-@session_command("MAKO|SLOTS", "Returns which slots each shard has, and what is still to be moved.")
+@session_command("MAKO|SLOTS", "Returns the slots of each shard and the slot migrations in progress.")
 def mako_slots(server: "Server", session: Session) -> Reply:
     _look(_router(server), session)
     return NO_REPLY

@@ -27,7 +27,7 @@ def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
     if session.multi is not None or server.answers_within(session):
         raise ClientError("ERR MIGRATE cannot be part of a transaction")
     if server.migrations >= MIGRATIONS_MAX:
-        raise ClientError(f"TRYAGAIN {MIGRATIONS_MAX} migrations are under way")
+        raise ClientError(f"TRYAGAIN {MIGRATIONS_MAX} migrations are in progress")
     ours, theirs = socket.socketpair()
     bell = Bell()
     migration = Migration(order, theirs, bell.ring)

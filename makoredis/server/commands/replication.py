@@ -95,7 +95,7 @@ def sync(server: "Server", session: Session) -> Reply:
     if session.id in copies.replicas:
         raise ClientError(f"ERR SYNC is not supported for replicas: {_HOW}")
     if copies.under_way >= COPIES_MAX:
-        raise ClientError(f"TRYAGAIN {COPIES_MAX} copies are under way")
+        raise ClientError(f"TRYAGAIN {COPIES_MAX} copies are in progress")
     ours, theirs = socket.socketpair()
     bell = Bell()
     copy = FullCopy(

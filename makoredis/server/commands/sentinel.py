@@ -69,7 +69,7 @@ def sentinel_slaves(server: "Server", session: Session, name: bytes) -> Reply:
     return sentinel_replicas(server, session, name)
 
 
-@session_command("SENTINEL|SENTINELS", "Returns a list of the other nodes, which can be asked as well.")
+@session_command("SENTINEL|SENTINELS", "Returns a list of the other nodes, which also act as Sentinels.")
 def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     return [
@@ -79,7 +79,7 @@ def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply
     ]
 
 
-@session_command("SENTINEL|CKQUORUM", "Checks whether a majority of nodes is there.")
+@session_command("SENTINEL|CKQUORUM", "Checks whether a majority of nodes is reachable.")
 def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     nodes = _nodes(server, session)[1]
@@ -89,7 +89,7 @@ def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
     return Simple(f"OK {there} usable Sentinels. Quorum and failover authorization can be reached")
 
 
-@session_command("SENTINEL|FAILOVER", "Hands the leadership to another node.")
+@session_command("SENTINEL|FAILOVER", "Transfers leadership to another node.")
 def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
     """MAKO TRANSFER to a node that is up and may lead. Of several shards it moves the one that the master leads, or
     all if it leads several, so that it is no master afterwards."""
@@ -124,9 +124,9 @@ def sentinel_help(server: "Server", session: Session) -> Reply:
     return help_reply(
         "SENTINEL",
         "CKQUORUM <master-name>",
-        "    Check whether a majority of nodes is there.",
+        "    Check whether a majority of nodes is reachable.",
         "FAILOVER <master-name>",
-        "    Hand the leadership to another node.",
+        "    Transfer leadership to another node.",
         "GET-MASTER-ADDR-BY-NAME <master-name>",
         "    Return the ip and port number of the master with that name.",
         "MASTER <master-name>",
@@ -138,7 +138,7 @@ def sentinel_help(server: "Server", session: Session) -> Reply:
         "REPLICAS <master-name>",
         "    Show a list of replicas for this master and their state.",
         "SENTINELS <master-name>",
-        "    Show a list of other nodes, which can be asked as well.",
+        "    Show a list of the other nodes, which also act as Sentinels.",
     )
 
 

@@ -300,7 +300,7 @@ class Requests:
             reason = f"no leader was elected in time for shard {', '.join(leaderless)}"
         else:
             reason = "the shards' leaders did not agree in time"
-        return Error(f"CLUSTERDOWN {reason}; the command did not take place".encode())
+        return Error(f"CLUSTERDOWN {reason}; the command was not executed".encode())
 
     def give_up(self, session: Session) -> None:
         """Stops waiting for a session's request, and answers with an error."""

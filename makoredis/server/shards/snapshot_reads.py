@@ -86,7 +86,7 @@ class SnapshotReads:
             return None
         limit_ms = int(self.server.node.settings.max_staleness_seconds * 1000)
         return ClientError(
-            f"STALE this replica lags, or has not heard of a shard's leader, for more than {limit_ms} ms"
+            f"STALE this replica lags, or has not heard from a shard's leader, for more than {limit_ms} ms"
         )
 
     def values(self, names: Iterable[Name]) -> list[tuple[int, bytes, Value, int]]:

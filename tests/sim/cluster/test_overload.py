@@ -192,7 +192,7 @@ def test_jobs_that_wait_for_a_lost_shard_cost_nothing_and_fail_in_time(world: Sp
     assert last_replies(clients) == []
     assert world.info(1, "coordinated_attempts") < 20
     world.run(300)
-    assert ["did not take place" in str(reply) for reply in last_replies(clients)] == [True] * 50
+    assert ["was not executed" in str(reply) for reply in last_replies(clients)] == [True] * 50
     assert world.ask(1, "MGET b c") == [None, None]
 
 

@@ -9,7 +9,7 @@ from tests.sim.cluster.shards_node import Client, ShardsWorld
 from tests.sim.cluster.test_blocking import Waiter, World
 
 LIMIT = 10_000
-TOLD = b"-ERR this transaction writes more than the log takes at once; nothing of it took place\r\n"
+TOLD = b"-ERR this transaction is too large for one log entry; nothing was written. Split it up\r\n"
 
 
 @pytest.fixture

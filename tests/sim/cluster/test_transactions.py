@@ -53,7 +53,7 @@ def test_a_leader_refuses_what_is_for_another_node() -> None:
     commands = requests("SUBSCRIBE x")
     follower.deliver(lambda: follower.server.forwarding.submit(client.session, ForwardKind.TRANSACTION, commands))
     world.run(500)
-    assert replies(client) == b"-ERR SUBSCRIBE is for the client's own node\r\n"
+    assert replies(client) == b"-ERR SUBSCRIBE must run on the client's own node\r\n"
     assert ask(world, leader, "PUBLISH x hi") == b":0\r\n"
 
 

@@ -41,12 +41,12 @@ def test_a_full_disk_and_its_end_are_said_once() -> None:
     first = reports.look("5 bytes are free below d, 9 are needed", 100.0)
     assert first == (
         "warning",
-        "the disk is full: 5 bytes are free below d, 9 are needed; this node takes no writes until there are",
+        "the disk is full: 5 bytes are free below d, 9 are needed; this node refuses writes until you free some space",
     )
     assert reports.look("4 bytes", 100.0 + 2 * REPORT_SECONDS) is None
     assert reports.look(None, 101.0 + 2 * REPORT_SECONDS) == (
         "info",
-        "there is space on the disk again: writes are taken",
+        "there is space on the disk again: writes are accepted",
     )
 
 

@@ -91,10 +91,10 @@ def test_refusals() -> None:
         removed(Configuration(voters=ids(1)), NodeId(1))
     with pytest.raises(ClientError, match="node 7 is not a voter"):
         replaced(THREE, ids(7), at(8))
-    with pytest.raises(ClientError, match="TRYAGAIN another change"):
+    with pytest.raises(ClientError, match="TRYAGAIN another membership change"):
         replaced(added(THREE, at(4)), ids(1), at(5))
     present = THREE
-    with pytest.raises(ClientError, match="nobody would be left to lead"):
+    with pytest.raises(ClientError, match="no node would be left to lead"):
         for node in THREE.voters:
             present = drained(present, node, is_drained=True)
 

@@ -39,7 +39,7 @@ def test_a_group_without_leader_is_reported_once_and_so_is_the_next_leader() -> 
     assert look(reports, 10.0, (2, 3)) == []
     assert look(reports, 11.0, (3,), leader=None) == []
     assert look(reports, 10.0 + LEADERLESS_SECONDS, (4,), leader=None) == [
-        "shard 1 has no leader for 5 s; a majority is needed of its voters 1, 2, 3, this node reaches 1"
+        "shard 1 has had no leader for 5 s; it needs a majority of nodes 1, 2, 3, and this node reaches 1"
     ]
     assert look(reports, 20.0, (4,), leader=None) == []
     assert look(reports, 22.0, (3,), leader=NodeId(3)) == ["shard 1 has a leader again, node 3, after 12 s"]
@@ -50,8 +50,8 @@ def test_who_reaches_a_majority_and_hears_of_no_leader_may_have_been_removed_whi
     reports = GroupReports()
     assert look(reports, 0.0, (2,), leader=None) == []
     assert look(reports, LEADERLESS_SECONDS, (2,), leader=None) == [
-        "shard 1 has no leader for 5 s; a majority is needed of its voters 1, 2, 3, this node reaches 1, 2; "
-        "it may have been removed meanwhile: ask `makoctl status` at another node"
+        "shard 1 has had no leader for 5 s; it needs a majority of nodes 1, 2, 3, and this node reaches 1, 2; "
+        "this node may have been removed: run `makoctl status` on another node"
     ]
 
 
@@ -60,7 +60,7 @@ def test_the_members_group_has_a_name_of_its_own() -> None:
     statuses = {ShardId(0): replace(STATUS, leader=None)}
     assert reports.look(statuses, [], 0.0) == []
     ((level, text),) = reports.look(statuses, [], 10.0)
-    assert level == "warning" and text.startswith("the metadata group has no leader for 10 s")
+    assert level == "warning" and text.startswith("the metadata group has had no leader for 10 s")
 
 
 def test_who_has_no_vote_does_not_complain() -> None:
@@ -75,7 +75,7 @@ def test_a_node_that_gets_its_vote_says_so_when_that_is_chosen() -> None:
     learner = Configuration(voters=VOTERS[1:], learners=VOTERS[:1])
     assert look(reports, 0.0, configuration=learner) == []
     assert look(reports, 1.0, configuration_index=Index(10)) == []
-    assert look(reports, 2.0) == ["this node is a voter of every group now: it counts for a majority"]
+    assert look(reports, 2.0) == ["this node is now a voter in every group and counts toward the majority"]
     assert look(reports, 3.0) == []
 
 
@@ -107,7 +107,7 @@ def test_a_node_that_was_removed_says_so_once() -> None:
     assert look_at(others) == [], "it waits to be added"
     assert len(look_at(Configuration(voters=VOTERS))) == 1, "it is one now, and counts for a majority"
     assert look_at(others) == [
-        "this node is no member of the cluster any more: stop it; its directory is of no more use"
+        "this node was removed from the cluster; you can stop it and delete its data directory"
     ]
     assert look_at(others) == []
 
@@ -121,7 +121,8 @@ def test_a_node_that_starts_outside_of_the_cluster_says_so_after_a_while() -> No
         return [text for _, text in reports.look(statuses, [], now)]
 
     assert look_at(0.0, *VOTERS[1:]) == look_at(LEADERLESS_SECONDS - 0.1, *VOTERS[1:]) == []
-    assert look_at(LEADERLESS_SECONDS, *VOTERS[1:]) == ["this node is no member of the cluster, which has 2, 3"]
+    text = "this node is not a member of the cluster (2, 3); see makoctl add"
+    assert look_at(LEADERLESS_SECONDS, *VOTERS[1:]) == [text]
     assert look_at(LEADERLESS_SECONDS + 1, *VOTERS[1:]) == []
     reports = GroupReports()
     assert look_at(0.0) == look_at(LEADERLESS_SECONDS) == [], "it has never heard of a cluster, and waits to be added"

@@ -19,17 +19,17 @@ def stored(*voters: int, known: bool = True) -> Configuration:
 
 
 def test_member_of_a_cluster_is_not_started_as_a_single_node() -> None:
-    with pytest.raises(Fatal, match="a cluster with the nodes 1, 2, 3, the configuration describes a single node"):
+    with pytest.raises(Fatal, match="a cluster of nodes 1, 2, 3, but the configuration describes a single node"):
         check_members(stored(1, 2, 3), NodeId(1), [NodeId(1)], is_alone=True)
 
 
 def test_one_that_was_removed_neither() -> None:
-    with pytest.raises(Fatal, match="the nodes 2, 3"):
+    with pytest.raises(Fatal, match="of nodes 2, 3"):
         check_members(stored(2, 3), NodeId(1), [NodeId(1)], is_alone=True)
 
 
 def test_single_node_does_not_become_one_of_several_first_members() -> None:
-    with pytest.raises(Fatal, match="say `join: true` for all but node 1"):
+    with pytest.raises(Fatal, match="set `join: true` for all but node 1"):
         check_members(stored(1, known=False), NodeId(1), ALL, is_alone=False)
 
 
@@ -52,7 +52,7 @@ def test_what_fits_starts(configuration: Configuration, first: list[NodeId], is_
 def test_changed_address_is_said() -> None:
     said = moved_address(stored(1, 2, 3), NodeId(2), ("b", 17000))
     assert said is not None
-    assert said.startswith("the other nodes know this one at b:16380, it listens for them on b:17000")
+    assert said.startswith("the other nodes dial this node at b:16380, but it listens on b:17000")
     assert said.endswith("makoctl add 2 b:17000")
 
 

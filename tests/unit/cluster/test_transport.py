@@ -197,8 +197,8 @@ def test_a_peer_of_another_version_is_refused_and_not_spoken_of_each_time_it_cal
     for _ in range(3):
         call(PROTOCOL_VERSION + 1, 2)
     call(PROTOCOL_VERSION - 1, 3)
-    refused = "a peer is refused: node {} speaks version {} of the nodes' protocol, this node {}; "
-    assert [text.partition("all nodes")[0] for text in peers.said] == [
+    refused = "refused a peer: node {} uses version {} of the peer protocol, this node {}; "
+    assert [text.partition("run makoredis versions")[0] for text in peers.said] == [
         refused.format(2, PROTOCOL_VERSION + 1, PROTOCOL_VERSION),
         refused.format(3, PROTOCOL_VERSION - 1, PROTOCOL_VERSION),
     ]
@@ -266,7 +266,13 @@ def test_a_peer_that_confirms_nothing_is_hung_up_on_both_ways(monkeypatch: pytes
         monkeypatch.setattr(transport_module, "is_cut", lambda sock: True)
         transport.tick()
         assert not transport.is_up(NodeId(2)) and not transport.callers.by_fd
-        assert said[1:] == ["connection to node 2 lost: it does not answer", "node 2 has gone"]
+        assert said[1:] == ["connection to node 2 lost: it does not respond", "node 2 has gone"]
+
+
+def test_a_connection_closed_on_purpose_is_not_reported_as_lost() -> None:
+    with connected() as (transport, _, _):
+        transport.set_peers({})
+        assert transport.receiver.said == ["closed the connection to node 2: it is not in this node's member list"]
 
 
 def test_who_is_not_found_does_not_end_the_node() -> None:
@@ -284,7 +290,7 @@ def test_who_is_not_found_does_not_end_the_node() -> None:
         other, _ = listener.accept()
         other.close()
     assert transport.links[NodeId(2)].state == "down"
-    assert peers.said[0].startswith("node 2 is not found: no..name: ")
+    assert peers.said[0].startswith("cannot resolve the address of node 2: no..name: ")
     transport.close()
 
 
@@ -316,14 +322,14 @@ def called(*frames: bytes, callers: int = 1) -> Iterator[tuple[Transport, list[s
 def test_what_comes_with_the_hello_is_heard() -> None:
     more = encode_command([encode_peer_message(WhoLeads()), bytes(20_000)])
     with called(encode_command([HELLO]) + more[:15_000], more[15_000:]) as (_, said):
-        refused = "a peer is refused: Expected `array`, got `int`"
+        refused = "refused a peer: Expected `array`, got `int`"
         assert said[:3] == ["node 2 has called", "node 2: WhoLeads", refused]
 
 
 def test_who_has_not_said_hello_cannot_fill_the_memory() -> None:
     with called(b"*1\r\n$100000\r\n") as (transport, said):
         assert transport.callers.by_fd == {}
-        assert said == ["a peer is refused: it does not speak the nodes' protocol"]
+        assert said == ["refused a peer: it does not use the peer protocol; clients must use the client port"]
 
 
 def test_a_message_of_lists_within_lists_is_refused() -> None:
@@ -332,7 +338,7 @@ def test_a_message_of_lists_within_lists_is_refused() -> None:
     nested = one_more + b"".join(map(msgspec.msgpack.encode, fields)) + b"\x91" * 10_000 + b"\x01"
     with called(encode_command([nested])) as (transport, said):
         assert transport.callers.by_fd == {}
-        assert said == ["a peer is refused: it sends lists within lists without end"]
+        assert said == ["refused a peer: its message is nested too deeply"]
 
 
 def test_callers_that_say_nothing_are_hung_up_on_when_more_come() -> None:

@@ -108,7 +108,7 @@ def test_one_change_at_a_time() -> None:
     bench.partition((1, 4, 5), (2, 3))
     change(bench, 1, configuration(1, 2, 3, 4, learners=(5,)))
     bench.settle()
-    with pytest.raises(ChangeRefused, match="under way"):
+    with pytest.raises(ChangeRefused, match="in progress"):
         change(bench, 1, configuration(1, 2, 3, 4, 5))
     assert bench[1].status().commit_index < bench[1].status().configuration_index
 

@@ -14,7 +14,7 @@ CURRENT = configuration(1, 2, 3, learners=(4,), witnesses=(3,))
 @pytest.mark.parametrize(
     "target, complaint",
     [
-        (configuration(1, 2, outgoing=(3,)), "passed through"),
+        (configuration(1, 2, outgoing=(3,)), "cannot be requested"),
         (configuration(), "keeps data"),
         (configuration(3, witnesses=(3,)), "keeps data"),
         (configuration(1, 2, witnesses=(3,)), "must be a voter"),

@@ -46,7 +46,7 @@ def test_proposals_are_refused_meanwhile_not_lost() -> None:
     bench.lead(1)
     bench.isolate(2)
     transfer(bench, 1, 2)
-    with pytest.raises(Busy, match="handed over to node 2"):
+    with pytest.raises(Busy, match="transferred to node 2"):
         bench.propose(1, b"x")
 
 

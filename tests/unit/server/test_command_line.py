@@ -71,7 +71,7 @@ def test_shards_take_nodes(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -
     file.write_text("shards: 3\n")
     assert main(["--config", str(file), "--check-config"]) == 1
     assert capsys.readouterr().err == (
-        f"makoredis: {file}: shards: 3 takes nodes, if only one: 'nodes: {{n1: {{id: 1}}}}'\n"
+        f"makoredis: {file}: shards: 3 needs `nodes`, for example: 'nodes: {{n1: {{id: 1}}}}'\n"
     )
     file.write_text("shards: 3\nnodes: {n1: {id: 1}}\n")
     assert main(["--config", str(file), "--check-config"]) == 0
@@ -81,7 +81,7 @@ def test_redirections_name_other_nodes(tmp_path: Path, capsys: pytest.CaptureFix
     file = tmp_path / "makoredis.yml"
     file.write_text("nodes: {n1: {port: 1, dir: a}, n2: {port: 2, dir: b}}\nredirect: moved\nshows_cluster: false\n")
     assert main(["--config", str(file), "--check-config"]) == 1
-    assert "takes shows_cluster: true" in capsys.readouterr().err
+    assert "needs shows_cluster: true" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("command", "module"), [("main", "command_line"), ("makoctl", "admin.makoctl")])

@@ -60,12 +60,12 @@ def test_who_writes_too_much_is_told_and_the_node_goes_on(server: Server) -> Non
     assert receive(server, bad, b"\r\n") == b"+OK\r\n"
     send(good, [b"SET", b"k", b"beside"])
     send(bad, *LARGE)
-    told = b"-ERR more was written at once than the log takes; nothing of it took place. Connect anew\r\n"
+    told = b"-ERR these writes are too large for one log entry; nothing was written. Reconnect\r\n"
     assert receive(server, bad, b"").endswith(told) and receive(server, good, b"") == told
     again = connect(server)
     send(again, [b"GET", b"k"], [b"EXISTS", b"large:0"], [b"SET", b"k", b"behind"])
     assert receive(server, again, b"+OK\r\n") == b"$6\r\nbefore\r\n:0\r\n+OK\r\n"
     send(again, *LARGE, [b"PING"])
     assert receive(server, again, b"+PONG\r\n").endswith(
-        b"-ERR this transaction writes more than the log takes at once; nothing of it took place\r\n+PONG\r\n"
+        b"-ERR this transaction is too large for one log entry; nothing was written. Split it up\r\n+PONG\r\n"
     )

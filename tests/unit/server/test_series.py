@@ -430,7 +430,7 @@ def test_a_defect_of_a_series_alone_is_logged(make_server: MakeServer, capfd: py
 
     server.routes.by_name["INCR"].series = fail
     assert Client(server).ask(*[(b"INCR", b"n")] * 4) == b":1\r\n:2\r\n:3\r\n:4\r\n"
-    assert "INCR: what was to run together has failed" in capfd.readouterr().out
+    assert "INCR: a batch failed" in capfd.readouterr().out
 
 
 def test_requests_of_many_clients_make_one_series(make_server: MakeServer) -> None:

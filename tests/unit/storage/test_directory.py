@@ -125,7 +125,7 @@ def test_another_format_version_is_refused(data_path: Path) -> None:
 def test_an_unreadable_identity_is_refused(data_path: Path, content: str) -> None:
     open_as(data_path).close()
     (data_path / "identity.json").write_text(content)
-    with pytest.raises(Damaged, match="is not an identity"):
+    with pytest.raises(Damaged, match="is not a valid identity"):
         open_as(data_path)
 
 
