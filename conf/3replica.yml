@@ -1,37 +1,37 @@
-# Three nodes, one shard: every write is on the disks of two of them before it is acknowledged, and any one of them may
-# be lost.
+# Three nodes, one shard. Every write is on the disks of two nodes before it is acknowledged, so the cluster survives
+# the loss of any one node.
 #
 #   makoredis --config conf/3replica.yml              starts all three on this machine
 #   makoredis --config conf/3replica.yml --node n1    starts just one (production, containers)
 
-# A name that all nodes of one cluster share; nodes and data of another cluster are refused.
+# Name of the cluster, the same on all nodes. Nodes and data directories of another cluster are refused.
 cluster: makoredis
 
 nodes:
   n1:
-    # Number of the node, unique and never used again after the node is gone.
+    # Unique id of the node. Do not reuse the id of a removed node.
     id: 1
-    # Address for clients and peers: of IPv4 or IPv6, or a name.
+    # Address to listen on for clients and peers: IPv4, IPv6 or a host name.
     host: 127.0.0.1
     port: 6380
-    # For clients that speak TLS; 0: nowhere. It takes certificates: see `parameters` below.
+    # Port for TLS clients; 0: none. Needs the certificates under `parameters` below.
     tls_port: 0
     # Where cluster clients are sent, without and with TLS; 0: to the ports above. Needed with several shards.
     cluster_client_port: 0
     cluster_client_tls_port: 0
-    # Where the other nodes connect. Default: port + 10000.
+    # Port for the other nodes. Default: port + 10000.
     peer_port: 16380
-    # Metrics for Prometheus, health, and a page that shows the cluster; 0: none.
+    # Port for Prometheus metrics, health checks and the status page; 0: none.
     http_port: 9380
-    # Where this node's log and checkpoints are. The members of the file count when a directory is empty; from then on
-    # the directory knows who they are, and they change by `MAKO ADD`, `REMOVE` and `REPLACE` alone. A node that comes
-    # later has `join: true`: it begins empty and waits to be added.
+    # Data directory. The node list of this file applies only while the directory is empty; after that, change the
+    # membership with `makoctl add`, `remove` and `replace`. Give a node that you add later `join: true`: it starts
+    # empty and waits to be added.
     dir: ./makoredis-data/n1
     join: false
-    # Votes, but keeps no data: a third machine that only has to break ties. It never leads, and is not for clients.
+    # A witness votes but stores no data, never leads and does not serve clients. Use it as a cheap third machine.
     witness: false
-    # Behind NAT or a container's port mapping: what clients are told, and what the other nodes dial. Empty or 0: what
-    # the node listens on. With `host: 0.0.0.0` the other nodes dial `announce_host`.
+    # Behind NAT or a container's port mapping: the addresses that clients and other nodes should connect to. Empty or
+    # 0: the address the node listens on. With `host: 0.0.0.0`, other nodes dial `announce_host`.
     announce_host: ""
     announce_port: 0
     announce_tls_port: 0
@@ -54,65 +54,65 @@ nodes:
     http_port: 9382
     dir: ./makoredis-data/n3
 
-# Into how many shards the 16384 hash slots are divided. `first_shards`, `execution` and `prefer_spread_leaders` are for
-# several: see 3shard.yml.
+# Number of shards that share the 16384 hash slots. See 3shard.yml for the keys that apply to several shards:
+# `first_shards`, `execution` and `prefer_spread_leaders`.
 shards: 1
 
-# The protocol by which replicas agree. `raft`: only a replica that has everything is elected. `paxos`: anybody is, and
-# fetches what it lacks before it leads. Nodes may be changed from one to the other one by one.
+# Consensus protocol. `raft`: only an up-to-date replica can be elected. `paxos`: any replica can, and it fetches
+# missing entries before it leads. You can switch protocols one node at a time.
 consensus: raft
 
-# `sync`: on the disks of a majority. `interval`: with the operating systems of a majority, on their disks within a
-# second. (`memory` is for single nodes.)
+# When a write is acknowledged. `sync`: once a majority has it on disk. `interval`: once a majority has handed it to the
+# operating system; it reaches their disks within a second. (`memory` is for a single node only.)
 durability: sync
 
-# How a leader makes sure that it still leads before it answers. `lease`: a majority has promised to elect nobody else for
-# a moment, which needs clocks that run about equally fast. `quorum`: it asks a majority once for all that came in since it
-# asked last, which needs no clock and takes one more round trip.
+# How a leader confirms its leadership before it serves a read. `lease`: a majority has promised not to elect another
+# leader for a short time; clocks must run at about the same rate. `quorum`: the leader checks with a majority once per
+# batch of reads; this needs no clock and costs one round trip.
 reads: lease
 
-# What a node does with a command for another leader: `forward` it, or answer with `moved`, which cluster clients follow.
+# How a node handles a command whose leader is another node: `forward` it, or reply `moved` for cluster clients to
+# follow.
 redirect: forward
 
-# Whether clients can see the cluster (ROLE, INFO, CLUSTER). If not, each node looks like a single server, which suits
-# clients that would otherwise look for the other nodes: behind a load balancer, for example.
+# Whether ROLE, INFO and CLUSTER show the other nodes. If false, each node looks like a standalone server, which suits
+# clients behind a load balancer.
 shows_cluster: true
 
-# A leader shows that it is there so often. A follower that hears nothing for election_ms to twice that stands for
-# election. election_ms must be at least 4 × heartbeat_ms and 2 × max_clock_offset_ms.
+# A leader sends a heartbeat every heartbeat_ms. A follower starts an election after one to two times election_ms
+# without one. election_ms must be at least 4 × heartbeat_ms and 2 × max_clock_offset_ms.
 heartbeat_ms: 50
 election_ms: 500
 
-# A node refuses peers whose clock is further ahead than this.
+# A node refuses a peer whose clock is ahead by more than this.
 max_clock_offset_ms: 250
 
-# A group of replicas that nobody has used for so long falls silent: no heartbeats, until it is wanted or a connection
-# between nodes breaks. The first request after that takes a round trip more. 0: never. Takes effect with max_staleness_ms
-# of at least 1000.
+# A replica group that is idle for this long quiesces: it sends no heartbeats until a request arrives or a peer
+# connection breaks. That first request takes one more round trip. 0: never. Needs a max_staleness_ms of at least 1000.
 quiesce_ms: 5000
 
-# A READONLY session gets an error instead of an answer that could be older than this.
+# A READONLY connection gets an error if the replica's data may be older than this.
 max_staleness_ms: 10000
 
-# A checkpoint is written, and the log before it deleted, when so much log has come since the last one. It bounds how
-# much a start has to replay.
+# After this many bytes of log, the node writes a checkpoint and deletes the log before it. This limits the log that a
+# restart must replay.
 checkpoint_log_bytes: 67108864
 
-# How much of the log stays in memory for nodes that were away; one that misses more is sent a snapshot.
+# Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.
 log_keep_bytes: 67108864
 
-# With less free space than this below its directory a node takes no writes, and hands the leadership away.
+# With less free disk space than this, a node refuses writes and transfers its leadership.
 disk_free_bytes_min: 268435456
 
-# Reserved in the directory, and given up when the disk is full: to go on, or to start, takes some space. More
-# than 67108864 (two of the store's write buffers), or 0: none.
+# Space reserved in the data directory and released when the disk is full, so that the node can still run and restart.
+# Must be more than 67108864 (two write buffers of the store), or 0 for none.
 disk_ballast_bytes: 134217728
 
-# Delays everything between nodes; for tests and benchmarks only.
+# Artificial delay of all messages between nodes. For tests and benchmarks only.
 peer_delay_ms: 0
 
-# Anything that CONFIG SET takes, by its Redis name. TLS takes tls-cert-file, tls-key-file and tls-ca-cert-file;
-# `tls-cluster: yes` is for what the nodes say to each other. With `requirepass`, also set `masterauth`, which guards the
-# peer port. Both may come from elsewhere: `{env: NAME}` or `{file: PATH}`.
+# Redis parameters, with the names that CONFIG SET uses. TLS needs tls-cert-file, tls-key-file and tls-ca-cert-file;
+# `tls-cluster: yes` also encrypts traffic between nodes. With `requirepass`, also set `masterauth`, which protects the
+# peer port. To keep a secret out of this file, write `{env: NAME}` or `{file: PATH}`.
 parameters:
   maxmemory: 0

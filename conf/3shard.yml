@@ -1,30 +1,30 @@
-# Three nodes, three shards: each shard has a replica on every node, and a leader on another one. Any node takes any
-# command; one that touches keys of several shards is atomic and serializable like any other.
+# Three nodes, three shards. Every node has a replica of each shard and leads one of them. Any node accepts any command,
+# and commands that span shards are atomic and serializable.
 #
 #   makoredis --config conf/3shard.yml              starts all three on this machine
 #   makoredis --config conf/3shard.yml --node n1    starts just one (production, containers)
 
-# A name that all nodes of one cluster share; nodes and data of another cluster are refused.
+# Name of the cluster, the same on all nodes. Nodes and data directories of another cluster are refused.
 cluster: makoredis
 
 nodes:
   n1:
-    # Number of the node, unique and never used again after the node is gone.
+    # Unique id of the node. Do not reuse the id of a removed node.
     id: 1
-    # Address for clients and peers.
+    # Address to listen on for clients and peers: IPv4, IPv6 or a host name.
     host: 127.0.0.1
     port: 6380
     # Cluster clients are sent here by CLUSTER SLOTS. They ask every node for its keys and add up, so on this port DBSIZE,
     # KEYS and SCAN cover the shards that the node leads; on `port`, all. With TLS: `cluster_client_tls_port`.
     cluster_client_port: 7380
-    # Where the other nodes connect. Default: port + 10000.
+    # Port for the other nodes. Default: port + 10000.
     peer_port: 16380
-    # Metrics for Prometheus, health, and a page that shows the cluster; 0: none.
+    # Port for Prometheus metrics, health checks and the status page; 0: none.
     http_port: 9380
-    # Where this node's logs are. The members of the file count when a directory is empty.
+    # Data directory. The node list of this file applies only while the directory is empty.
     dir: ./makoredis-data-3shard/n1
-    # Used instead while `dir` has no data and this has several shards of this node. It is also the directory of
-    # 3replica.yml, whose data is left alone.
+    # Used instead of `dir` if `dir` is empty and this directory holds this node's sharded data. Data written with
+    # 3replica.yml, which uses the same path, is left alone.
     previous_dir: ./makoredis-data/n1
   n2:
     id: 2
@@ -45,59 +45,59 @@ nodes:
     dir: ./makoredis-data-3shard/n3
     previous_dir: ./makoredis-data/n3
 
-# Into how many shards the 16384 hash slots are divided at the first start. Later: `makoctl add-shard`, `remove-shard`.
+# Number of shards that share the 16384 hash slots. To change it on a running cluster, use `makoctl add-shard` and
+# `makoctl remove-shard`.
 shards: 3
 
-# Among how many of them the slots are divided at first; 0: all. The others are empty until slots are moved to them
-# (`makoctl reshard`).
+# Number of shards that get slots when the cluster is created; 0: all. The others stay empty until you run `makoctl
+# reshard` or `rebalance`. Do not change it afterwards.
 first_shards: 0
 
-# How transactions over several shards commit: `speculative`, ahead of replication, or `synchronous`, two-phase commit with
-# locks that are held until everything is durable. The second is there to be compared with.
+# How cross-shard transactions commit. `speculative`: locks are released before replication. `synchronous`: classic
+# two-phase commit that holds locks until the writes are durable; a baseline for benchmarks.
 execution: speculative
 
-# Whether each shard prefers another node as its leader, so that all nodes have work. Otherwise all prefer the first one.
+# true: spread the shard leaders over the nodes. false: all shards prefer the first node.
 prefer_spread_leaders: true
 
-# The protocol by which replicas agree.
+# Consensus protocol: `raft` or `paxos`.
 consensus: raft
 
-# `sync`: on the disks of a majority. `interval`: with the operating systems of a majority, on their disks within a
-# second. (`memory` is for single nodes.)
+# When a write is acknowledged. `sync`: once a majority has it on disk. `interval`: once a majority has handed it to the
+# operating system; it reaches their disks within a second. (`memory` is for a single node only.)
 durability: sync
 
-# How a leader makes sure that it still leads before it answers a read: by a `lease`, or by asking a `quorum` each time.
+# How a leader confirms its leadership before it serves a read: with a `lease`, or by checking with a `quorum`.
 reads: lease
 
-# What a node does with a command for another leader: `forward` it, or answer with `moved`, which cluster clients follow.
-# On `cluster_client_port` it is always `moved`.
+# How a node handles a command whose leader is another node: `forward` it, or reply `moved` for cluster clients to
+# follow. `cluster_client_port` always replies `moved`.
 redirect: forward
 
-# Whether clients can see the cluster (ROLE, INFO, CLUSTER). If not, each node looks like a single server, which suits
-# clients that would otherwise look for the other nodes: behind a load balancer, for example.
+# Whether ROLE, INFO and CLUSTER show the other nodes. If false, each node looks like a standalone server, which suits
+# clients behind a load balancer.
 shows_cluster: true
 
-# A leader shows that it is there so often. A follower that hears nothing for election_ms to twice that stands for
-# election. election_ms must be at least 4 × heartbeat_ms and 2 × max_clock_offset_ms. Transactions over several shards go by
-# it too: one that is not prepared everywhere within half of it begins anew, and has more time then if all leaders are
-# there. With far nodes it should be ten round trips.
+# A leader sends a heartbeat every heartbeat_ms. A follower starts an election after one to two times election_ms
+# without one. election_ms must be at least 4 × heartbeat_ms and 2 × max_clock_offset_ms. A cross-shard transaction that
+# is not prepared within half of election_ms is retried, with more time if all leaders are reachable. For distant nodes,
+# set election_ms to about ten round trips.
 heartbeat_ms: 50
 election_ms: 500
 
-# How far the clocks of two nodes may differ.
+# A node refuses a peer whose clock is ahead by more than this.
 max_clock_offset_ms: 250
 
-# A group of replicas that nobody has used for so long falls silent: no heartbeats, until it is wanted or a connection
-# between nodes breaks. The first request after that takes a round trip more. 0: never. Takes effect with max_staleness_ms
-# of at least 1000.
+# A replica group that is idle for this long quiesces: it sends no heartbeats until a request arrives or a peer
+# connection breaks. That first request takes one more round trip. 0: never. Needs a max_staleness_ms of at least 1000.
 quiesce_ms: 5000
 
-# A READONLY session gets an error instead of an answer that could be older than this.
+# A READONLY connection gets an error if the replica's data may be older than this.
 max_staleness_ms: 10000
 
-# Delays everything between nodes; for tests and benchmarks only.
+# Artificial delay of all messages between nodes. For tests and benchmarks only.
 peer_delay_ms: 0
 
-# Anything that CONFIG SET takes, by its Redis name.
+# Redis parameters, with the names that CONFIG SET uses.
 parameters:
   maxmemory: 0

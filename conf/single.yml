@@ -1,29 +1,28 @@
-# One node, one shard: what `makoredis` without a file starts, spelled out.
+# One node, one shard. These are the defaults of `makoredis` without a configuration file.
 #
 #   makoredis --config conf/single.yml
 
-# A name that all nodes of one cluster share; data of another cluster is refused.
+# Name of the cluster. A data directory of another cluster is refused.
 cluster: makoredis
 
 nodes:
   n1:
-    # Number of the node, unique and never used again after the node is gone. Default: its position in this list.
+    # Unique id of the node. Default: its position in this list.
     id: 1
-    # Address for clients.
+    # Address to listen on for clients.
     host: 127.0.0.1
     port: 6380
-    # Where the log and the checkpoints are.
+    # Data directory, for the log and the checkpoints.
     dir: ./makoredis-data
 
-# Into how many shards the 16384 hash slots are divided.
+# Number of shards that share the 16384 hash slots.
 shards: 1
 
-# What an acknowledged write has survived: `sync` (on the disk), `interval` (with the operating system; on the disk within
-# a second, like Redis's appendfsync everysec), `memory` (nothing; saved at SAVE and at a clean stop, like Redis without
-# AOF).
+# When a write reaches the disk. `sync`: before its reply. `interval`: within a second, like Redis's appendfsync
+# everysec. `memory`: only at SAVE and at a clean shutdown, like Redis without AOF.
 durability: sync
 
-# Anything that CONFIG SET takes, by its Redis name.
+# Redis parameters, with the names that CONFIG SET uses.
 parameters:
   maxmemory: 0
   timeout: 0

@@ -47,10 +47,9 @@ HEAD = """\
 
 <!-- Written by `make docs` from the command table and the server's routes; changes belong there. -->
 
-{implemented} of Redis's commands and subcommands are implemented; of those up to Redis 7.4, {missing} are not. Names,
-arity, flags and keys are those of Redis (`COMMAND INFO`); *since* is the version of Redis that introduced a command, or
-that of the module that did.
-`DELIFEQ` is Valkey's.
+makoredis implements {implemented} commands and subcommands. Of the commands up to Redis 7.4, {missing} are missing.
+Names, arity, flags and key positions match Redis (`COMMAND INFO`). *Since* is the version of Redis, or of the module,
+that introduced the command. `DELIFEQ` comes from Valkey.
 """
 
 

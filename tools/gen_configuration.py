@@ -17,165 +17,175 @@ from makoredis.server.parameters import ALIASES, PARAMETERS, Parameter
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 
 FILE_KEYS = {
-    "cluster": "Name that all nodes of a cluster share; nodes and data of another one are refused.",
+    "cluster": "Name of the cluster, the same on all nodes. Nodes and data of another cluster are refused.",
     "nodes": "The nodes, by name.",
-    "shards": "Groups that the hash slots are divided into at the first start. Later: `makoctl add-shard`.",
-    "first_shards": "Among how many of them the slots are divided at first (0: all). The others get theirs by command.",
-    "consensus": "Who may be elected: `raft` (who has everything), `paxos` (anybody, who then fetches what it lacks).",
-    "durability": "What an acknowledged write has survived: `sync`, `interval`, or (one node only) `memory`.",
-    "execution": "How several shards commit: `speculative`, before replication; `synchronous`, locking until durable.",
-    "reads": "What an answer rests on: the leader's `lease`, or a round of its `quorum` after the request came.",
-    "redirect": "A command for another leader is passed on (`forward`), or answered with MOVED (`moved`).",
-    "heartbeat_ms": "How often a leader shows that it is there.",
-    "election_ms": "A follower that hears nothing for this long, to twice that, stands for election.",
-    "quiesce_ms": "After so long without use a group of replicas falls silent until it is wanted; 0: never.",
-    "max_staleness_ms": "A READONLY session gets an error instead of an answer that could be older.",
-    "max_clock_offset_ms": "A peer whose clock is further ahead is refused; `election_ms` must be at least twice that.",
-    "prefer_spread_leaders": "Whether several shards prefer a leader each; otherwise all prefer the first node.",
+    "shards": "Number of shards. To change it on a running cluster, use `makoctl add-shard` and `makoctl "
+    "remove-shard`.",
+    "first_shards": "Number of shards that get slots when the cluster is created (0: all). The others start empty.",
+    "consensus": "`raft` elects only an up-to-date replica. `paxos` elects any replica, which then fetches missing "
+    "entries.",
+    "durability": "When a write reaches the disk: `sync` (before its reply), `interval` (within a second) or `memory` "
+    "(at `SAVE` and shutdown; single node only).",
+    "execution": "Cross-shard commit: `speculative` unlocks before replication, `synchronous` once the writes are "
+    "durable.",
+    "reads": "How a leader confirms its leadership for a read: with a `lease`, or with a round trip to a `quorum`.",
+    "redirect": "A command whose leader is another node is forwarded (`forward`) or gets a MOVED reply (`moved`).",
+    "heartbeat_ms": "Interval between a leader's heartbeats.",
+    "election_ms": "A follower starts an election after one to two times this long without a heartbeat.",
+    "quiesce_ms": "A replica group that is idle for this long stops its heartbeats until the next request; 0: never.",
+    "max_staleness_ms": "A READONLY connection gets an error if the replica's data may be older than this.",
+    "max_clock_offset_ms": "A peer whose clock is ahead by more is refused. `election_ms` must be at least twice this.",
+    "prefer_spread_leaders": "Whether shard leaders are spread over the nodes. If false, all shards prefer the first "
+    "node.",
     "shows_cluster": "Whether clients see a cluster, or each node as [a single server](operations.md#clients).",
-    "checkpoint_log_bytes": "A checkpoint begins after so much log; it bounds how much a start has to replay.",
-    "log_keep_bytes": "Log kept in memory for nodes that were away; one that misses more is sent a snapshot.",
+    "checkpoint_log_bytes": "Bytes of log between checkpoints. This limits the log that a restart must replay.",
+    "log_keep_bytes": "Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.",
     "disk_free_bytes_min": "Writes are refused while less than this is free on the disk.",
-    "disk_ballast_bytes": "Reserved in the data directory, given up when the disk is full: over 67108864, or 0 (none).",
-    "peer_delay_ms": "Delays everything between nodes; for tests and benchmarks only.",
+    "disk_ballast_bytes": "Space reserved in the data directory and released when the disk is full: over 67108864, or "
+    "0 (none).",
+    "peer_delay_ms": "Artificial delay of all messages between nodes. For tests and benchmarks only.",
     "parameters": "Redis's parameters, as below.",
 }
 NODE_KEYS = {
-    "id": "Unique number, never used again after the node is gone. Default: the position in the list.",
+    "id": "Unique id; do not reuse the id of a removed node. Default: the position in the list.",
     "host": "Address for clients and peers.",
     "port": "Port for clients.",
-    "tls_port": "Port for clients that speak TLS; 0: what `tls-port` says. With one, `port: 0` is none.",
+    "tls_port": "Port for TLS clients; 0: the value of `tls-port`. With a TLS port, `port: 0` disables the plain port.",
     "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](operations.md#cluster-clients); "
     "0: they use `port`.",
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
-    "http_port": "Port for [metrics, health and a page](operations.md#metrics-and-health) about the cluster; 0: none.",
-    "dir": "Where log and checkpoints are.",
-    "previous_dir": "Used instead of `dir` while that has no data and this has the node's, with the same kind of "
-    "sharding (one shard or several). For a file whose `dir` has changed.",
-    "witness": "Votes, but keeps no data.",
-    "join": "Begins empty, without a vote, and waits until `MAKO ADD` makes it a member. For nodes that come later.",
-    "announce_host": "The address that clients are told, [behind NAT](operations.md#behind-nat). Default: `host`.",
-    "announce_port": "The port that clients are told. Default: `port`.",
-    "announce_tls_port": "The port that TLS clients are told. Default: `tls_port`.",
-    "announce_cluster_client_port": "The port that cluster clients are told. Default: `cluster_client_port`.",
+    "http_port": "Port for [metrics, health checks and the status page](operations.md#metrics-and-health); 0: none.",
+    "dir": "Data directory, for the log and the checkpoints.",
+    "previous_dir": "Used instead of `dir` if `dir` is empty and this directory holds the node's data with the same "
+    "layout (one shard or several). Set it when you change `dir`.",
+    "witness": "The node votes but stores no data.",
+    "join": "The node starts empty and waits for `makoctl add`. Set it for nodes that you add to a running cluster.",
+    "announce_host": "The address announced to clients [behind NAT](operations.md#behind-nat). Default: `host`.",
+    "announce_port": "The port announced to clients. Default: `port`.",
+    "announce_tls_port": "The port announced to TLS clients. Default: `tls_port`.",
+    "announce_cluster_client_port": "The port announced to cluster clients. Default: `cluster_client_port`.",
     "announce_cluster_client_tls_port": "The same with TLS. Default: `cluster_client_tls_port`.",
     "announce_peer_host": "The address that the other nodes dial. Default: `host`, or `announce_host` if that is "
     "`0.0.0.0` or `::`.",
     "announce_peer_port": "The port that the other nodes dial. Default: `peer_port`.",
 }
 
-_ENCODING = "Where `OBJECT ENCODING` changes its answer; memory is laid out the same way on both sides."
-_SERIES = "What a new time series has without"
+_ENCODING = "Threshold at which `OBJECT ENCODING` reports another encoding. The memory layout does not change."
+_SERIES = "Default of a new time series for"
 MEANINGS = {
     "acl-pubsub-default": "Which channels a new user may use.",
     "aclfile": "File of users, read at start, and by `ACL LOAD` and `ACL SAVE`.",
-    "acllog-max-len": "Entries that `ACL LOG` keeps.",
+    "acllog-max-len": "Maximum number of entries in `ACL LOG`.",
     "aof-load-truncated": "Whether the first start accepts an append-only file whose last command is cut off.",
     "appenddirname": "Where the first start looks for Redis's append-only files. They are never written.",
-    "appendfilename": "Their name.",
-    "appendfsync": "`always` makes the durability `sync`; another value returns to the configured one. One node only.",
+    "appendfilename": "Base name of Redis's append-only files.",
+    "appendfsync": "`always` sets the durability to `sync`; any other value restores the configured one. Single node "
+    "only.",
     "appendonly": "Whether the first start prefers the append-only file to the dump. The log cannot be switched later.",
-    "bf-error-rate": "How often a Bloom filter errs that was not created by `BF.RESERVE`.",
-    "bf-expansion-factor": "How many times larger its next sub-filter is when it is full; 0 = it does not grow.",
-    "bf-initial-size": "For how many items it is made.",
-    "bind": "Addresses to listen on. Can change at run time; the file says it as the node's `host`.",
-    "busy-reply-threshold": "Milliseconds after which a script lets other clients be served, with `-BUSY`; 0 = never.",
+    "bf-error-rate": "False positive rate of a Bloom filter that was not created by `BF.RESERVE`.",
+    "bf-expansion-factor": "Growth factor of such a Bloom filter when it is full; 0 = it does not grow.",
+    "bf-initial-size": "Initial capacity of such a Bloom filter.",
+    "bind": "Addresses to listen on. In a YAML file, set the node's `host` instead.",
+    "busy-reply-threshold": "Milliseconds that a script may run before other clients get `-BUSY`; 0 = never.",
     "cf-bucket-size": "Items in each bucket of a cuckoo filter that was not created by `CF.RESERVE`.",
-    "cf-expansion-factor": "How many times larger its next sub-filter is when it is full; 0 = it does not grow.",
-    "cf-initial-size": "For how many items it is made.",
-    "cf-max-expansions": "With so many sub-filters a cuckoo filter takes no more items.",
-    "cf-max-iterations": "How many items are moved to make room for one, before a cuckoo filter grows.",
-    "client-output-buffer-limit": "A client that does not read its replies is closed beyond this.",
+    "cf-expansion-factor": "Growth factor of such a cuckoo filter when it is full; 0 = it does not grow.",
+    "cf-initial-size": "Initial capacity of such a cuckoo filter.",
+    "cf-max-expansions": "Maximum number of sub-filters of a cuckoo filter.",
+    "cf-max-iterations": "Maximum number of items that an insert relocates before a cuckoo filter grows.",
+    "client-output-buffer-limit": "A client whose unread replies exceed this limit is disconnected.",
     "client-query-buffer-limit": "Closes a client whose unfinished request, or backlog while blocked, is larger.",
-    "cluster-announce-ip": "The address that clients are told of this node, in place of its `announce_host`.",
-    "cluster-announce-port": "Likewise for `announce_port`; 0 = not set.",
-    "cluster-announce-tls-port": "Likewise for `announce_tls_port`.",
-    "daemonize": "The server goes on in the background once it is ready. Not where systemd has started it.",
-    "databases": "How many databases `SELECT` knows.",
+    "cluster-announce-ip": "The address announced to clients. Overrides `announce_host`.",
+    "cluster-announce-port": "Overrides `announce_port`; 0 = not set.",
+    "cluster-announce-tls-port": "Overrides `announce_tls_port`; 0 = not set.",
+    "daemonize": "Whether the server moves to the background once it is ready. Ignored under systemd.",
+    "databases": "Number of databases for `SELECT`.",
     "dbfilename": "The RDB file that a server with a redis.conf loads at its first start, and writes when it saves.",
     "dir": "The data directory, a node's `dir` in the file; in a redis.conf, the directory of Redis's files. Fixed.",
-    "durability": "makoredis's own: `sync`, `interval` or `memory`; a key of the file's, as above.",
-    "enable-debug-command": "Who may use `DEBUG`.",
-    "enable-module-command": "Who may use `MODULE` (there are no modules to load).",
+    "durability": "makoredis only: `sync`, `interval` or `memory`. In a YAML file, set the top-level key.",
+    "enable-debug-command": "Which connections may use `DEBUG`.",
+    "enable-module-command": "Which connections may use `MODULE` (modules cannot be loaded).",
     "enable-protected-configs": "Whether protected parameters can be set at run time.",
     "hash-max-listpack-entries": _ENCODING,
     "hash-max-listpack-value": _ENCODING,
     "hll-sparse-max-bytes": "Size at which a HyperLogLog becomes dense.",
-    "http-port": "makoredis's own: port for metrics, health and a page; 0 = none. A key of the node's, as above.",
-    "latency-monitor-threshold": "What `LATENCY` records, in milliseconds; 0 = nothing.",
+    "http-port": "makoredis only: port for metrics, health checks and the status page; 0 = none. In a YAML file, set "
+    "the node's `http_port`.",
+    "latency-monitor-threshold": "`LATENCY` records events of at least this many milliseconds; 0 = off.",
     "list-max-listpack-size": _ENCODING,
-    "logfile": "Where lines go instead of standard output. It may be moved away at any time.",
-    "loglevel": "With `warning` only warnings and errors are said; the others are alike.",
-    "masterauth": "What nodes say to each other; who does not know it is refused. Not secret without `tls-cluster`.",
-    "maxclients": "Connections beyond this are refused.",
-    "maxmemory": "Beyond this keys are evicted, or writes that need memory refused with `-OOM`; 0 = no limit.",
-    "maxmemory-eviction-tenacity": "How long evicting may take at once: 10 is 0.5 ms per command, 100 is no limit.",
-    "maxmemory-policy": "Which keys are evicted. LFU also makes OBJECT FREQ count.",
-    "maxmemory-samples": "Keys that are looked at for each that is evicted.",
+    "logfile": "Log file to use instead of standard output. It can be rotated at any time.",
+    "loglevel": "`warning` logs only warnings and errors. The other levels are equivalent.",
+    "masterauth": "Shared secret of the nodes. A peer without it is refused. It is sent in clear text without "
+    "`tls-cluster`.",
+    "maxclients": "Maximum number of client connections.",
+    "maxmemory": "Memory limit. Above it, keys are evicted or writes that need memory get `-OOM`; 0 = no limit.",
+    "maxmemory-eviction-tenacity": "Time limit of one round of eviction: 10 is 0.5 ms per command, 100 is no limit.",
+    "maxmemory-policy": "Which keys are evicted. The LFU policies also enable `OBJECT FREQ`.",
+    "maxmemory-samples": "Number of keys sampled for each eviction.",
     "min-replicas-to-write": "With fewer live replicas a leader refuses writes; 0 = never.",
-    "notify-keyspace-events": "Which keyspace notifications the clients of this node hear, whichever node executes.",
-    "pidfile": "File that says which process this is, as long as it runs.",
-    "port": "Port for clients. Can change at run time; the file says it as the node's `port`.",
-    "protected-mode": "Without a password only clients of this machine are served.",
-    "proto-max-bulk-len": "The longest argument, and how long APPEND, SETRANGE and the like may make a string.",
-    "redis-version": "makoredis's own: which version of Redis `INFO`, `HELLO` and scripts name.",
-    "request-timeout-ms": "makoredis's own: how long a command, or a whole pipeline, waits for a missing leader.",
-    "replica-announce-ip": "The same as `cluster-announce-ip`, which goes first.",
-    "replica-announce-port": "The same as `cluster-announce-port`, which goes first.",
+    "notify-keyspace-events": "Which keyspace notifications this node's clients receive, for writes on any node.",
+    "pidfile": "File that holds the process id while the server runs.",
+    "port": "Port for clients. In a YAML file, set the node's `port` instead.",
+    "protected-mode": "Without a password, only local clients are served.",
+    "proto-max-bulk-len": "Maximum length of an argument, and of a string built by APPEND, SETRANGE and similar "
+    "commands.",
+    "redis-version": "makoredis only: the Redis version that `INFO`, `HELLO` and scripts report.",
+    "request-timeout-ms": "makoredis only: how long a command or pipeline waits when there is no leader.",
+    "replica-announce-ip": "Same as `cluster-announce-ip`, which takes precedence.",
+    "replica-announce-port": "Same as `cluster-announce-port`, which takes precedence.",
     "requirepass": "Password of the default user.",
     "save": "Save points: `BGSAVE` after so many seconds and writes. With a redis.conf the default is Redis's.",
     "set-max-intset-entries": _ENCODING,
     "set-max-listpack-entries": _ENCODING,
     "set-max-listpack-value": _ENCODING,
-    "search-default-dialect": "Which dialect a query is in without `DIALECT`. `FT.CONFIG` has it as `DEFAULT_DIALECT`.",
-    "search-max-prefix-expansions": "How many words of a text an affix or a pattern may stand for.",
-    "search-min-prefix": "How many bytes an affix has to have, or it finds nothing.",
-    "server_cpulist": "Processors for the thread that serves clients: `0,2`, `4-7`, `0-7:2`.",
-    "slowlog-log-slower-than": "What `SLOWLOG` records, in microseconds; negative = nothing.",
+    "search-default-dialect": "Dialect of a query without `DIALECT`. `FT.CONFIG` calls it `DEFAULT_DIALECT`.",
+    "search-max-prefix-expansions": "Maximum number of terms that a prefix, suffix or wildcard query expands to.",
+    "search-min-prefix": "Minimum length in bytes of a prefix or suffix in a query. A shorter one matches nothing.",
+    "server_cpulist": "CPUs for the thread that serves clients: `0,2`, `4-7`, `0-7:2`.",
+    "slowlog-log-slower-than": "`SLOWLOG` records commands slower than this many microseconds; negative = off.",
     "latency-tracking": "Whether `INFO latencystats` shows how long commands took.",
-    "latency-tracking-info-percentiles": "Which percentiles it shows.",
-    "slowlog-max-len": "Entries that `SLOWLOG` keeps.",
-    "stream-node-max-bytes": "Size of a stream's nodes, which approximate trimming removes whole.",
-    "stream-node-max-entries": "Entries of a stream's node, likewise.",
-    "tcp-backlog": "Connections that may wait to be taken.",
-    "tcp-keepalive": "Seconds of silence after which the system asks whether a client is still there; 0 = never.",
+    "latency-tracking-info-percentiles": "The percentiles that `INFO latencystats` shows.",
+    "slowlog-max-len": "Maximum number of entries in `SLOWLOG`.",
+    "stream-node-max-bytes": "Maximum size of a stream node. Approximate trimming removes whole nodes.",
+    "stream-node-max-entries": "Maximum number of entries in a stream node.",
+    "tcp-backlog": "Length of the queue of connections that wait to be accepted.",
+    "tcp-keepalive": "Idle seconds before TCP keepalive probes are sent to a client; 0 = off.",
     "tls-auth-clients": "Whether clients need a certificate: `yes`, `no`, or `optional`.",
-    "tls-ca-cert-dir": "Directory of certificates, by hash, of whoever is trusted.",
-    "tls-ca-cert-file": "File of certificates of whoever is trusted.",
-    "tls-cert-file": "The server's certificate, with those between it and the authority. Setting it reads it anew.",
-    "tls-ciphers": "Ciphers up to TLS 1.2, as OpenSSL writes them.",
-    "tls-client-cert-file": "The certificate to call other nodes with, if not the server's.",
-    "tls-client-key-file": "Its key.",
-    "tls-client-key-file-pass": "The key's password.",
-    "tls-cluster": "Whether nodes speak TLS to each other; `optional` is for "
-    "[in between](operations.md#tls-and-secrets).",
-    "tls-dh-params-file": "Parameters for ciphers with DH.",
-    "tls-key-file": "The key of the server's certificate.",
-    "tls-key-file-pass": "Its password.",
-    "tls-port": "Port for clients that speak TLS; 0 = none. With one, `port: 0` is none.",
-    "tls-prefer-server-ciphers": "Whether the server's order of ciphers counts.",
-    "tls-protocols": "The oldest and the newest of these are the limits; without any: TLS 1.2 and 1.3.",
+    "tls-ca-cert-dir": "Directory of trusted CA certificates, named by hash.",
+    "tls-ca-cert-file": "File of trusted CA certificates.",
+    "tls-cert-file": "The server's certificate chain. Setting it reloads the file.",
+    "tls-ciphers": "Ciphers for TLS 1.2 and earlier, in OpenSSL's format.",
+    "tls-client-cert-file": "Certificate for connections to other nodes. Default: the server's.",
+    "tls-client-key-file": "Private key of `tls-client-cert-file`.",
+    "tls-client-key-file-pass": "Passphrase of `tls-client-key-file`.",
+    "tls-cluster": "Whether nodes use TLS with each other. Use `optional` while you "
+    "[switch a running cluster](operations.md#tls-and-secrets).",
+    "tls-dh-params-file": "Diffie-Hellman parameters.",
+    "tls-key-file": "Private key of `tls-cert-file`.",
+    "tls-key-file-pass": "Passphrase of `tls-key-file`.",
+    "tls-port": "Port for TLS clients; 0 = none. With a TLS port, `port: 0` disables the plain port.",
+    "tls-prefer-server-ciphers": "Whether the server's cipher order takes precedence over the client's.",
+    "tls-protocols": "Allowed TLS versions, from the oldest to the newest listed. Default: TLS 1.2 and 1.3.",
     "timeout": "Seconds after which an idle client is closed; 0 = never.",
     "tracking-table-max-keys": "Keys remembered for client side caching.",
     "ts-chunk-size-bytes": f"{_SERIES} `CHUNK_SIZE`.",
-    "ts-compaction-policy": "Compactions that `TS.ADD` makes with a series, such as `max:1M:1h;avg:1h:0`: aggregation, "
-    "length of a bucket, retention, alignment.",
+    "ts-compaction-policy": "Compaction rules for a series that `TS.ADD` creates, such as `max:1M:1h;avg:1h:0`: "
+    "aggregation, bucket duration, retention, alignment.",
     "ts-duplicate-policy": f"{_SERIES} `DUPLICATE_POLICY`.",
     "ts-encoding": f"{_SERIES} `ENCODING`.",
     "ts-ignore-max-time-diff": f"{_SERIES} `IGNORE`, the first number.",
     "ts-ignore-max-val-diff": f"{_SERIES} `IGNORE`, the second number.",
     "ts-retention-policy": f"{_SERIES} `RETENTION`.",
-    "unixsocket": "Path to listen at too.",
-    "unixsocketperm": "Who may connect there, as octal permissions; 0 = as the process makes files.",
+    "unixsocket": "Path of an additional Unix socket to listen on.",
+    "unixsocketperm": "Octal permissions of the Unix socket; 0 = use the umask.",
     "zset-max-listpack-entries": _ENCODING,
     "zset-max-listpack-value": _ENCODING,
 }
 """Parameters that do something here, by name."""
 
 ONLY_SHOWN = {
-    "hz": "INFO shows it",
-    "repl-backlog-size": "INFO shows it",
+    "hz": "only reported by INFO",
+    "repl-backlog-size": "only reported by INFO",
 }
 """Parameters that the code looks at without doing what Redis does with them, each with what is the case instead."""
 
@@ -184,7 +194,7 @@ HEAD = """\
 
 <!-- Written by `make docs` (tools/gen_configuration.py); changes belong there. -->
 
-`makoredis --help` lists the command line, which goes before the file. [`conf/single.yml`](../conf/single.yml) and
+`makoredis --help` lists the options, which override the file. [`conf/single.yml`](../conf/single.yml) and
 [`conf/3replica.yml`](../conf/3replica.yml) are commented examples. `--check-config` prints the values as they were
 understood, with secrets masked, and starts nothing.
 
@@ -202,9 +212,9 @@ without a byte order mark, or UTF-16.
 | boolean | `true`, `yes`, `on`; `false`, `no`, `off` | |
 | permissions | `660`, `0660`, `0o660` | Octal. |
 | path | `~/mk`, `${HOME}/mk`, `$HOME/mk` | A variable that is not set is an error; `$$` is a dollar sign. |
-| secret | `s3cr$t`, `{env: NAME}`, `{file: PATH}` | Nothing is expanded. A file's last line end is dropped. |
+| secret | `s3cr$t`, `{env: NAME}`, `{file: PATH}` | Nothing is expanded. A trailing newline is dropped. |
 
-Paths are `dir`, `previous_dir`, `logfile`, `pidfile`, `aclfile`, `unixsocket` and the files of TLS, also in a
+Paths are `dir`, `previous_dir`, `logfile`, `pidfile`, `aclfile`, `unixsocket` and the TLS files, also in a
 redis.conf and on the command line. A path is not expanded if the node's data, or the file, exists under its literal
 name.
 
@@ -213,7 +223,7 @@ stops the start. `CONFIG REWRITE` keeps the reference for as long as it gives th
 
 ## redis.conf
 
-Any file that does not end in `.yml` or `.yaml` is read as a redis.conf, and Redis's parameters may stand on the command
+Any file that does not end in `.yml` or `.yaml` is read as a redis.conf, and Redis parameters may be on the command
 line, as with redis-server: `makoredis /etc/redis/redis.conf --port 6380 --maxmemory 2gb`. Besides [the
 parameters](#rediss-parameters) there are `include`, `user` and `rename-command`. Unless `durability` is among them,
 
@@ -221,7 +231,7 @@ parameters](#rediss-parameters) there are `include`, `user` and `rename-command`
 * `save ""` without an append-only file is `memory`;
 * anything else is `sync`: nothing acknowledged is lost.
 
-`replicaof`, `cluster-enabled` and `loadmodule` (but for Redis 8's own modules) are refused. The data is in
+`replicaof`, `cluster-enabled` and `loadmodule` (except for Redis 8's built-in modules) are refused. The data is in
 `makoredis-data` below `dir`. The first start [loads Redis's files](moving-from-redis.md) from `dir`. Directives of
 other versions of Redis and of Valkey are accepted, and the log names those that have no effect.
 """
@@ -229,9 +239,9 @@ other versions of Redis and of Valkey are accepted, and the log names those that
 PARAMETERS_HEAD = """\
 ## Redis's parameters
 
-They stand under `parameters:` in the file, except for `bind`, `port`, `dir` and `durability`, which have keys of their
-own above. `CONFIG SET` changes those that are mutable, `CONFIG REWRITE` writes them back to the file. Every name that
-Redis 7.2 shows is known. These do something here:
+Redis parameters go under `parameters:` in a YAML file, except for `bind`, `port`, `dir` and `durability`, which have
+their own keys above. `CONFIG SET` changes the mutable ones, and `CONFIG REWRITE` writes them back to the file. Every
+parameter of Redis 7.2 is accepted. These have an effect:
 """
 
 
@@ -282,9 +292,10 @@ def _rest() -> str:
     rest = [f"`{name}`" for name in sorted(PARAMETERS) if name not in MEANINGS and name not in ONLY_SHOWN]
     shown = [f"* `{name}`: {instead}." for name, instead in sorted(ONLY_SHOWN.items())]
     aliases = [f"`{name}` ({target})" for name, target in sorted(ALIASES.items())]
-    lines = ["### Without effect", "", "Checked and shown, with something else in their place:", "", *shown, ""]
-    lines += ["Checked, stored and shown, because clients and tools set them and look at them:", "", _wrapped(rest), ""]
-    lines += ["Older names of others:", "", _wrapped(aliases)]
+    lines = ["### Without effect", "", "These are validated and shown, but do not work as in Redis:", "", *shown, ""]
+    lines += ["These are only validated, stored and shown, for clients and tools that use them:", ""]
+    lines += [_wrapped(rest), ""]
+    lines += ["These older names are aliases:", "", _wrapped(aliases)]
     return "\n".join(lines) + "\n"
 
 
