@@ -38,6 +38,7 @@ NO_PASSWORD = "the cluster requires a password: set MAKOREDIS_PASSWORD, and --us
 _ON_MEMBERS = ("remove", "drain", "undrain", "transfer")
 _ON_FILES = ("backup", "check", "restore")
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
+_LAGGING = "not caught up"
 _LOOKS = ("STATUS", "SLOTS")
 """What MAKO commands change nothing."""
 
@@ -200,11 +201,23 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     before: Status = client.call("MAKO", "STATUS")
     _check_members(options, before)
     words = [command.upper(), *_arguments(options)]
-    answer = client.call("MAKO", *words)
+    answer = _request_change(client, words)
     if command == "snapshot" or options.no_wait:
         return answer
     condition, what = _goal(options, before)
     return with_leaders_view(client, client.wait(condition, what))
+
+
+def _request_change(client: Client, words: list[str]) -> Any:
+    """Send a MAKO command. A node that has just started or joined gets a moment to catch up before it must lead."""
+    patience = min(client.deadline, time.monotonic() + LEADER_SECONDS)
+    while True:
+        try:
+            return client.call("MAKO", *words)
+        except Failure as failure:
+            if not str(failure).endswith(_LAGGING) or time.monotonic() >= patience:
+                raise
+        time.sleep(RETRY_SECONDS)
 
 
 def _status(client: Client) -> Status:

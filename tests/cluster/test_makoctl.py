@@ -1,6 +1,8 @@
 """makoctl against a real cluster."""
 
 import json
+import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -23,16 +25,6 @@ def test_a_node_comes_and_another_goes(tmp_path: Path, capsys: pytest.CaptureFix
         def look(*words: str) -> Any:
             return json.loads(makoctl("--json", *words))
 
-        def hand_over() -> bool:
-            """A node that lags at this moment is asked again."""
-            status = main(["--port", str(cluster[2].port), "--json", "transfer", "4"])
-            captured = capsys.readouterr()
-            if status == 1 and "not caught up" in captured.err:
-                return False
-            assert status == 0, captured.err
-            assert json.loads(captured.out)["leader"] == 4
-            return True
-
         assert {node["id"] for node in look("status")["nodes"]} == {1, 2, 3}
         cluster[4].start()
         added = look("add", "4", f"127.0.0.1:{cluster[4].peer_port}")
@@ -44,7 +36,7 @@ def test_a_node_comes_and_another_goes(tmp_path: Path, capsys: pytest.CaptureFix
         look("undrain", str(added["leader"]))
         gone = look("remove", "1")
         assert {node["id"] for node in gone["nodes"]} == {2, 3, 4}
-        wait_for(hand_over, "node 4 leads")
+        assert look("transfer", "4")["leader"] == 4
         assert makoctl("snapshot") == "OK\n"
         assert makoctl("each", "CONFIG", "SET", "slowlog-max-len", "77") == "2: OK\n3: OK\n4: OK\n"
         for node in (2, 3, 4):
@@ -57,6 +49,23 @@ def test_a_node_comes_and_another_goes(tmp_path: Path, capsys: pytest.CaptureFix
         assert json.loads(capsys.readouterr().out)["status"] == 1
         refused = makoctl("each", "CONFIG", "SET", "nosuch", "1", status=1)
         assert refused.count("Unknown option") == 3 and "node 9: its client address is unknown" in refused
+
+
+def test_a_transfer_waits_briefly_for_a_node_that_lags(tmp_path, capsys):
+    with Cluster(tmp_path).start() as cluster:
+        leader = cluster.leader()
+        lagging = cluster.followers(leader)[0]
+        transfer = ["--port", str(leader.port), "transfer", str(lagging.id)]
+        lagging.pause()
+        with leader.client() as client:
+            client.set("key", "value")
+            time.sleep(2.5)  # longer than an election timeout, after which the leader no longer counts on the node
+            assert main(transfer) == 1
+        assert f"node {lagging.id} cannot lead: it is not caught up" in capsys.readouterr().err
+
+        threading.Timer(0.5, lagging.resume).start()
+        assert main(transfer) == 0
+        assert cluster.leader() is lagging
 
 
 def test_a_script_that_does_not_end_is_ended(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
