@@ -1,4 +1,4 @@
-"""Transactions run in place for clients of the leader's node, as in the server (`makoredis.server.shards.direct`)."""
+"""Transactions run in place for clients of the leader's node, as in the server (`makoredis.server.batching`)."""
 
 from collections.abc import Callable, Iterable, Sequence
 
@@ -45,7 +45,7 @@ def is_alone(part: Part) -> bool:
 def run_together(
     participant: Participant, asked: Sequence[tuple[Part, RequestRecord]]
 ) -> tuple[list[bytes], Gate] | None:
-    """Writes of several clients as one transaction, as in the server (`makoredis.server.shards.series`).
+    """Writes of several clients as one transaction, as in the server.
 
     Returns: their results, and the gate of all. None: they have to be run one by one.
     """
@@ -63,22 +63,23 @@ def run_together(
 
 def run_elsewhere(
     participant: Participant, asked: Sequence[tuple[Part, RequestRecord]]
-) -> tuple[list[bytes], Gate | None] | None:
-    """The same for clients of another node, all reads or all writes, that ask for the first time."""
+) -> tuple[list[bytes | None], Gate | None] | None:
+    """The same for a batch from another node, all reads or all writes. A late copy is dropped, and has no result."""
     names = [(lock.db, lock.key) for part, _ in asked for lock in part.locks if lock.key is not None]
     is_exclusive = any(lock.is_exclusive for part, _ in asked for lock in part.locks)
     in_place = participant.in_place
-    sessions, sequences = [request.session for _, request in asked], [request.sequence for _, request in asked]
-    incarnation = asked[0][1].incarnation
     if not in_place.is_free(names, is_exclusive=is_exclusive):
-        return None
-    if not in_place.may_run_first(incarnation, sessions, sequences):
         return None
     access = in_place.access
     access.now_ms = participant.now_us // 1000
-    results = [program(access, part.operation) for part, _ in asked]
-    records = [request.answered(each) for (_, request), each in zip(asked, results)]
-    return results, in_place.run_first(names, joint(records), max(part.after_ts for part, _ in asked))
+    admitted = [in_place.admit(request.incarnation, request.session, request.sequence) for _, request in asked]
+    results = [program(access, part.operation) if runs else None for (part, _), runs in zip(asked, admitted)]
+    if not access.effects:
+        access.notices = []
+        return results, in_place.gate_of(names)
+    participant.clock.observe(max(part.after_ts for part, _ in asked))
+    records = [request.answered(each) for (_, request), each in zip(asked, results) if each is not None]
+    return results, in_place.commit(names, others=joint(records))
 
 
 def joint(records: Sequence[RequestRecord]) -> JointAnswers:

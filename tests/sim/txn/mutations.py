@@ -322,7 +322,7 @@ class ReadsPendingInPlace(InPlace):
 class RunsCopiesTogether(InPlace):
     """What comes from another node's clients together is run, whether it is known or not."""
 
-    def may_run_first(self, incarnation: int, sessions: Any, sequences: Any) -> bool:
+    def admit(self, incarnation: int, session: int, sequence: int) -> bool:
         return True
 
 

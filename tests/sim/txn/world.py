@@ -519,7 +519,8 @@ class World:
                 self._submit(node, term, (ticket, 1), shard, part, request)
             return
         self.count_many("joined together", len(joined))
-        replies = [Reply((each[0], 1), results, participant.clock.last) for each, results in zip(joined, ran[0])]
+        ts = participant.clock.last
+        replies = [Reply((each[0], 1), results, ts) for each, results in zip(joined, ran[0]) if results is not None]
         # If the gate is void they ask again, each by itself.
         wait_at(ran[1], Waiter(lambda: [self.answered(node, reply) for reply in replies], lambda: None))
 
