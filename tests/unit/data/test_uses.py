@@ -29,6 +29,8 @@ def test_a_counter_goes_down_by_the_minute() -> None:
 
 def test_counting_begins_and_ends_with_the_policy() -> None:
     database = Database(0)
+    for key in (b"k", b"often"):  # uses of missing keys are forgotten early
+        database.put(key, b"value")
     database.touched[b"k"] = 5
     assert database.use_count(b"k", 5) == 0
     database.count_uses(Random(1))
