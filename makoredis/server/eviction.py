@@ -231,14 +231,21 @@ class Eviction:
         self._measured_at = now
         self._grown_bytes = weight * self._grown_bytes + grown_bytes
         self._grown_changes = weight * self._grown_changes + changes
-        if changes > 0:
-            self._change_bytes = max(self._grown_bytes, 0) / max(self._grown_changes, 1)
+        if self._grown_bytes < 0:
+            # Start again: one large deletion would otherwise hide the growth of the writes that follow it.
+            self._grown_bytes = self._grown_changes = 0.0
+            self._change_bytes /= 2
+        elif changes > 0:
+            self._change_bytes = self._grown_bytes / max(self._grown_changes, 1)
 
     def _transient_bytes(self, surplus: int) -> int:
         """How much of what was measured beyond the estimate is taken for copies of the storage's."""
         node, now = self.server.node, time.monotonic()
         is_working = node.disk.queued_bytes or node.keepers.is_busy() or not node.keepers.is_clean()
-        if surplus <= 0 or not is_working:
+        policy = self._policy
+        # If no key can be evicted, growth that was mistaken for a copy would stay above the limit.
+        can_evict = policy is not None and any(evictable_count(space, policy) for space in node.spaces())
+        if surplus <= 0 or not is_working or not can_evict:
             self._surplus = None
             return 0
         since, least = self._surplus or (now, surplus)
