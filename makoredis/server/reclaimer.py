@@ -8,6 +8,7 @@ compaction of the store, and the release of in-memory history and free heap page
 load writes in `HORIZON_SECONDS`: a busy node would fill the space again at once.
 """
 
+import errno
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -31,8 +32,8 @@ SETTLING_LOOKS = 5
 """The data is measured for so many looks after a change: deleted values stay until every shard has passed them."""
 MEASURING_SHARE = 500
 """While the data changes, one part in so many of the time is spent on measuring it at most."""
-JOBS_MAX = 8
-"""Threads that keep the store within its budget. Each may have to wait for a compaction of LevelDB's."""
+FLUSHES_MAX = 8
+"""Threads that flush the write buffer. Each may have to wait for a compaction of LevelDB's."""
 
 
 class _Excess:
@@ -54,7 +55,8 @@ class Reclaimer:
         self._server = server
         self._steps: Iterator[None] | None = None
         self._is_requested = False
-        self._jobs: list[Thread] = []
+        self._flushes: list[Thread] = []
+        self._release: Thread | None = None
         self._mapped_least = mapped_bytes()
         self._memory = _Excess()
         self._disk = _Excess(0)
@@ -77,6 +79,14 @@ class Reclaimer:
 
     def tick(self) -> None:
         """Applies the budget, and begins or continues a reclaim."""
+        try:
+            self._tick()
+        except OSError as error:
+            # Measuring opens files. Without a free descriptor, a later tick tries again.
+            if error.errno not in (errno.EMFILE, errno.ENFILE):
+                raise
+
+    def _tick(self) -> None:
         node = self._server.node
         now = node.now()
         if now >= self._looked_at + LOOK_SECONDS:
@@ -95,19 +105,19 @@ class Reclaimer:
 
     def _limit_store(self, bytes_max: int) -> None:
         """Keeps the store's write buffer and its mapped pages small. LevelDB cannot change either while it is open."""
-        self._jobs = [job for job in self._jobs if job.is_alive()]
-        if len(self._jobs) >= JOBS_MAX:
-            return
         engine, mapped = self._server.node.store.engine, mapped_bytes()
-        if engine.buffered_bytes() > bytes_max:
-            self._jobs.append(_start(engine.flush, release_free_pages))
-        self._mapped_least = min(self._mapped_least, mapped)
-        if mapped > self._mapped_least + bytes_max:
-            self._mapped_least = mapped
-            self._jobs.append(_start(self._release_tables))
+        self._flushes = [flush for flush in self._flushes if flush.is_alive()]
+        if engine.buffered_bytes() > bytes_max and len(self._flushes) < FLUSHES_MAX:
+            self._flushes.append(_start(engine.flush, release_free_pages))
+        # A long compaction maps the most pages, and holds up the flushes: this must not wait for them.
+        if self._release is None or not self._release.is_alive():
+            self._mapped_least = min(self._mapped_least, mapped)
+            if mapped > self._mapped_least + bytes_max:
+                self._release = _start(self._release_tables)
 
     def _release_tables(self) -> None:
         release_mapped_pages(self._server.node.store.directory.database_path)
+        self._mapped_least = mapped_bytes()
 
     def _may_use_store(self) -> bool:
         """Checkpoints and compactions need space before they free any."""

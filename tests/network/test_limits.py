@@ -85,7 +85,7 @@ def test_no_files_at_all_are_no_reason_to_fill_the_log(new_server: ServerFactory
     resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
     with server.connect() as connection:
         wait_for(lambda: "too many open files" in server.read_output(), "nothing is said")
-        time.sleep(0.1)
+        time.sleep(1.5)  # every periodic task of the server runs at least once
         resource.prlimit(server.pid, resource.RLIMIT_NOFILE, limits)
         connection.sendall(b"PING\r\n")
         assert connection.recv(100) == b"+PONG\r\n"
