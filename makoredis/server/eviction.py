@@ -106,6 +106,8 @@ class Eviction:
         self._measured_at = 0.0
         self._surplus: tuple[float, int] | None = None
         """Since when more has been measured than was estimated, and the least difference since then."""
+        self._shortfall = 0
+        """How far the last measurement was below its estimate."""
         self._evicted_since = 0
         """Bytes evicted since memory was measured."""
         self._version_measured = 0
@@ -232,15 +234,17 @@ class Eviction:
         self._grown_bytes = weight * self._grown_bytes + grown_bytes
         self._grown_changes = weight * self._grown_changes + changes
         if self._grown_bytes < 0:
-            # Start again: one large deletion would otherwise hide the growth of the writes that follow it.
-            self._grown_bytes = self._grown_changes = 0.0
+            # One large deletion must not hide the growth of the writes that follow it.
             self._change_bytes /= 2
+            self._grown_bytes = self._change_bytes * self._grown_changes
         elif changes > 0:
             self._change_bytes = self._grown_bytes / max(self._grown_changes, 1)
 
     def _transient_bytes(self, surplus: int) -> int:
         """How much of what was measured beyond the estimate is taken for copies of the storage's."""
         node, now = self.server.node, time.monotonic()
+        # A measurement is too low if storage frees a buffer during it. The return from that is not a copy.
+        surplus, self._shortfall = surplus - self._shortfall, max(0, -surplus)
         is_working = node.disk.queued_bytes or node.keepers.is_busy() or not node.keepers.is_clean()
         policy = self._policy
         # If no key can be evicted, growth that was mistaken for a copy would stay above the limit.

@@ -86,7 +86,7 @@ def test_keys_that_come_and_go_never_fill_the_memory(tmp_path: Path, kind: str, 
 @pytest.mark.parametrize(
     ("kind", "limit", "count"),
     [
-        ("interval", 30 * MB, 1200),
+        ("interval", 50 * MB, 3000),
         *(pytest.param(kind, 50 * MB, 3000, marks=LONG) for kind in ("sync", "replicas", "shards")),
     ],
 )
