@@ -54,7 +54,7 @@ class Summary(msgspec.Struct):
 
 @dataclass
 class Step:
-    """Runs on one deployment."""
+    """Runs on one kind of deployment."""
 
     experiment: str
     name: str
@@ -100,15 +100,13 @@ class Suite:
         self.summary.bytes_per_key = bytes_per_key(self.summary.memory_keys, self.program)
 
     def _take(self, step: Step) -> None:
-        with step.start() as started:
-            deployment = started.routed(is_cluster=step.is_cluster)
-            for workload, loads in step.runs:
-                with deployment.target.client() as client:
-                    client.flushall()
-                run = Run(deployment, workload, self.command)
+        """Each workload gets new servers, so that none is measured while the previous one's data is being freed."""
+        for workload, loads in step.runs:
+            with step.start() as started:
+                run = Run(started.routed(is_cluster=step.is_cluster), workload, self.command)
                 self._record(step, run.measure(loads, step.kill_at))
-            if step.overload:
-                self._record(step, run.measure([step.overload]), allows_unanswered=True)
+                if step.overload:
+                    self._record(step, run.measure([step.overload]), allows_unanswered=True)
 
     def _record(self, step: Step, found: list[Result], *, allows_unanswered: bool = False) -> None:
         (self.folder / step.experiment).mkdir(exist_ok=True)
