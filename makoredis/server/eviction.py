@@ -234,9 +234,9 @@ class Eviction:
         self._grown_bytes = weight * self._grown_bytes + grown_bytes
         self._grown_changes = weight * self._grown_changes + changes
         if self._grown_bytes < 0:
-            # One large deletion must not hide the growth of the writes that follow it.
+            # Start again: one large deletion would otherwise hide the growth of the writes that follow it.
+            self._grown_bytes = self._grown_changes = 0.0
             self._change_bytes /= 2
-            self._grown_bytes = self._change_bytes * self._grown_changes
         elif changes > 0:
             self._change_bytes = self._grown_bytes / max(self._grown_changes, 1)
 
