@@ -66,9 +66,16 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
         wait_for(lambda: "a snapshot has replaced part of the log" in victim.output(), "it says why")
 
         cluster.wait_equal()
-        socks = listeners(stack, victim)
-        client.publish("news", "heard")
-        assert read_until(socks[0], b"heard\r\n").count(b"message") == 1
+        for attempts_left in range(shards, -1, -1):  # each group's snapshot closes the listeners once
+            try:
+                socks = listeners(stack, victim)
+                client.publish("news", "heard")
+                heard = read_until(socks[0], b"heard\r\n")
+                break
+            except (AssertionError, ConnectionError):
+                if shards == 1 or not attempts_left:
+                    raise
+        assert heard.count(b"message") == 1
         wait_for(lambda: client.execute_command("MAKO", "REMOVE", victim.id), "the node is removed")
         for sock in socks:
             read_until(sock, None)
