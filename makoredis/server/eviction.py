@@ -236,7 +236,7 @@ class Eviction:
         if self._grown_bytes < 0:
             # Start again: one large deletion would otherwise hide the growth of the writes that follow it.
             self._grown_bytes = self._grown_changes = 0.0
-            self._change_bytes /= 2
+            self._change_bytes = max(self._change_bytes / 2, CHANGE_BYTES_DEFAULT)
         elif changes > 0:
             self._change_bytes = self._grown_bytes / max(self._grown_changes, 1)
 
