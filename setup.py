@@ -29,7 +29,7 @@ HOT = {
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
     "support",
     "makoredis/txn": "gate executor request_table participant pending in_place follower vectors proposals held "
-    "write_times coordinator two_phase output locks knowledge replica history awaited",
+    "write_times coordinator two_phase output locks knowledge replica history awaited journal",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "table geohash streams streams_read streams_groups stream_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",

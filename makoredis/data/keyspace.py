@@ -25,6 +25,7 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.changes import Changes
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
+from makoredis.data.moves import Moves
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
 from makoredis.data.tables import shrink
@@ -436,6 +437,7 @@ class Keyspace:
         "exchanged_count",
         "expired_count",
         "libraries",
+        "moves",
         "scripting",
         "search",
         "slot_table",
@@ -458,6 +460,8 @@ class Keyspace:
         """What search is told to do: definitions of indexes, and dictionaries (`makoredis.search.catalog`)."""
         self.changes: Changes | None = None
         """What `search` has not seen yet; None: there is nothing to search. No part of the state."""
+        self.moves = Moves()
+        """For the next checkpoint; no part of the state."""
         self.search: object | None = None
         """The indexes of the keys that are here (a `SearchEngine`); no part of the state either."""
         self.scripting: object | None = None

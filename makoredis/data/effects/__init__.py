@@ -7,7 +7,8 @@ those that would have to carry a whole value keep a reference to it instead (`ma
 Rules:
 * An effect is a delta: pushing to a list of a million elements carries one element.
 * Nothing in it depends on time or chance. Deadlines are absolute, SPOP says what it removed.
-* It names one key (except the few on whole databases), and applying it needs nothing but the keyspace.
+* It changes one key (except the few on whole databases), and applying it needs nothing but the keyspace. Only
+  `MoveValue` reads another key.
 * A collection that becomes empty is removed with its deadline (a stream stays); one that is pushed to and missing is
   created.
 * The tag and the field order are a file format: a new effect takes a new tag, a new field goes last with a default.
@@ -41,7 +42,7 @@ from makoredis.data.effects.filters import (
     FilterWrite,
 )
 from makoredis.data.effects.hashes import HashDelete, HashExpire, HashSet
-from makoredis.data.effects.keys import Delete, PutValue, SetDeadline
+from makoredis.data.effects.keys import Delete, MoveValue, PutValue, SetDeadline
 from makoredis.data.effects.lists import ListInsert, ListPop, ListPush, ListRemove, ListSet
 from makoredis.data.effects.sets import SetAdd, SetRemove
 from makoredis.data.effects.sketches import CountMinAdd, CountMinCreate, TDigestAdd, TopKCreate, TopKPut
@@ -77,6 +78,7 @@ Effect = Union[  # noqa: UP007 - msgspec reads the union at run time
     Delete,
     SetDeadline,
     PutValue,
+    MoveValue,
     ListPush,
     ListPop,
     ListSet,
@@ -140,6 +142,9 @@ Effect = Union[  # noqa: UP007 - msgspec reads the union at run time
 
 decode_effects = wire_decoder(list[Effect])
 
+REPLACES_VALUE: frozenset[type] = frozenset({Delete, PutValue, MoveValue, SetString})
+"""Effects after which nothing is left of a key's earlier value."""
+
 WAKES_NOBODY: frozenset[type] = frozenset(
     {
         StreamTrim,
@@ -156,6 +161,7 @@ WAKES_NOBODY: frozenset[type] = frozenset(
 that waiting consumers would go on waking each other."""
 
 __all__ = [
+    "REPLACES_VALUE",
     "WAKES_NOBODY",
     "AssignSlots",
     "BloomAdd",
@@ -186,6 +192,7 @@ __all__ = [
     "ListPush",
     "ListRemove",
     "ListSet",
+    "MoveValue",
     "PutDefinition",
     "PutLibrary",
     "PutSlotTable",

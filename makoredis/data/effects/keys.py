@@ -1,6 +1,6 @@
 """Effects on a key of any type."""
 
-from makoredis.base.record import Wire
+from makoredis.base.record import Wire, record
 from makoredis.data.effects.base import Forget, PutBack, Undo, remove_key
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
@@ -47,3 +47,42 @@ class PutValue(Wire, tag=3):
         if old is None:
             return Forget(self.db, self.key)
         return PutBack(self.db, self.key, old, deadline)
+
+
+class MoveValue(Wire, tag=4):
+    """Gives a key the value and the deadline of another key of the same shard, without a copy (RENAME, MOVE).
+
+    The next effect is the source's `Delete`. See `makoredis.data.moves` for what checkpoints have to do.
+    """
+
+    db: int
+    key: bytes
+    source_db: int
+    source: bytes
+
+    def apply(self, space: Keyspace) -> Undo:
+        origin, database = space.by_id[self.source_db], space.by_id[self.db]
+        value = origin.get(self.source)
+        assert value is not None
+        self.note(space)
+        old = database.put(self.key, value)
+        deadline = database.set_deadline(self.key, origin.expires.get(self.source, 0))
+        if old is None:
+            return _MoveBack(self, Forget(self.db, self.key))
+        return _MoveBack(self, PutBack(self.db, self.key, old, deadline))
+
+    def note(self, space: Keyspace) -> None:
+        """Ties the rows of both keys together."""
+        space.moves.note((self.source_db, self.source), (self.db, self.key))
+
+
+@record
+class _MoveBack:
+    """Inverse of MoveValue."""
+
+    move: MoveValue
+    restore: Undo
+
+    def apply(self, space: Keyspace) -> None:
+        self.move.note(space)
+        self.restore.apply(space)
