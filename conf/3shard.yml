@@ -19,8 +19,10 @@ nodes:
     cluster_client_port: 7380
     # Port for the other nodes. Default: port + 10000.
     peer_port: 16380
-    # Port for Prometheus metrics, health checks and the status page; 0: none.
+    # Port for Prometheus metrics, health checks and the console; 0: none.
     http_port: 9380
+    # Where the node runs, such as a rack or an availability zone. The console groups nodes by it.
+    zone: ""
     # Data directory. The node list of this file applies only while the directory is empty.
     dir: ./makoredis-data-3shard/n1
     # Used instead of `dir` if `dir` is empty and this directory holds this node's sharded data. Data written with
@@ -77,6 +79,9 @@ redirect: forward
 # Whether ROLE, INFO and CLUSTER show the other nodes. If false, each node looks like a standalone server, which suits
 # clients behind a load balancer.
 shows_cluster: true
+
+# Whether `http_port` also serves keys and membership changes, to the same users as the Redis port.
+http_api: false
 
 # A leader sends a heartbeat every heartbeat_ms. A follower starts an election after one to two times election_ms
 # without one. election_ms must be at least 4 × heartbeat_ms and 2 × max_clock_offset_ms. A cross-shard transaction that

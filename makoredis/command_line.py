@@ -36,6 +36,7 @@ from makoredis.base.config import (
     FileConfig,
     NodeConfig,
     load_config,
+    zone_name,
 )
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
@@ -88,6 +89,7 @@ def main(arguments: list[str] | None = None) -> int:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
         node = _pick_node(file, options.node)
+        _set_zone(options, node)
         _locate_data(options, file, node)
         config = configure(options, file, node)
         settings = with_security(node_settings(file, node, options.durability), file, config)
@@ -160,7 +162,8 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--node", metavar="NAME", help="the node of the file to run (default: all of them)")
     parser.add_argument("--port", type=int, metavar="N", help="client port (default: 6380)")
     parser.add_argument("--bind", metavar="ADDRESS", help="address to listen on for clients (default: 127.0.0.1)")
-    parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health checks and status page")
+    parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health checks and the console")
+    parser.add_argument("--zone", metavar="NAME", help="where this node runs, such as a rack or an availability zone")
     parser.add_argument("--dir", metavar="D", help="data directory (default: ./makoredis-data)")
     parser.add_argument(
         "--durability",
@@ -183,7 +186,7 @@ def _parser() -> argparse.ArgumentParser:
 
 def _refuse_for_all(options: argparse.Namespace) -> None:
     """Raises: ConfigError for an option that means one node when all nodes of a file are started."""
-    names = ("port", "bind", "http-port", "dir", "durability")
+    names = ("port", "bind", "http-port", "zone", "dir", "durability")
     given = [name for name in names if getattr(options, name.replace("-", "_")) is not None]
     if given:
         raise ConfigError(f"--{given[0]} is for one node; add --node NAME, or set it in {options.config}")
@@ -196,6 +199,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     """
     table = ParameterTable()
     settings = {
+        "http-api": "yes" if file.http_api else "no",
         **file.parameters,
         "bind": options.bind or node.host,
         "port": str(node.port if options.port is None else options.port),
@@ -218,6 +222,8 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         config.load_tls()
     except (BadValue, BadTls) as error:
         raise ConfigError(f"{file.path}: parameters: {error}") from None
+    if table["http-api"] == "yes" and not table.integer("http-port") and len(file.nodes) < 2:
+        raise ConfigError("the HTTP API needs a port: set the node's http_port, or pass --http-port N")
     config.file = options.config
     config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
     config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed
@@ -225,6 +231,14 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     if file.path is None:
         first_start.take_place_of_redis(config, options.redis_conf)
     return config
+
+
+def _set_zone(options: argparse.Namespace, node: NodeConfig) -> None:
+    """Raises: ConfigError."""
+    try:
+        node.zone = node.zone if options.zone is None else zone_name(options.zone)
+    except ValueError as error:
+        raise ConfigError(f"--zone: {options.zone!r} {error}") from None
 
 
 def _locate_data(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> None:

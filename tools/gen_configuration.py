@@ -38,6 +38,7 @@ FILE_KEYS = {
     "prefer_spread_leaders": "Whether shard leaders are spread over the nodes. If false, all shards prefer the first "
     "node.",
     "shows_cluster": "Whether clients see a cluster, or each node as [a single server](operations.md#clients).",
+    "http_api": "Whether `http_port` also serves keys and membership changes.",
     "checkpoint_log_bytes": "Bytes of log between checkpoints. This limits the log that a restart must replay.",
     "log_keep_bytes": "Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.",
     "disk_free_bytes_min": "Writes are refused while less than this is free on the disk.",
@@ -55,7 +56,8 @@ NODE_KEYS = {
     "0: they use `port`.",
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
-    "http_port": "Port for [metrics, health checks and the status page](operations.md#metrics-and-health); 0: none.",
+    "http_port": "Port for [metrics, health checks and the console](operations.md#metrics-and-health); 0: none.",
+    "zone": "Where the node runs, such as a rack or an availability zone. Shown in the status and the console.",
     "dir": "Data directory, for the log and the checkpoints.",
     "previous_dir": "Used instead of `dir` if `dir` is empty and this directory holds the node's data with the same "
     "layout (one shard or several). Set it when you change `dir`.",
@@ -109,7 +111,8 @@ MEANINGS = {
     "hash-max-listpack-entries": _ENCODING,
     "hash-max-listpack-value": _ENCODING,
     "hll-sparse-max-bytes": "Size at which a HyperLogLog becomes dense.",
-    "http-port": "makoredis only: port for metrics, health checks and the status page; 0 = none. In a YAML file, set "
+    "http-api": "makoredis only: `http_api` for a redis.conf or the command line.",
+    "http-port": "makoredis only: port for metrics, health checks and the console; 0 = none. In a YAML file, set "
     "the node's `http_port`.",
     "latency-monitor-threshold": "`LATENCY` records events of at least this many milliseconds; 0 = off.",
     "list-max-listpack-size": _ENCODING,

@@ -25,6 +25,7 @@ def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
     names = sorted({ALIASES.get(name, name) for name in file.parameters} - set(OWN_KEYS))
     shown = asdict(file) | {
         "durability": config.durability,
+        "http_api": table["http-api"] == "yes",
         "nodes": {name: {key: value for key, value in keys.items() if key != "name"} for name, keys in nodes.items()},
         "parameters": {name: _shown(name, table[name]) for name in names},
     }

@@ -44,6 +44,8 @@ class NodeConfig:
     peer_port: int = 0
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
+    zone: str = ""
+    """Where the node runs, such as a rack or an availability zone."""
     dir: str = f"./{DEFAULT_DIRECTORY}"
     previous_dir: str = ""
     """Where the node's data was before `dir` was changed; used for as long as the data is there and not in `dir`."""
@@ -110,6 +112,7 @@ class FileConfig:
     max_clock_offset_ms: int = 250
     prefer_spread_leaders: bool = True
     shows_cluster: bool = True
+    http_api: bool = False
     checkpoint_log_bytes: int = 64 * 1024 * 1024
     """A checkpoint is made when so much log was written since the last one."""
     log_keep_bytes: int = 64 * 1024 * 1024
@@ -175,8 +178,8 @@ _RANGES = {
     "announce_cluster_client_tls_port": (0, 65_535),
     "announce_peer_port": (0, 65_535),
 }
-_BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "witness", "join")
-_OPTIONAL_TEXTS = ("previous_dir", "announce_host", "announce_peer_host")
+_BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "http_api", "witness", "join")
+_OPTIONAL_TEXTS = ("zone", "previous_dir", "announce_host", "announce_peer_host")
 _WILDCARDS = ("0.0.0.0", "::")
 SECRET_PARAMETERS = ("requirepass", "masterauth", "tls-key-file-pass", "tls-client-key-file-pass")
 OWN_KEYS = {"bind": "nodes.NAME.host", "port": "nodes.NAME.port", "dir": "nodes.NAME.dir", "durability": "durability"}
@@ -256,7 +259,16 @@ def _converted(name: str, text: str) -> str | int | bool:
         if name in _OPTIONAL_TEXTS:
             return ""
         raise ValueError("is null in YAML; put it in quotes if it is meant as text")
+    if name == "zone":
+        return zone_name(text)
     return _host(text) if name.endswith("host") else text
+
+
+def zone_name(text: str) -> str:
+    """Raises: ValueError."""
+    if text and not _NAME.match(text):
+        raise ValueError("is not a name of up to 64 letters, digits, '_', '.', '-'")
+    return text
 
 
 def _host(text: str) -> str:

@@ -103,6 +103,19 @@ def test_idle_connections_do_not_lock_out_a_health_check(watched: Watched) -> No
         assert watched.get("/live") == (200, "live\n")
 
 
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({"settings": {"http_api": True}}, "the HTTP API needs a port"),
+        ({"arguments": ["--http-api", "yes"]}, "the HTTP API needs a port"),
+        ({"arguments": ["--zone", "<b>"]}, "--zone: '<b>' is not a name"),
+        ({"settings": {"nodes": {"n1": {"zone": "a b"}}}}, "nodes.n1.zone: 'a b' is not a name"),
+    ],
+)
+def test_bad_settings_are_refused(new_server: ServerFactory, options: dict[str, object], reason: str) -> None:
+    assert reason in new_server(**options).start_refused()
+
+
 def test_a_port_that_is_taken(new_server: ServerFactory) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
