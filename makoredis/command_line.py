@@ -62,7 +62,7 @@ from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.version import VERSION, build_kind
 
 if TYPE_CHECKING:
-    from makoredis.admin.web import Web
+    from makoredis.admin.web.listener import Web
 
 _VERSIONS = f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION})"
 STDIN = 0
@@ -341,7 +341,7 @@ def _repair(repair: Repair, config: Config, settings: NodeSettings) -> int:
 
 
 def _listen(config: Config, loading: Loading) -> Listeners:
-    """Opens the ports for clients and for HTTP. Raises: ConfigError."""
+    """Opens the ports for clients. Raises: ConfigError."""
     plain, with_tls = config.cluster_client_ports
     places = replace(config.places, cluster_client_port=plain, cluster_client_tls_port=with_tls)
     for host in places.hosts:
@@ -352,7 +352,6 @@ def _listen(config: Config, loading: Loading) -> Listeners:
     except OSError as error:
         ports = " and ".join(str(port) for port in (places.port, places.tls_port, plain, with_tls) if port)
         raise ConfigError(f"cannot listen on {' '.join(places.hosts)} port {ports}: {error.strerror}") from None
-    loading.web = _listen_for_web(config)
     if unix_path := config.table["unixsocket"]:
         try:
             listeners.open_unix(unix_path, int(config.table["unixsocketperm"], 8))
@@ -361,15 +360,15 @@ def _listen(config: Config, loading: Loading) -> Listeners:
     return listeners
 
 
-def _listen_for_web(config: Config) -> "Web | None":
+def _listen_for_web(config: Config, loading: Loading) -> "Web | None":
     """What serves metrics and health, if it is wanted. Raises: ConfigError."""
     port = config.table.integer("http-port")
     if not port:
         return None
-    from makoredis.admin.web import Web  # loading it takes a tenth of a second
+    from makoredis.admin.web.listener import Web  # loading it takes a tenth of a second
 
     try:
-        return Web(config.table["bind"].split(), port)
+        return Web(config, lambda: loading.progress)
     except OSError as error:
         raise ConfigError(f"cannot listen on {config.table['bind']} port {port}: {error.strerror}") from None
 
@@ -400,6 +399,7 @@ def _start(
     loading = Loading(config)
     listeners = _listen(config, loading)
     try:
+        web = _listen_for_web(config, loading)
         with loading:
             first_start.load_redis_files(config, settings, loading.report)
             memory = MemoryMeter()
@@ -417,7 +417,7 @@ def _start(
     if address_file:
         host, port, has_tls = server.listeners.bound_address()
         tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")
-    return server, loading.web
+    return server, web
 
 
 def serve(
@@ -445,6 +445,7 @@ def serve(
         f"{_recovered(server.node, time.monotonic() - started)}"
     )
     if web is not None:
+        web.attach(server)
         banner += f"; watch it on http://{web.address}/"
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy's, once it is loaded: other processors are for others
     stay_on(config.table["server_cpulist"])
@@ -458,7 +459,7 @@ def serve(
 
     try:
         with pid_file(config.table["pidfile"]):
-            trio.run(_run, server, announce, web, stops_with_stdin)
+            trio.run(_run, server, announce, stops_with_stdin)
     except BaseExceptionGroup as group:
         fatal, rest = group.split(Fatal)
         if fatal is None or rest is not None:
@@ -467,6 +468,9 @@ def serve(
         error = _first(fatal)
         console.log("error", f"this node stops: {error}")
         raise error from None
+    finally:
+        if web is not None:
+            web.close()
     server.close()
     console.log("info", "stopped")
     return 0
@@ -533,7 +537,7 @@ def _progress(text: str) -> None:
     console.log("info", text)
 
 
-async def _run(server: Server, announce: Callable[[], None], web: "Web | None", stops_with_stdin: bool) -> None:
+async def _run(server: Server, announce: Callable[[], None], stops_with_stdin: bool) -> None:
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         # Only now does a signal stop the server in order, so only now is it ready.
         announce()
@@ -541,8 +545,6 @@ async def _run(server: Server, announce: Callable[[], None], web: "Web | None", 
             nursery.start_soon(server.reactor.run)
             nursery.start_soon(server.timer.run)
             nursery.start_soon(_stop_on_signal, server, signals)
-            if web is not None:
-                nursery.start_soon(web.run, server)
             if stops_with_stdin:
                 nursery.start_soon(_stop_with_stdin, server)
             await server.stop_event.wait()

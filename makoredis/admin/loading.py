@@ -1,4 +1,4 @@
-"""Answers on a node's ports while it loads its data: `-LOADING` to clients, 200 on `/live`, 503 on `/ready`.
+"""Answers `-LOADING` on a node's client ports while it loads its data.
 
 Loading blocks the main thread, so a second thread serves the listeners. It touches nothing of the node, and has ended
 before the server takes the listeners over.
@@ -12,7 +12,6 @@ import socket
 import time
 from contextlib import suppress
 from threading import Thread
-from typing import TYPE_CHECKING
 
 import trio
 
@@ -22,9 +21,6 @@ from makoredis.commands.table import TABLE
 from makoredis.server.config import Config
 from makoredis.server.doors import Doors, tune
 from resp.parser import RequestParser
-
-if TYPE_CHECKING:
-    from makoredis.admin.web import Web
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"
 GRACE_SECONDS = 0.25
@@ -38,9 +34,8 @@ class Loading:
     """Serves the listeners that were added, for the duration of a `with` block."""
 
     def __init__(self, config: Config) -> None:
-        self.web: Web | None = None
         self._config = config
-        self._progress = "reading the data directory"
+        self.progress = "reading the data directory"
         self._started = int(time.time())
         self._listeners: dict[socket.socket, bool] = {}
         """With whether clients speak TLS there."""
@@ -60,7 +55,7 @@ class Loading:
 
     def report(self, progress: str) -> None:
         """Shows how far the start is: in the log and on `/ready`."""
-        self._progress = progress
+        self.progress = progress
         console.log("info", progress)
 
     def __enter__(self) -> "Loading":
@@ -81,8 +76,6 @@ class Loading:
 
     async def _run(self) -> None:
         async with trio.open_nursery() as nursery:
-            if self.web is not None:
-                nursery.start_soon(self.web.run_loading, lambda: self._progress)
             for listener, has_tls in self._listeners.items():
                 nursery.start_soon(self._accept, nursery, listener, has_tls)
             await trio.lowlevel.wait_readable(self._stop_reader)

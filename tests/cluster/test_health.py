@@ -33,10 +33,11 @@ def test_a_node_is_ready_as_long_as_it_reaches_the_leaders(tmp_path: Path, shard
 
         def is_silent() -> bool:
             """Looked at again and again: if that woke it up, it never would be."""
-            for path in ("/metrics", "/ready", "/status"):
+            for path in ("/metrics", "/status"):
                 assert _get(ports[1], path)[0] == 200
+            is_ready = _get(ports[1], "/ready")[0] == 200  # not while the leaders are being spread
             groups = 1 if shards == 1 else shards + 1
-            return bool(cluster[1].info("mako")["quiesced_groups"] == groups)
+            return is_ready and bool(cluster[1].info("mako")["quiesced_groups"] == groups)
 
         wait_for(is_silent, "the cluster is silent")
 

@@ -98,7 +98,7 @@ def test_what_is_no_good_request(watched: Watched) -> None:
 
 def test_idle_connections_do_not_lock_out_a_health_check(watched: Watched) -> None:
     with ExitStack() as stack:
-        for _ in range(100):
+        for _ in range(300):
             stack.enter_context(socket.create_connection(("127.0.0.1", watched.http_port), 20))
         assert watched.get("/live") == (200, "live\n")
 

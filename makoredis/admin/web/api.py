@@ -1,0 +1,224 @@
+"""The HTTP API: each route is one or a few Redis commands of the request's session (docs/http.md)."""
+
+import base64
+import re
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Annotated, Any
+from urllib.parse import unquote_to_bytes, urlencode
+
+import msgspec
+import trio
+
+from makoredis.admin.makoctl import RETRY_SECONDS, Status, members, voters
+from makoredis.admin.web import guard
+from makoredis.admin.web.bridge import Bridge
+from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, json_response
+from makoredis.admin.web.session import CommandError, Session, open_session
+from makoredis.admin.wire import plain
+from makoredis.base.addresses import read_address
+from makoredis.base.ids import NODE_ID_MAX
+from makoredis.base.record import record
+from makoredis.server.server import Server
+
+KEY_BYTES_MAX = 4096
+VALUE_BYTES_MAX = 16 * 1024 * 1024
+JSON_BYTES_MAX = 4096
+LIMIT_DEFAULT = 100
+LIMIT_MAX = 1000
+REQUEST_SECONDS = 60.0
+"""For the upload and all commands of a request."""
+CHANGE_SECONDS = 20.0
+"""A change of the cluster is retried, and then awaited, for this long each."""
+
+
+@record
+class Call:
+    """What a handler gets."""
+
+    session: Session
+    request: Request
+    name: str
+    """What the path names: a key or a node, still percent-encoded."""
+    body: bytes
+
+
+Handler = Callable[[Call], Awaitable[Response]]
+
+
+class NewNode(msgspec.Struct, forbid_unknown_fields=True):
+    """The body of POST /nodes."""
+
+    id: Annotated[int, msgspec.Meta(ge=1, le=NODE_ID_MAX)]
+    address: str
+
+
+def is_api_path(path: str) -> bool:
+    return re.match(r"/(kv|shards|nodes)(/|$)", path) is not None
+
+
+class Api:
+    """Checks and routes requests."""
+
+    def __init__(self, server: Server, bridge: Bridge) -> None:
+        self._server = server
+        self._bridge = bridge
+        self._adding_shard = trio.Lock()
+        self._routes: dict[str, dict[str, Handler]] = {
+            "/kv": {"GET": _scan, "HEAD": _scan},
+            "/kv/": {"GET": _get, "HEAD": _get, "PUT": _put, "DELETE": _delete},
+            "/shards": {"POST": self._add_shard},
+            "/nodes": {"POST": _add_node},
+            "/nodes/": {"DELETE": _remove_node},
+        }
+
+    async def respond(self, connection: Connection, request: Request) -> Response:
+        """Raises: HttpError."""
+        self._check(connection, request)
+        collection, slash, name = request.path[1:].partition("/")
+        handlers = self._routes.get(f"/{collection}{slash}")
+        if handlers is None:
+            raise HttpError(404, "not found; valid paths: /kv /kv/{key} /shards /nodes /nodes/{id}")
+        if request.method not in handlers:
+            raise HttpError(405, f"{request.method} is not allowed here", [("Allow", ", ".join(handlers))])
+        value_bytes_max = min(VALUE_BYTES_MAX, self._server.config.request_limits.bulk_bytes_max)
+        with trio.move_on_after(REQUEST_SECONDS):
+            async with open_session(self._server, self._bridge, connection, request) as session:
+                body = await connection.read_body(value_bytes_max if request.method == "PUT" else JSON_BYTES_MAX)
+                return await handlers[request.method](Call(session, request, name, body))
+        raise CommandError("UNKNOWN the request timed out; it may or may not have taken effect")
+
+    def _check(self, connection: Connection, request: Request) -> None:
+        """Reads only single attributes of the server, which is safe from this thread."""
+        server, settings = self._server, self._server.node.settings
+        guard.check_tls(server.config.places, has_tls=connection.has_tls)
+        guard.check_site(request)
+        if server.acl.is_open():
+            guard.check_host(request, [*server.config.places.hosts, settings.announced.host])
+
+    async def _add_shard(self, call: Call) -> Response:
+        """As `makoctl add-shard`."""
+        call.request.query()
+        if call.body.strip() not in (b"", b"{}"):
+            raise HttpError(400, "POST /shards takes no body")
+        async with self._adding_shard:  # two requests must not choose the same number
+            status = await _mako(call.session, "STATUS")
+            shard = status["shard_set"]["next"] if status["shard_set"] else len(status["shards"]) + 1
+            await _mako(call.session, "ADDSHARD", str(shard))
+
+        def is_added(status: Status) -> bool:
+            known = status["shard_set"]
+            return bool(known) and shard < known["next"] and shard not in known["adding"]
+
+        return json_response(201 if await _wait(call.session, is_added) else 202, {"shard": shard})
+
+
+# -- keys
+
+
+def _key(call: Call) -> bytes:
+    call.request.query()
+    key = unquote_to_bytes(call.name)
+    if not key:
+        raise HttpError(400, "the path has no key")
+    if len(key) > KEY_BYTES_MAX:
+        raise HttpError(414, f"the key is longer than {KEY_BYTES_MAX} bytes")
+    return key
+
+
+async def _get(call: Call) -> Response:
+    value = await call.session.call(b"GET", _key(call))
+    if value is None:
+        raise HttpError(404, "no such key")
+    return Response(200, "application/octet-stream", value, [("Content-Disposition", "attachment")])
+
+
+async def _put(call: Call) -> Response:
+    await call.session.call(b"SET", _key(call), call.body)
+    return Response(204)
+
+
+async def _delete(call: Call) -> Response:
+    if not await call.session.call(b"DEL", _key(call)):
+        raise HttpError(404, "no such key")
+    return Response(204)
+
+
+async def _scan(call: Call) -> Response:
+    query = call.request.query("start", "end", "limit")
+    start, end = query.get("start", b""), query.get("end", b"")
+    limit = _number(query.get("limit") or b"%d" % LIMIT_DEFAULT, "limit", LIMIT_MAX)
+    # One more than the page: its key is where the next page starts.
+    pairs = await call.session.call(
+        b"MAKO", b"RANGE", start, end, b"LIMIT", b"%d" % (limit + 1), b"WITHVALUES", b"LITERAL"
+    )
+    items = [_field("key", key) | _field("value", value) for key, value in pairs[:limit]]
+    following = None
+    if len(pairs) > limit:
+        following = "/kv?" + urlencode({"start": pairs[limit][0], "end": end, "limit": limit})
+    return json_response(200, {"items": items, "next": following})
+
+
+def _field(name: str, data: bytes | None) -> dict[str, str | None]:
+    """JSON has no bytes: what is not UTF-8 goes into another field, in base64."""
+    if data is None:
+        return {name: None}
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(data).decode()}
+
+
+def _number(text: bytes, name: str, high: int) -> int:
+    if not re.fullmatch(rb"[0-9]{1,10}", text) or not 1 <= int(text) <= high:
+        raise HttpError(400, f"{name} must be an integer from 1 to {high}")
+    return int(text)
+
+
+# -- the cluster
+
+
+async def _add_node(call: Call) -> Response:
+    """As `makoctl add`."""
+    call.request.query()
+    try:
+        node = msgspec.json.decode(call.body, type=NewNode)
+        read_address(node.address)
+    except (ValueError, RecursionError) as error:
+        raise HttpError(400, f'the body must be {{"id": N, "address": "HOST:PEER_PORT"}}: {error}') from None
+    await _mako(call.session, "ADD", str(node.id), node.address)
+    is_done = await _wait(call.session, lambda status: node.id in voters(status))
+    return json_response(201 if is_done else 202, {"node": node.id})
+
+
+async def _remove_node(call: Call) -> Response:
+    """As `makoctl remove`."""
+    call.request.query()
+    node = _number(call.name.encode(), "the node's id", NODE_ID_MAX)
+    before = await _mako(call.session, "STATUS")
+    if before["leader"] == before["answered_by"] and node not in members(before):
+        raise HttpError(404, f"node {node} is not a member of the cluster")
+    await _mako(call.session, "REMOVE", str(node))
+    is_done = await _wait(call.session, lambda status: node not in members(status))
+    return json_response(200 if is_done else 202, {"node": node})
+
+
+async def _mako(session: Session, *words: str) -> Any:
+    """Runs a MAKO command, again while the cluster cannot take it yet. All of them are idempotent."""
+    deadline = trio.current_time() + CHANGE_SECONDS
+    while True:
+        try:
+            return plain(await session.call(b"MAKO", *(word.encode() for word in words)))
+        except CommandError as error:
+            if not str(error).startswith(("TRYAGAIN", "CLUSTERDOWN")) or trio.current_time() > deadline:
+                raise
+        await trio.sleep(RETRY_SECONDS)
+
+
+async def _wait(session: Session, condition: Callable[[Status], bool]) -> bool:
+    """Waits for an accepted change. False: it is not known to be complete, and goes on without this request."""
+    with trio.move_on_after(CHANGE_SECONDS), suppress(CommandError):
+        while (status := await _mako(session, "STATUS"))["is_changing"] or not condition(status):
+            await trio.sleep(RETRY_SECONDS)
+        return True
+    return False
