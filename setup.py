@@ -28,7 +28,7 @@ HOT = {
     "cuckoo_buckets centroids",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
     "support",
-    "makoredis/txn": "gate executor request_table participant pending in_place follower vectors proposals held "
+    "makoredis/txn": "gate request_table participant pending in_place follower vectors proposals held "
     "write_times coordinator two_phase output locks knowledge replica history awaited journal",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "table geohash streams streams_read streams_groups stream_arguments",
@@ -37,8 +37,7 @@ HOT = {
     "makoredis/storage": "layout log disk engine synced store",
     "makoredis/cluster": "host log_size node inbox outbox transport callers gathering replica shards announcer "
     "joint_disk slots moving leaders",
-    "makoredis/server": "server timer reactor session equal_requests series pipelines dispatch routes "
-    "forwarding proxies scripting latencies oversize",
+    "makoredis/server": "server timer reactor session dispatch routes scripting latencies oversize",
     "makoredis/server/batching": "request batcher leader execute waiters multi_shard",
     "makoredis/server/shards": "router requests scratch parts waiting accounts keys performing job combining "
     "borrowing bundles solo exec pipelines scripts snapshot_reads",

@@ -266,8 +266,6 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         durability: what the command line says instead of the file.
     Raises: ConfigError for what one node can do and several cannot.
     """
-    if file.shards == 1 and file.execution != "speculative":
-        raise ConfigError(f"{file.path}: execution: '{file.execution}' needs several shards; use speculative")
     announced = Announced(node.announce_host, node.announce_port, node.announce_tls_port)
     if len(file.nodes) < 2 and not node.join and file.shards == 1:
         return NodeSettings(
@@ -275,6 +273,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
             cluster=file.cluster,
             members=(NodeId(node.id),),
             announced=announced,
+            is_synchronous=file.execution == "synchronous",
             log_bytes_per_checkpoint=file.checkpoint_log_bytes,
             disk_free_bytes_min=file.disk_free_bytes_min,
             disk_ballast_bytes=file.disk_ballast_bytes,

@@ -15,9 +15,9 @@ from pathlib import Path
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.groups import SOLE_SHARD, stored_set, stored_shards
+from makoredis.cluster.groups import stored_set, stored_shards
 from makoredis.cluster.members import located, notes_of, numbered, with_shards
-from makoredis.cluster.shard_set import refounded
+from makoredis.cluster.shard_set import METADATA, refounded
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -74,7 +74,7 @@ def _name_of(path: Path, node: NodeConfig) -> str:
 def _sole_member_ops(store: Store, node: NodeConfig) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
     own, states = NodeId(node.id), load_hard_states(store.engine)
-    groups = {shard: _stored_group(store, shard) for shard in (SOLE_SHARD, *stored_shards(store.engine))}
+    groups = {shard: _stored_group(store, shard) for shard in (METADATA, *stored_shards(store.engine))}
     # A blank replica has no data to lose: the shard is founded again.
     groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
     alone = located(Configuration(voters=(own,)), {node.id: (node.host, node.peer_port)}, store.identity.format_version)

@@ -10,11 +10,11 @@ Left out: what is long in other ways than by a string of the request, such as a 
 """
 
 from collections import deque
-from collections.abc import Collection, Hashable, Sequence
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.messages import PeerMessage, lane_of, may_come_back
+from makoredis.cluster.messages import PeerMessage, may_come_back
 
 if TYPE_CHECKING:
     from makoredis.cluster.node import Node
@@ -47,7 +47,7 @@ class LongValues:
     def __init__(self, node: "Node") -> None:
         self.node = node
         self._ended: deque[Ahead] = deque()
-        self._waiting: dict[Hashable, deque[tuple[NodeId, PeerMessage, Ahead | None]]] = {}
+        self._waiting: list[tuple[NodeId, PeerMessage, Ahead]] = []
         """Requests of other nodes, by what has to keep its order."""
 
     def send(
@@ -65,7 +65,7 @@ class LongValues:
             lender: who has them already.
             borrowed: their numbers there.
         """
-        transport, configuration = self.node.transport, self.node.host.core.status().configuration
+        transport, configuration = self.node.transport, self.node.metadata.core.status().configuration
         followers = {*configuration.voters} - {self.node.settings.id, *configuration.witnesses}
         needed = min(len(followers), len(configuration.voters) // 2) - (lender in followers)
         numbers: list[tuple[NodeId, int]] = []
@@ -103,11 +103,7 @@ class LongValues:
         self._ended.append(ahead)
 
     def holds(self, sender: NodeId, message: PeerMessage, borrowed: Sequence[int]) -> bool:
-        """Whether another node's request has to wait here, for a long value or behind one."""
-        lane = lane_of(message) if self._waiting else None
-        if lane in self._waiting:
-            self._waiting[lane].append((sender, message, None))
-            return True
+        """Whether another node's request has to wait here for a long value."""
         if not borrowed or not may_come_back(message) or self.node.transport is None:
             return False
         values = self.node.transport.callers.assembly(sender).borrowed
@@ -115,20 +111,16 @@ class LongValues:
         if self.is_there(ahead):
             self.end(ahead)
             return False
-        self._waiting[lane_of(message) or id(message)] = deque([(sender, message, ahead)])
+        self._waiting.append((sender, message, ahead))
         return True
 
     def end_turn(self) -> None:
         """Goes on with requests whose time has come."""
-        for lane in list(self._waiting):
-            waiting = self._waiting[lane]
-            while waiting and (waiting[0][2] is None or self.is_there(waiting[0][2])):
-                sender, message, ahead = waiting.popleft()
-                if ahead is not None:
-                    self.end(ahead)
-                self.node.inbox.take(sender, message)
-            if not waiting:
-                del self._waiting[lane]
+        for waiting in [each for each in self._waiting if self.is_there(each[2])]:
+            self._waiting.remove(waiting)
+            sender, message, ahead = waiting
+            self.end(ahead)
+            self.node.inbox.take(sender, message)
 
     def tick(self) -> None:
         """Has others forget what no entry has had."""
@@ -140,9 +132,6 @@ class LongValues:
 
     def peer_gone(self, sender: NodeId) -> None:
         """What a node has asked for on a connection that has ended it will ask for again."""
-        for lane, waiting in list(self._waiting.items()):
-            if waiting[0][0] == sender:
-                self._waiting.pop(lane)
-                for _, _, ahead in waiting:
-                    if ahead is not None:
-                        self.end(ahead)
+        for waiting in [each for each in self._waiting if each[0] == sender]:
+            self._waiting.remove(waiting)
+            self.end(waiting[2])

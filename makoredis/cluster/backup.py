@@ -29,8 +29,6 @@ import msgspec
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.ids import Index, ShardId
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
-from makoredis.cluster.host import ShardHost
-from makoredis.cluster.loading import Loader
 from makoredis.cluster.shard_backup import Restore, ShardPart, ShardRestore, move_keys, shard_parts
 from makoredis.cluster.shards import Shards
 from makoredis.consensus.types import EntryKind
@@ -42,7 +40,6 @@ from makoredis.storage.state import Row, StateTable, decode_row
 from makoredis.storage.store import Store
 from makoredis.txn.checkpoint import known_facts
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.executor import Executor
 from makoredis.txn.knowledge import Knowledge
 
 MAGIC = b"makoredis backup\n"
@@ -124,7 +121,7 @@ class Backup:
 
 
 def open_backup(
-    host: ShardHost,
+    host: "ShardHost",
     store: Store,
     *,
     index_min: int,
@@ -174,7 +171,7 @@ def open_backup(
     return Backup(engine, snapshot, head, _frames(head, snapshot, table))
 
 
-def _last_chosen(view: Reader, host: ShardHost, checkpoint: Index) -> Index:
+def _last_chosen(view: Reader, host: "ShardHost", checkpoint: Index) -> Index:
     """The last entry in a view of the store that is known to be chosen."""
     index = max(checkpoint, min(host.core.status().persisted_index, host.applied_index))
     # The disk may be further than it has said so far, and rows with it.

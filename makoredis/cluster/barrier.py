@@ -1,7 +1,7 @@
 """A read barrier: it is reached when this node shows everything that any node had acknowledged before it began.
 
-Each group's leader is asked for a read index (Raft thesis §6.4), and the replica here applies its log up to there. With
-several shards the node's snapshot then has to pass every timestamp in those logs.
+Each shard's leader is asked for a read index (Raft thesis §6.4), and the replica here applies its log up to there. The
+node's snapshot then has to pass every timestamp in those logs.
 """
 
 from collections.abc import Sequence
@@ -19,22 +19,16 @@ if TYPE_CHECKING:
     from makoredis.cluster.node import Node
 
 
-def logs_of(node: "Node") -> Sequence[LogOwner]:
-    """This node's replicas of all groups."""
-    return [node.host] if node.shards is None else [node.host, *node.shards.replicas.values()]
-
-
 class Barrier:
     """One barrier. Its owner calls `ask` before a turn's end and `is_reached` after it."""
 
-    def __init__(self, node: "Node", number: int, *, covers_keys: bool) -> None:
+    def __init__(self, node: "Node", number: int) -> None:
         """
         Args:
             number: counts this process's barriers from 1.
-            covers_keys: whether changes of keys count, or published messages alone.
         """
         self._node = node
-        self._shards = node.shards if covers_keys else None
+        self._shards = node.shards
         self._context = -(node.incarnation + number)
         """Negative, as `LogOwner.read_barrier` expects. A late response to an earlier process does not match it."""
         self._indexes: dict[ShardId, Index] = {}
@@ -45,7 +39,7 @@ class Barrier:
     @property
     def _logs(self) -> Sequence[LogOwner]:
         """Shards may be added and removed while a barrier waits."""
-        return [self._node.host] if self._shards is None else logs_of(self._node)
+        return list(self._shards.replicas.values())
 
     def ask(self) -> None:
         """Requests what is missing; at most once a tick, since requests and responses may be lost."""
@@ -58,7 +52,7 @@ class Barrier:
             if log.shard not in self._indexes:
                 with suppress(Retryable):
                     log.core.read_index(self._context)
-        if self._shards is not None and self._ts is not None:
+        if self._ts is not None:
             self._shards.freshness.want(self._ts)
 
     def is_reached(self) -> bool:
@@ -67,8 +61,6 @@ class Barrier:
                 self._indexes.setdefault(log.shard, log.read_barrier.index)
         if any(log.shard not in self._indexes or log.applied_index < self._indexes[log.shard] for log in self._logs):
             return False
-        if self._shards is None:
-            return True
         if self._shards.knowledge.is_outdated:
             return False
         if self._ts is None:

@@ -123,8 +123,6 @@ class Callers:
         """The same for cluster clients, without and with TLS."""
         self.formats: dict[NodeId, int] = {}
         """The latest format of data that each reads."""
-        self.take_pieces: set[NodeId] = set()
-        """Who is sent long messages in pieces."""
         self.format = 1
         """In which the cluster writes."""
         self.came_since = 0.0
@@ -325,10 +323,6 @@ class Callers:
     def _welcome(self, node: NodeId, hello: Hello) -> None:
         self.addresses[node] = (hello.host, hello.peer_port)
         self.formats[node] = hello.format
-        if hello.takes_pieces:
-            self.take_pieces.add(node)
-        else:
-            self.take_pieces.discard(node)
         if hello.client_port or hello.client_tls_port:
             self.clients[node] = (hello.client_host, hello.client_port)
             self.tls_ports[node] = hello.client_tls_port

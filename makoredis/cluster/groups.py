@@ -6,7 +6,7 @@ from random import Random, SystemRandom
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import record
-from makoredis.cluster.host import Disk, ShardHost, Written, nothing
+from makoredis.cluster.host import Disk, Written, nothing
 from makoredis.cluster.joint_disk import JointDisk
 from makoredis.cluster.loading import Progress, leftovers
 from makoredis.cluster.members import located, preferred_leader, with_shards
@@ -14,7 +14,7 @@ from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shard_checkpointer import ShardCheckpointer
 from makoredis.cluster.shard_loading import load_replica
-from makoredis.cluster.shard_set import ShardSet, decode_set, first_set
+from makoredis.cluster.shard_set import METADATA, ShardSet, decode_set, first_set
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
@@ -27,11 +27,8 @@ from makoredis.storage.layout import FORMAT_VERSION, SHARD_SET_KEY, key_shard, t
 from makoredis.storage.log import ShardLog, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
-from makoredis.txn.executor import Executor
 from makoredis.txn.handover import Program
 
-SOLE_SHARD = ShardId(0)
-"""The one that holds everything where there is only one; see `slots` for several."""
 LOG_BYTES_MAX = 512 * 1024 * 1024
 """Of the log in memory while a live replica is behind or receives a snapshot: half a minute of full load."""
 SNAPSHOT_CHUNK_BYTES = 256 * 1024
@@ -44,7 +41,7 @@ GATHER_SECONDS_ALONE = 0.0002
 
 @record
 class LoadedShard:
-    """One of several shards."""
+    """One group's replica with what keeps its log short."""
 
     replica: ShardReplica
     checkpointer: ShardCheckpointer
@@ -69,21 +66,18 @@ class GroupLoader:
         self.rng: Random = SystemRandom()
         """Seeds the groups' generators."""
         self.now: Callable[[], float] = time.monotonic
+        self.is_volatile = durability is Durability.MEMORY
         self.gather_seconds = 0.0
         if durability is Durability.SYNC:
             self.gather_seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
-    def initialise(self, table: StateTable) -> None:
+    def initialise(self) -> None:
         """First start: an empty checkpoint of each group says who the first members and which the first shards are,
-        so that a file that is edited later does not change them behind the cluster's back.
-
-        Args:
-            table: the metadata group's.
-        """
-        if table.checkpoint.metadata is None:
+        so that a file that is edited later does not change them behind the cluster's back."""
+        if StateTable(self.store.engine, METADATA).checkpoint.metadata is None:
             members = self._first_members()
-            ops = _empty_checkpoint(table, members)
-            for shard in range(1, self.settings.shards + 1) if self.settings.shards > 1 else ():
+            ops: Ops = []
+            for shard in range(self.settings.shards + 1):
                 ops += _empty_checkpoint(StateTable(self.store.engine, ShardId(shard)), members)
             self.store.write_ops(ops, sync=True)
 
@@ -91,7 +85,7 @@ class GroupLoader:
         settings = self.settings
         members = Configuration(voters=settings.members, witnesses=settings.witnesses)
         members = located(members, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
-        if settings.shards == 1 or not settings.members:
+        if not settings.members:
             return members
         return with_shards(members, first_set(settings.shards, settings.first_shards, version=1))
 
@@ -99,17 +93,6 @@ class GroupLoader:
         """Deletes what interrupted checkpoints have left."""
         for ops in leftovers(self.store.engine, table):
             self.store.write_ops(ops, sync=False)
-
-    def host(self, table: StateTable, executor: Executor) -> ShardHost:
-        """The group that there always is."""
-        core, log, entries = self._core(SOLE_SHARD, table, None)
-        rng = Random(self.rng.getrandbits(64))
-        host = ShardHost(SOLE_SHARD, core, executor, log, self.disk, self.send, rng)
-        host.now = self.now
-        host.note_log(entries, table.checkpoint.index)
-        host.writes_directly = self.settings.shards == 1
-        host.gathering.seconds = self.gather_seconds
-        return host
 
     def shard(
         self,
@@ -121,13 +104,14 @@ class GroupLoader:
         progress: Progress,
         members: Configuration | None,
     ) -> LoadedShard:
-        """One of several shards, which takes its place in the node's snapshot.
+        """One group's replica, which takes its place in the node's snapshot.
 
         Args:
             members: the first ones of a replica that is created now; None: it is on the disk.
         """
         settings, shard = self.settings, table.shard
-        shards.snapshot.local[shard] = load_replica(self.store.engine, table, space, shards.knowledge, progress)
+        snapshot = shards.definitions if shard == METADATA else shards.snapshot
+        snapshot.local[shard] = load_replica(self.store.engine, table, space, snapshot.knowledge, progress)
         if members is None:
             self.sweep(table)
         else:
@@ -142,15 +126,15 @@ class GroupLoader:
             log,
             disk,
             self.send,
-            shards.snapshot,
+            snapshot,
             program,
             shards.rng,
-            settings.max_clock_offset_ms * 1000,
+            settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0,
         )
         replica.note_configuration(metadata.configuration)
         replica.now = self.now
-        replica.writes_directly = True
-        replica.is_synchronous = settings.is_synchronous
+        replica.is_volatile = self.is_volatile
+        replica.is_synchronous = settings.is_synchronous and shard != METADATA
         replica.reads_by_quorum = not settings.lease_reads
         replica.gathering.seconds = self.gather_seconds
         replica.note_log(entries, table.checkpoint.index)
@@ -197,7 +181,7 @@ class GroupLoader:
 
 def stored_shards(reader: Reader) -> list[ShardId]:
     """The shards that have a replica on a disk, without the metadata group."""
-    return [key_shard(key) for key, _ in reader.scan(*table_range(b"m")) if key_shard(key) != SOLE_SHARD]
+    return [key_shard(key) for key, _ in reader.scan(*table_range(b"m")) if key_shard(key) != METADATA]
 
 
 def stored_set(reader: Reader) -> ShardSet | None:

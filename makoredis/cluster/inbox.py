@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, get_args
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.groups import SOLE_SHARD
 from makoredis.cluster.messages import Consensus, Followed, Links, PeerMessage, QuiescedGroup, ShardPeerMessage
 from makoredis.cluster.recency import Recency
+from makoredis.cluster.shard_set import METADATA
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ class Inbox:
         self.heard_at = 0.0
         """When the leader was last heard of; monotonic seconds."""
         self.recency = Recency()
-        """Of what the host has applied."""
+        """Of what the metadata group has applied."""
 
     # -- messages
 
@@ -37,26 +37,24 @@ class Inbox:
         node = self.node
         if type(message) is Consensus:
             self._step(sender, ShardId(message.shard), decode_message(message.encoded))
-        elif type(message) in _SHARD_MESSAGES and node.shards is not None:
+        elif type(message) in _SHARD_MESSAGES:
             node.shards.peer_message(sender, message, self._came_since())  # type: ignore[arg-type]
         elif type(message) is Followed:
             node.membership.followed(ShardId(message.shard), message.number)
         elif type(message) is Links:
             node.connectivity.hear(sender, message, node.now())
         else:
-            node.forwarding.peer_message(sender, message)
+            node.clients.peer_message(sender, message)
 
     def _step(self, sender: NodeId, shard: ShardId, message: Message) -> None:
         """One core of a group has a message for another."""
         node = self.node
         if type(message) is TimeoutNow and node.full_disk.refusal is not None:
             return  # it could not lead, and with all disks full nobody would
-        if shard == SOLE_SHARD:
-            if sender == node.host.leader:
-                self._hear_leader(message)
-            node.host.step(sender, message)
-        elif node.shards is not None and shard in node.shards.replicas:
-            node.shards.replicas[shard].step(sender, message)
+        if shard == METADATA and sender == node.metadata.leader:
+            self._hear_leader(message)
+        if shard in node.shards.groups:
+            node.shards.groups[shard].step(sender, message)
 
     def _hear_leader(self, message: Message) -> None:
         """Takes note of it, and of how much there is, where it says that."""
@@ -67,18 +65,17 @@ class Inbox:
             last_index = message.last_index or message.commit
         else:
             return
-        self.recency.hear(last_index, self._came_since(), self.node.host.applied_index)
+        self.recency.hear(last_index, self._came_since(), self.node.metadata.applied_index)
 
     def peer_stated(self, peer: NodeId, quiesced: list[QuiescedGroup]) -> None:
         node = self.node
         led_at = node.quiescence.hear(peer, quiesced, node.cores(), node.now(), self._came_since())
         for shard, at in led_at.items():
-            if shard == SOLE_SHARD:
+            if shard == METADATA:
                 self.heard_at = max(self.heard_at, at)
                 # It has everything, or would not have fallen silent.
-                self.recency.hear(node.host.applied_index, at, node.host.applied_index)
-            elif node.shards is not None:
-                node.shards.leaders.note_quiesced(shard, at)
+                self.recency.hear(node.metadata.applied_index, at, node.metadata.applied_index)
+            node.shards.leaders.note_quiesced(shard, at)
 
     def _came_since(self) -> float:
         assert self.node.transport is not None
@@ -88,16 +85,16 @@ class Inbox:
 
     def peer_connected(self, peer: NodeId) -> None:
         self.node.wake()
-        self.node.forwarding.peer_connected(peer)
+        self.node.clients.peer_connected(peer)
 
     def peer_called(self, peer: NodeId, incarnation: int) -> None:
         self.node.wake()
-        self.node.forwarding.peer_called(peer, incarnation)
+        self.node.clients.peer_connected(peer)
 
     def peer_gone(self, peer: NodeId) -> None:
         self.node.wake()
         self.node.long_values.peer_gone(peer)
-        self.node.forwarding.peer_gone(peer)
+        self.node.clients.peer_gone(peer)
 
     def peer_lost(self, peer: NodeId) -> None:
         for core in self.node.cores().values():

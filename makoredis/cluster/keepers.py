@@ -1,33 +1,23 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
 from makoredis.cluster.budget import GROUP_BYTES_MIN, Budget, budget_for
-from makoredis.cluster.checkpointer import Checkpointer
-from makoredis.cluster.host import LogOwner, ShardHost
+from makoredis.cluster.host import LogOwner
 from makoredis.cluster.shard_checkpointer import ShardCheckpointer
-from makoredis.cluster.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
-from makoredis.storage.disk import DiskState, Durability
-from makoredis.storage.state import StateTable
-from makoredis.storage.store import Store
+from makoredis.cluster.snapshots import Snapshots
+from makoredis.storage.disk import DiskState
 
 
 class Keepers:
-    """All of one node. `checkpointer` and `snapshots` are those of the group that every node is in; where there are
-    several shards, they have their own."""
+    """All of one node."""
 
-    def __init__(self, host: ShardHost, store: Store, table: StateTable, durability: Durability) -> None:
-        self.checkpointer = Checkpointer(host, store, table)
-        self.snapshots = Snapshots(
-            SnapshotSender(host, store, self.checkpointer),
-            SnapshotReceiver(host, store, table, self.checkpointer),
-        )
-        self._logged: list[LogOwner] = [host]
+    def __init__(self) -> None:
+        self._logged: list[LogOwner] = []
         self._of_shards: list[tuple[ShardCheckpointer, Snapshots]] = []
-        self._durability = durability
         self._finished_at = 0.0
         self._budget = Budget()
 
     def add(self, shard: LogOwner, checkpointer: ShardCheckpointer, snapshots: Snapshots) -> None:
-        """Those of a shard, where there are several."""
+        """Those of one group."""
         self._logged.append(shard)
         self._of_shards.append((checkpointer, snapshots))
 
@@ -46,25 +36,11 @@ class Keepers:
         """
         log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
         self.finished_at()
-        self.snapshots.tick()
         for checkpointer, snapshots in self._of_shards:
             snapshots.tick()
             is_full = disk is DiskState.FULL or is_refusing
             if not snapshots.receiver.is_installing and (not is_full or checkpointer.is_running):
                 checkpointer.tick(log_bytes_max)
-        if self.snapshots.receiver.is_installing or disk is DiskState.FULL:
-            return
-        own = self.checkpointer
-        if is_refusing and not own.is_running:
-            return
-        if self._durability is not Durability.MEMORY:
-            own.tick(log_bytes_max)
-        elif own.is_running:
-            own.release()
-        elif own.is_requested:
-            own.capture_at_once()
-        else:
-            own.clean_up()
 
     def set_budget(self, budget: Budget) -> None:
         """Limits the history of every group. A group without other members keeps no log for them."""
@@ -87,7 +63,7 @@ class Keepers:
 
     def release_history(self, data_bytes: int) -> None:
         """Cuts history down once, to the budget that a limit of the data's size would give."""
-        keep_bytes = budget_for(max(data_bytes, 1), data_bytes, len(self._of_shards)).group_bytes
+        keep_bytes = budget_for(max(data_bytes, 1), data_bytes, len(self._of_shards) - 1).group_bytes
         for group in self._logged:
             group.core.keep_at_most(keep_bytes)
         for checkpointer, _ in self._of_shards:
@@ -103,11 +79,15 @@ class Keepers:
         for checkpointer in self.checkpointers():
             checkpointer.request()
 
-    def checkpointers(self) -> list[Checkpointer | ShardCheckpointer]:
-        return [self.checkpointer, *(checkpointer for checkpointer, _ in self._of_shards)]
+    def checkpointers(self) -> list[ShardCheckpointer]:
+        return [checkpointer for checkpointer, _ in self._of_shards]
 
     def all_snapshots(self) -> list[Snapshots]:
-        return [self.snapshots, *(snapshots for _, snapshots in self._of_shards)]
+        return [snapshots for _, snapshots in self._of_shards]
+
+    def is_installing(self) -> bool:
+        """Whether a snapshot from a leader is being installed."""
+        return any(snapshots.receiver.is_installing for snapshots in self.all_snapshots())
 
     def log_bytes(self) -> int:
         """How much log a start has to replay."""

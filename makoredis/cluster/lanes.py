@@ -10,8 +10,7 @@ says what belongs into the gap. That happens once; what several messages will ha
 forgotten. No number of a value is ever used again, so that what is late on one connection cannot mean what has come on
 another. What is missing nevertheless ends the connection, and is sent whole on the next one.
 
-A piece is a frame of its own: `PIECE`, a `PieceHead`, and its bytes. Only nodes are sent some that have said that they
-take them (`Hello.takes_pieces`).
+A piece is a frame of its own: `PIECE`, a `PieceHead`, and its bytes.
 """
 
 from collections import deque

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.shard_set import METADATA
 from makoredis.txn.messages import Watermark
 
 QUIESCED_LOOK_SECONDS = 0.01
@@ -67,7 +68,7 @@ class Leaders:
         """A node is heard, though nothing that it says is complete yet. Returns the shards that it leads."""
         led = [shard for shard, replica in self.replicas.items() if replica.leader == node]
         self.heard_at.update(dict.fromkeys(led, self._now))
-        return led
+        return [shard for shard in led if shard != METADATA]
 
     def note_quiesced(self, shard: int, at: float) -> None:
         """A quiesced shard was known to be led at a time."""
@@ -100,9 +101,10 @@ class Leaders:
 
     def silent(self) -> frozenset[ShardId]:
         """Shards whose leaders are not likely to answer."""
-        return frozenset(shard for shard in self.replicas if not self._answers(shard))
+        return frozenset(shard for shard in self.replicas if shard != METADATA and not self.answers(shard))
 
-    def _answers(self, shard: ShardId) -> bool:
+    def answers(self, shard: ShardId) -> bool:
+        """Whether a group's leader is likely to answer."""
         leader, _ = self.of(shard)
         if leader in (0, self.node):
             return leader != 0
@@ -112,4 +114,4 @@ class Leaders:
 
     def all_known_at(self) -> float:
         """As of when all shards' watermarks are known."""
-        return min(self.known_at.get(shard, 0.0) for shard in self.replicas)
+        return min(self.known_at.get(shard, 0.0) for shard in self.replicas if shard != METADATA)

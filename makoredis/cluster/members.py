@@ -20,7 +20,7 @@ from functools import lru_cache
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
-from makoredis.cluster.shard_set import ShardSet
+from makoredis.cluster.shard_set import METADATA, ShardSet
 from makoredis.consensus.membership import check_target
 from makoredis.consensus.types import Configuration
 
@@ -228,12 +228,16 @@ def wanted_voters(configuration: Configuration) -> set[NodeId]:
 
 
 def preferred_leader(configuration: Configuration, shard: int, *, is_spread: bool) -> NodeId | None:
-    """Who shall lead a shard: whom somebody has named; or the first node, or the nodes in turn if spread."""
+    """Who shall lead a shard: whom somebody has named; or the first node, or the nodes in turn if spread.
+
+    A lone shard stays where it was elected, and the metadata group follows it (`membership`).
+    """
     able = _able_to_lead(configuration)
     named = notes_of(configuration).pinned.get(shard)
     if named is not None and named in able:
         return NodeId(named)
-    if not able:
+    shard_set = notes_of(configuration).shard_set
+    if not able or shard == METADATA or (shard_set is not None and len(shard_set.shards) == 1):
         return None
     return able[_rank(configuration, shard) % len(able) if is_spread else 0]
 

@@ -5,7 +5,7 @@ Every node dials who is in its configurations. The leader of a group, besides,
 * makes learners voters when a goal says so and all of them have caught up (`members.step_to_goal`);
 * hands over when it is drained, or not to be a member any more, and another node can lead.
 
-Where there are several shards, commands change the configuration of the group that keeps no keys (`Membership`), and
+Commands change the configuration of the metadata group (`Membership`), and
 the leader of each shard takes it over (`ShardMembership`). It says when its shard has got there, again and again, to
 whoever leads the other group; that one goes on when all have.
 """
@@ -34,7 +34,7 @@ from makoredis.consensus.types import Configuration
 
 
 class Group(Protocol):
-    """One group's replica on this node: a `ShardHost` or a `ShardReplica`."""
+    """One group's replica on this node."""
 
     core: Raft
     is_leader: bool
@@ -156,7 +156,7 @@ class Membership(GroupMembership):
         self.report = report
         self.formats = formats
         self.shards: dict[ShardId, ShardMembership] = {}
-        """Those of the shards with keys, where there are several."""
+        """Those of the shards with keys."""
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick; the group that commands change has number 0."""
         self.avoided: set[NodeId] = set()
@@ -177,6 +177,16 @@ class Membership(GroupMembership):
                 self.report(self.group.leader, shard, number)
         if self.group.is_leader:
             self.drive(status, self._next)
+            if len(statuses) == 1:
+                self._join_leader(*statuses.values())
+
+    def _join_leader(self, shard: Status) -> None:
+        """Transfers the leadership to the leader of the only shard, so that such a cluster has one leader."""
+        status, leader = self.group.core.status(), shard.leader
+        is_steady = status.transferring_to is None and status.configuration_index <= status.commit_index
+        is_wanted = leader in wanted_voters(status.configuration) and leader not in self.avoided
+        if leader is not None and is_steady and is_wanted and leader in self.successors(status):
+            self._try(lambda: self.group.transfer_leadership(leader))
 
     def followed(self, shard: ShardId, number: int) -> None:
         """The leader of a shard says which configuration its shard has followed to its goal."""

@@ -43,9 +43,7 @@ class Hello(Wire, tag=1):
     """What all nodes of a cluster know, if its operator wants that."""
     format: int = 1
     """The latest format of data that the caller reads (`storage.layout`)."""
-    takes_pieces: bool = False
-    """Whether long messages may come in pieces (`lanes`), and scripts to the leader of their keys. An earlier version
-    does not know either."""
+    unused_0: bool = False
     unused_1: bool = False
     unused_2: bool = False
     """Protocol 6 has flags here. Either version must decode the other's hello, to say why it refuses it."""
@@ -60,92 +58,16 @@ class Consensus(Wire, tag=2):
     encoded: bytes
 
 
-class Forward(Wire, tag=3):
-    """A request of a client of another node.
+class AwaitDefinitions(Wire, tag=14):
+    """To be answered when the receiver shows the metadata group's log up to a timestamp."""
 
-    `(incarnation, session, sequence)` is its id: executed at most once, and answered as often as it is asked.
-    """
-
-    incarnation: int
-    session: int
-    sequence: int
-    acknowledged: int
-    """The client has the answers up to this sequence; they need not be kept."""
-    database: int
-    protocol: int
-    kind: int
-    """A `ForwardKind`."""
-    commands: list[list[bytes]]
-    guard_term: int = 0
-    """The leadership whose watch table guards this transaction; 0 if nothing is watched."""
-    term: int = 0
-    """The leadership that is asked. Another one refuses: it might be asked the same by a younger message."""
-    user: bytes = b""
-    """What the client's user may do, if not everything: its name and rules, as in a file of users. Each node has users
-    of its own, and what a script calls is known to the leader alone."""
-    waited_ms: int = 0
-    """How long the client has been blocked by this request already, on leaders before."""
-    scripts: list[bytes] = field(default_factory=list)
-    """The texts of scripts that the commands call by SHA1, where the leader may lack them."""
+    ts: int
 
 
-class Answers(Wire, tag=13):
-    """The final replies to forwarded requests of one node's clients."""
+class HasDefinitions(Wire, tag=15):
+    """The answer: how far it does."""
 
-    incarnation: int
-    sessions: list[int]
-    sequences: list[int]
-    """One for each session, as the following."""
-    replies: list[bytes]
-    index: int
-    """Up to here the answering leader's log was chosen: what a later read must have seen."""
-    term: int
-    """The leadership that answers. Who has asked a later one waits for its answer: what has changed nothing is not in
-    the log, and must not be executed behind the client's next request."""
-
-
-class Refused(Wire, tag=5):
-    """This node does not lead (any more): ask again, there or elsewhere."""
-
-    incarnation: int
-    session: int
-    sequence: int
-    hint: int
-    """The leader, 0 = unknown."""
-
-
-class SessionClosed(Wire, tag=6):
-    """A client is gone: what it waits for is forgotten."""
-
-    incarnation: int
-    session: int
-
-
-class Unblock(Wire, tag=7):
-    """CLIENT UNBLOCK for a client whose request waits on the leader."""
-
-    incarnation: int
-    session: int
-    with_error: bool
-    sequence: int = 0
-    """The request that is to end; one behind it goes on. 0: whichever waits."""
-
-
-class WhoLeads(Wire, tag=8):
-    """Asked by a node that is no member (yet, or any more), and by one that cannot reach the leader it knows."""
-
-    applied: int = 0
-    """If not 0, it is to be answered when the receiver has applied the log up to here, whether it knows a leader or not
-    (`server.shards.definitions`). An earlier version answers at once."""
-
-
-class Leads(Wire, tag=9):
-    """The answer, if the node that was asked knows one."""
-
-    node: int
-    term: int
-    applied: int | None = None
-    """Up to where that node has applied the log; None: it is of an earlier version."""
+    ts: int
 
 
 class Listeners(Wire, tag=11):
@@ -209,7 +131,10 @@ class Announced(Wire, tag=22):
 
 
 class Submit(Wire, tag=23):
-    """A transaction of one shard, for a client of another node. Its id is as in `Forward`."""
+    """A transaction of one shard, for a client of another node.
+
+    `(incarnation, session, sequence)` is its id: it is executed at most once, and answered as often as it is sent.
+    """
 
     shard: int
     term: int
@@ -240,27 +165,6 @@ class TurnedAway(Wire, tag=25):
     session: int
     sequence: int
     attempt: int
-
-
-class SubmitSeries(Wire, tag=26):
-    """Equal commands of several clients of another node, where there is one shard. What a client has among them is a
-    request by its own name, asked for the first time, and it has all answers before; all of them may take effect as one
-    transaction. They are answered as a `Forward` is."""
-
-    term: int
-    """As in `Forward`."""
-    incarnation: int
-    sessions: list[int]
-    sequences: list[int]
-    """One for each session, as the following."""
-    counts: list[int]
-    """How many commands it has sent."""
-    database: int
-    protocol: int
-    name: bytes
-    """Of the command."""
-    columns: list[list[bytes]]
-    """The first argument of all commands, the second, …"""
 
 
 class Followed(Wire, tag=40):
@@ -346,17 +250,11 @@ ShardPeerMessage = (
 PeerMessage = (
     Hello
     | Consensus
-    | Forward
-    | Answers
-    | Refused
-    | SessionClosed
-    | Unblock
-    | WhoLeads
-    | Leads
+    | AwaitDefinitions
+    | HasDefinitions
     | Listeners
     | Clock
     | Links
-    | SubmitSeries
     | BatchMessage
     | Followed
     | ShardPeerMessage
@@ -369,20 +267,12 @@ def lane_of(message: PeerMessage) -> Hashable:
 
     What consensus, and transactions over shards, say to each other may come in any order.
     """
-    if type(message) is Forward or type(message) is SessionClosed or type(message) is Unblock:
-        return message.incarnation, message.session
     return Listeners if type(message) is Listeners else None
-
-
-def may_be_passed(message: PeerMessage) -> bool:
-    """Whether it goes in a lane if it is long. What several clients ask of the one group does not: it would have to be
-    in the lanes of them all, since each may send more before it has its answer."""
-    return type(message) is not SubmitSeries
 
 
 def may_come_back(message: PeerMessage) -> bool:
     """Whether it asks a leader for something that its log will have, and that it sends to this node, too."""
-    return type(message) is Forward or type(message) is Submit
+    return type(message) is Submit
 
 
 encode_peer_message = wire_encode

@@ -16,23 +16,25 @@ from makoredis.cluster.clocks import PeerClocks
 from makoredis.cluster.connectivity import Connectivity
 from makoredis.cluster.data_format import DataFormat
 from makoredis.cluster.full_disk import FullDisk
-from makoredis.cluster.groups import SOLE_SHARD, GroupLoader, stored_shards
-from makoredis.cluster.host import ShardHost, Token
+from makoredis.cluster.groups import GroupLoader, stored_shards
+from makoredis.cluster.host import Token
 from makoredis.cluster.inbox import Inbox
 from makoredis.cluster.joint_disk import JointDisk
 from makoredis.cluster.keepers import Keepers
-from makoredis.cluster.loading import PROGRESS_SECONDS, Progress, load_table
+from makoredis.cluster.loading import PROGRESS_SECONDS, Progress
 from makoredis.cluster.local_replicas import LocalReplicas
-from makoredis.cluster.membership import Group, Membership
+from makoredis.cluster.membership import Membership
 from makoredis.cluster.messages import PROTOCOL_VERSION, Followed, Hello, PeerMessage
 from makoredis.cluster.outbox import BYTE_SECONDS, Outbox
 from makoredis.cluster.quiescence import Quiescence
+from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.reports import CatchingUp, GroupReports
 from makoredis.cluster.resizing import Resizer
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.shard_set import METADATA
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.slots import SlotMap
-from makoredis.cluster.start_checks import check_members, check_shards, moved_address
+from makoredis.cluster.start_checks import check_members, moved_address
 from makoredis.cluster.transport import Transport
 from makoredis.consensus.raft import Raft
 from makoredis.data.access import Access
@@ -42,7 +44,7 @@ from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
-from makoredis.txn.executor import Announcement, Executor
+from makoredis.txn.checkpoint import decode_checkpoint
 
 LOOK_SECONDS = 0.2
 """How often a node looks at its members and its disk. It takes longer than everything else that a tick does, and
@@ -52,14 +54,12 @@ CONGESTED_BYTES = 64 * 1024 * 1024
 and what commands make of that; the disk thread refuses more than 256 MiB."""
 
 
-class Forwarding(Protocol):
-    """Who handles what nodes say to each other about clients (`makoredis.server.forwarding`)."""
+class Clients(Protocol):
+    """What the node needs of the layer that serves clients (`makoredis.server.shards.router`)."""
 
     def peer_message(self, sender: NodeId, message: PeerMessage) -> None: ...
 
     def peer_connected(self, node: NodeId) -> None: ...
-
-    def peer_called(self, node: NodeId, incarnation: int) -> None: ...
 
     def peer_gone(self, node: NodeId) -> None: ...
 
@@ -69,7 +69,7 @@ class Forwarding(Protocol):
 
 
 class Node:
-    """The shards that this process hosts. `host` is the only one while there is one shard."""
+    """The replicas that this process hosts."""
 
     def __init__(
         self, store: Store, durability: Durability, databases: int, config: DataConfig, settings: NodeSettings
@@ -84,14 +84,13 @@ class Node:
         self.catching_up = CatchingUp(uptime_seconds())
         self.quiescence = Quiescence(settings.id, settings.max_staleness_seconds)
         self.clocks = PeerClocks(settings.max_clock_offset_ms, _wall_us, uptime_seconds)
-        self.forwarding: Forwarding
+        self.clients: Clients
         """Set by the server, before anything is heard of peers."""
         self.now = uptime_seconds
         self.inbox = Inbox(self)
         self.long_values = LongValues(self)
         self._ticked_at = self.now()
         self._look_due = 0.0
-        self._announcements: list[Announcement] = []
         self.disk: DiskThread[Token] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(self, settings, self.now, self._average_write_seconds)
@@ -99,101 +98,101 @@ class Node:
         self.format = DataFormat(store, config)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
         self.log_bytes_per_checkpoint = settings.log_bytes_per_checkpoint
-        self._table = StateTable(store.engine, SOLE_SHARD)
-        self._space = Keyspace(databases, config)
-        self._space.begins_long = self.outbox.begin_long_command
-        is_durable = durability is not Durability.MEMORY
-        self._executor = Executor(self._space, is_durable=is_durable, is_replicated=self.is_replicated)
-        self.host: ShardHost
-        self.keepers: Keepers
+        self.rng = Random(SystemRandom().getrandbits(64))
+        self.keepers = Keepers()
+        self._databases = databases
+        self._config = config
+        self.shards: Shards
+        self.metadata: ShardReplica
         self.membership: Membership
-        self.shards: Shards | None = None
-        """Where there are several; then the `host` keeps no keys."""
-        self.resizer: Resizer | None = None
+        self.resizer: Resizer
 
     # -- starting
 
     def load(self, progress: Progress) -> None:
-        """Reads the state table and the log, and leads the shard once everything in the log is applied.
+        """Reads the checkpoints and the logs. A standalone node leads all its groups afterwards.
 
         Raises: StorageError when what is on the disk is not what was written.
         """
-        loader = GroupLoader(self.store, self.disk, self.durability, self.settings, self.outbox.send_group)
-        loader.initialise(self._table)
-        check_shards(stored_shards(self.store.engine), self.settings.shards)
-        stored_databases = load_table(self.store.engine, self._table, self._executor, progress)
-        loader.sweep(self._table)
-        self.host = loader.host(self._table, self._executor)
-        self.host.flush_peers = self.outbox.flush
-        stored, settings = self.host.core.status().configuration, self.settings
-        first = {*settings.members, *settings.witnesses}
-        self.format.follow(self.host.core.status(), is_alone=not self.is_replicated)
-        check_members(stored, settings.id, first, is_alone=not self.is_replicated)
-        self.keepers = Keepers(self.host, self.store, self._table, self.durability)
-        self.host.snapshots = self.keepers.snapshots
+        settings, engine = self.settings, self.store.engine
+        loader = GroupLoader(self.store, self.disk, self.durability, settings, self.outbox.send_group)
+        loader.initialise()
+        stored, disk = stored_shards(engine), JointDisk(self.disk, self.outbox.flush)
+        shards = self.shards = self._make_shards(len(stored), disk)
+        table = StateTable(engine, METADATA)
+        loaded = loader.shard(shards, table, disk, self._make_space(), self._run_part, progress, None)
+        self.metadata = loaded.replica
+        shards.add(loaded.replica)
+        self.keepers.add(loaded.replica, loaded.checkpointer, loaded.snapshots)
+        status, first = self.metadata.core.status(), {*settings.members, *settings.witnesses}
+        self.format.follow(status, is_alone=not self.is_replicated)
+        check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
         self.membership = Membership(
-            settings.id, self.host, settings.addresses, self._dial, self._report_followed, self._formats
+            settings.id, self.metadata, settings.addresses, self._dial, self._report_followed, self._formats
         )
-        self.host.applied_index = self._table.checkpoint.index
-        if self.settings.shards > 1:
-            self._load_shards(loader, progress)
+        replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
+        for shard in stored:
+            replicas.load(shard, progress)
+        self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
+        self.resizer.start()
         if not self.is_replicated:
             self._replay(progress)
-        if stored_databases != len(self._space.by_id):
-            # What the log says from now on is about databases that only the configuration knows of so far.
-            self.keepers.checkpointer.request()
+        blob = table.checkpoint.blob
+        if not blob or decode_checkpoint(blob).databases != self._databases:
+            # What the logs say from now on is about databases that only the configuration knows of so far.
+            loaded.checkpointer.request()
 
-    def _load_shards(self, loader: GroupLoader, progress: Progress) -> None:
+    def _make_shards(self, count: int, disk: JointDisk) -> Shards:
         settings = self.settings
-        rng, stored = Random(loader.rng.getrandbits(64)), stored_shards(self.store.engine)
-        slots = SlotMap(len(stored), settings.first_shards)  # until a recorded set is known
-        self.shards = shards = Shards(settings.id, self.incarnation, slots, self._make_space, self.outbox.send, rng)
+        slots = SlotMap(count, settings.first_shards)  # until a recorded set is known
+        shards = Shards(settings.id, self.incarnation, slots, self.outbox.send, self.rng)
         shards.send_soon = self.outbox.send_soon
         shards.peers = self._peers
         shards.mover.long_values = self.long_values
-        disk = JointDisk(self.disk, self.outbox.flush)
         shards.write_logs = disk.write_all
         shards.flush_peers = self.outbox.flush
         shards.leaders.is_connected = self.is_connected
         shards.sessions.close_processes(self.store.directory.begin_process(self.incarnation))
         heartbeat_us = int(settings.tick_seconds * 1e6)
         shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
-        shards.snapshot.local.clear()
-        replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
-        for shard in stored:
-            replicas.load(shard, progress)
-        self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
-        self.resizer.start()
+        return shards
 
     def _has_caught_up(self) -> bool:
-        return self.inbox.recency.at(self.host.applied_index) > 0
+        return self.inbox.recency.at(self.metadata.applied_index) > 0
 
     def _make_space(self) -> Keyspace:
-        space = Keyspace(len(self._space.by_id), self._space.config)
+        space = Keyspace(self._databases, self._config)
         space.begins_long = self.outbox.begin_long_command
         return space
 
     def _run_part(self, access: Access, operation: bytes) -> bytes:
-        return self.forwarding.run_part(access, operation)
+        return self.clients.run_part(access, operation)
 
     def _peers(self) -> list[NodeId]:
         return [] if self.transport is None else list(self.transport.links)
 
     def _replay(self, progress: Progress) -> None:
-        host = self.host
-        host.core.campaign()
+        """Elects this node in all groups, which applies their logs."""
+        groups = list(self.shards.groups.values())
+        for group in groups:
+            group.core.campaign()
         next_report = time.monotonic() + PROGRESS_SECONDS
-        while True:
-            host.replay_some()
-            if host.is_leader and host.applied_index == host.core.status().last_index:
-                return
-            self.disk_written()
-            self._stop_if_full()
+        while not all(group.is_serving() and not group.has_work() and not group.is_unchosen() for group in groups):
+            self._drive()
             if time.monotonic() > next_report:
                 next_report = time.monotonic() + PROGRESS_SECONDS
-                progress(f"replaying the log: entry {host.applied_index:,} of {host.core.status().last_index:,}")
-            if not host.core.has_ready():
-                time.sleep(0.0002)
+                applied = sum(group.applied_index for group in groups)
+                last = sum(group.core.status().last_index for group in groups)
+                progress(f"replaying the log: entry {applied:,} of {last:,}")
+
+    def _drive(self) -> None:
+        """One turn without clients, at the start and at the end."""
+        self.shards.set_time(_wall_us(), self.now())
+        self.shards.gather(self.now())
+        self.shards.end_turn()
+        time.sleep(0.0002)
+        self.disk_written()
+        self._stop_if_full()
 
     # -- peers
 
@@ -216,7 +215,6 @@ class Node:
             settings.tls_ports.get(settings.id, 0),
             settings.secret,
             FORMAT_VERSION,
-            takes_pieces=True,
             cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
         )
         self.transport = self.outbox.transport = Transport(
@@ -224,7 +222,7 @@ class Node:
         )
         self.transport.delay_seconds = settings.peer_delay_seconds
         self.transport.callers.listen(*settings.listen)
-        moved = moved_address(self.host.core.status().configuration, settings.id, settings.peer_address)
+        moved = moved_address(self.metadata.core.status().configuration, settings.id, settings.peer_address)
         if moved is not None:
             console.log("warning", moved)
         self.membership.tick()
@@ -245,12 +243,11 @@ class Node:
     def keep_alive(self) -> None:
         """Called often by a long command, so that the node keeps its leaderships and the command its locks."""
         self.outbox.say_alive()
-        if self.shards is not None:
-            self.shards.keep_locks(self.now())
+        self.shards.keep_locks(self.now())
 
     def has_replica(self) -> bool:
         """Whether this node is to keep the data: it is a member, and no witness."""
-        return not self.settings.is_witness and self.settings.id in self.host.core.status().configuration.members()
+        return not self.settings.is_witness and self.settings.id in self.metadata.core.status().configuration.members()
 
     def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
         """Where the members listen for clients, as far as it is known.
@@ -262,7 +259,7 @@ class Node:
         known = {**self.settings.clients, **({} if transport is None else transport.callers.clients)}
         tls_ports = {**self.settings.tls_ports, **({} if transport is None else transport.callers.tls_ports)}
         addresses: dict[NodeId, tuple[str, int]] = {}
-        members = self.host.core.status().configuration.members()
+        members = self.metadata.core.status().configuration.members()
         for node, (host, port) in known.items():
             if node in members:
                 tls_port = tls_ports.get(node, 0)
@@ -278,13 +275,18 @@ class Node:
             for node, (host, port) in self.client_addresses(has_tls=has_tls).items()
         }
 
-    def groups(self) -> dict[ShardId, Group]:
-        """What is here of every group."""
-        return {SOLE_SHARD: self.host, **({} if self.shards is None else self.shards.replicas)}
+    def definitions(self) -> Keyspace:
+        """The function libraries and index definitions, in a keyspace without keys. A snapshot replaces it."""
+        return self.shards.definitions.local[METADATA].space
+
+    def main_group(self) -> ShardReplica:
+        """The group that INFO and MAKO STATUS mean where they speak of one: the only shard, else the metadata group."""
+        replicas = self.shards.replicas
+        return next(iter(replicas.values())) if len(replicas) == 1 else self.metadata
 
     def cores(self) -> dict[ShardId, Raft]:
         """Of all groups."""
-        return {shard: group.core for shard, group in self.groups().items()}
+        return {shard: group.core for shard, group in self.shards.groups.items()}
 
     def wake(self) -> None:
         """Something has changed among the nodes: no group sleeps through it."""
@@ -293,14 +295,11 @@ class Node:
 
     def is_quiesced(self) -> bool:
         """Whether nothing is to be done here but to look at the peers now and then."""
-        if self.host.core.quiesced() is None or self.transport is None or not self.transport.is_complete():
+        if self.transport is None or not self.transport.is_complete():
             return False
-        if self.shards is not None and not (self.shards.is_idle() and self.catching_up.is_over):
+        if not (self.shards.is_idle() and self.catching_up.is_over) or self.resizer.is_busy():
             return False
-        if self.resizer is not None and self.resizer.is_busy():
-            return False
-        is_writing = self.keepers.is_busy() or self.host.executor.pending_count or self.host.executor.has_entry()
-        return not is_writing and self.full_disk.refusal is None and self.disk.state is DiskState.RUNNING
+        return not self.keepers.is_busy() and self.full_disk.refusal is None and self.disk.state is DiskState.RUNNING
 
     def memory_beside_data(self) -> int:
         """About how many bytes history, what waits for the disk and the storage engine take. They have limits of their
@@ -310,8 +309,6 @@ class Node:
 
     def spaces(self) -> list[Keyspace]:
         """Where this node has keys: one for each shard."""
-        if self.shards is None:
-            return [self.host.space]
         return [local.space for local in self.shards.snapshot.local.values()]
 
     def is_connected(self, node: NodeId) -> bool:
@@ -329,41 +326,21 @@ class Node:
 
     def spares(self, shard: ShardId) -> Collection[NodeId]:
         """Who need not have at once what is sent of a shard."""
-        if self.shards is None:
-            return self.host.core.spares() if self.host.is_leader else ()
         replica = self.shards.replicas.get(shard)
         return replica.core.spares() if replica is not None and replica.is_leader else ()
 
     def is_unchosen(self) -> bool:
         """Whether an entry of a leader here is still to be chosen."""
-        if self.shards is None:
-            return self.host.executor.last_proposed > self.host.applied_index
-        return any(replica.is_unchosen() for replica in self.shards.replicas.values())
+        return any(replica.is_unchosen() for replica in self.shards.groups.values())
 
     def leads_any(self) -> bool:
-        return self.host.is_leader or (self.shards is not None and self.shards.leads_any())
+        return self.shards.leads_any()
 
     # -- running
 
-    def end_turn(self) -> list[Announcement]:
-        """Proposes what was executed in this turn, and performs what follows from it."""
-        host = self.host
-        host.gather(self.now())
-        if host.may_propose():
-            host.propose()
-        announcements = host.perform()
-        if host.undone_gates:
-            self.keepers.checkpointer.abandon()
-        if self._announcements:
-            announcements = self._announcements + announcements
-            self._announcements = []
-        if self.shards is not None:
-            self.shards.gather(self.now())
-        return announcements or host.executor.take_announcements()
-
     def is_gathering(self) -> bool:
         """Whether an entry waits for something that no event may end: turns have to go on."""
-        return self.host.is_gathering() or (self.shards is not None and self.shards.is_gathering())
+        return self.shards.is_gathering()
 
     def disk_written(self) -> None:
         """Tells the cores what the disk thread has written.
@@ -378,33 +355,13 @@ class Node:
         if self.disk.state is not DiskState.RUNNING or self.full_disk.refusal is not None:
             self.full_disk.look(self.now())  # otherwise a tick does, now and then
 
-    def serves(self, is_use: bool = True) -> bool:
-        """Whether transactions may run here now. Asked after a request has come, never before: this process may have
-        been stopped since it last looked at the time, for longer than its lease.
-
-        The answer lasts for the rest of a tick, unless something happens that could change it: this is asked for each
-        client in each turn.
-        """
-        host = self.host
-        if self.now() < host.serves_until:
-            return True
-        self.account_time()
-        serves = host.serves(is_use)
-        if serves and is_use:
-            host.serves_until = self._ticked_at + self.settings.tick_seconds
-        return serves
-
     def account_time(self) -> None:
         """Tells the core of the time that has passed."""
         elapsed = int((self.now() - self._ticked_at) / self.settings.tick_seconds)
         if elapsed:
             self._ticked_at += elapsed * self.settings.tick_seconds
-            self.host.serves_until = 0.0
-            self.host.core.tick(elapsed)
-            self.host.is_held = False
-            if self.shards is not None:
-                self.shards.tick_cores(elapsed)
-                self.shards.tick_due = self._ticked_at + self.settings.tick_seconds
+            self.shards.tick_cores(elapsed)
+            self.shards.tick_due = self._ticked_at + self.settings.tick_seconds
 
     def tick(self) -> None:
         """About `tick_seconds` have passed."""
@@ -415,18 +372,15 @@ class Node:
                 seconds = self.transport.callers.coming_bytes(peer) * BYTE_SECONDS
                 for core in self.cores().values():
                     core.note_alive(peer, int(seconds / self.settings.tick_seconds))
-                if self.shards is not None:
-                    self.shards.note_alive(peer)
+                self.shards.note_alive(peer)
         self.account_time()
-        self.host.propose()  # a checkpoint is made of what is in the log
-        if self.durability is Durability.INTERVAL and self.is_replicated:
-            for group in (self.host, *(() if self.shards is None else self.shards.replicas.values())):
+        if self.durability is Durability.INTERVAL:
+            for group in self.shards.groups.values():
                 group.note_synced(self.store.last_number, self.store.synced_number)
         self._resize()
-        if self.shards is not None:
-            self.shards.tick()
-            if not self.catching_up.is_over:
-                self._catch_up(self.shards)
+        self.shards.tick()
+        if not self.catching_up.is_over and self.is_replicated:
+            self._catch_up(self.shards)
         if self.transport is not None:
             self._state()
             self.long_values.tick()
@@ -439,24 +393,23 @@ class Node:
 
     def _resize(self) -> None:
         """Follows the shard set. Commands on all keys wait until every shard has a new one, so that is hurried."""
-        if self.resizer is not None:
-            self.resizer.tick(self.now())
-            if self.resizer.is_busy():
-                self.membership.tick()
+        self.resizer.tick(self.now())
+        if self.resizer.is_busy():
+            self.membership.tick()
 
     def _look_around(self) -> None:
         """Sees to what changes seldom: the members, what an operator is to be told, and the room on the disk."""
+        self.membership.tick()
         if self.transport is not None:
-            self.membership.tick()
             self.connectivity.tick(self.membership, self.now(), can_lead=self.full_disk.refusal is None)
-            self.format.follow(self.membership.statuses[SOLE_SHARD], is_alone=False)
+            self.format.follow(self.membership.statuses[METADATA], is_alone=False)
             self.transport.callers.format = self.format.number
             connected = [node for node in self.transport.links if self.transport.is_up(node)]
             for level, text in self.reports.look(self.membership.statuses, connected, self.now()):
                 console.log(level, text)
         self.full_disk.look(self.now())
         if self.full_disk.refusal is not None and self.is_replicated:
-            self.full_disk.hand_over(self.groups(), self.now())
+            self.full_disk.hand_over(self.shards.groups, self.now())
 
     def _state(self) -> None:
         """Tells the peers now and then which groups are quiesced here."""
@@ -464,7 +417,7 @@ class Node:
         if self.quiescence.is_due(now):
             quiesced = self.quiescence.state(self.cores(), now)
             for group in quiesced:
-                if group.leader == self.settings.id and self.shards is not None and group.shard != SOLE_SHARD:
+                if group.leader == self.settings.id:
                     self.shards.leaders.note_quiesced(ShardId(group.shard), now - group.age_ms / 1000)
             if quiesced and self.transport is not None:
                 self.transport.state(quiesced)
@@ -486,14 +439,10 @@ class Node:
 
         Raises: StorageError when the disk has failed.
         """
-        checkpointer = self.keepers.checkpointer
-        checkpointer.request()
-        while checkpointer.is_requested or checkpointer.is_running:
-            self.tick()
-            self._announcements += self.host.perform()
-            self.disk_written()
-            self._stop_if_full()
-            time.sleep(0.0002)
+        self.keepers.request()
+        while self.keepers.is_busy():
+            self._drive()
+            self.keepers.tick(self.log_bytes_per_checkpoint, self.disk.state, is_refusing=False)
 
     def set_secret(self, secret: bytes) -> None:
         """What nodes have to say that connect from now on, and what this one says."""

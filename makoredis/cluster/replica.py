@@ -1,4 +1,4 @@
-"""One shard's replica on a node where there are several shards: its consensus core, its log, and, while it leads, the
+"""One replica of a shard or of the metadata group: its consensus core, its log, and, while it leads, the
 participant that executes (`makoredis.txn.participant`).
 
 While another node leads, what is chosen goes to the shard's replica in the node's snapshot (`makoredis.txn.follower`).
@@ -15,7 +15,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.host import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner
 from makoredis.cluster.members import notes_of
 from makoredis.cluster.shard_loading import ShardLoader
-from makoredis.cluster.shard_set import ShardSet
+from makoredis.cluster.shard_set import METADATA, ShardSet
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
 from makoredis.consensus.raft import Raft
@@ -23,7 +23,7 @@ from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, SnapshotMetadata, decode_configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import ShardLog
-from makoredis.txn.entries import TransactionRecord, decode_payload
+from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload, encode_payload
 from makoredis.txn.follower import Snapshot
 from makoredis.txn.gate import Gate
 from makoredis.txn.handover import Program, with_handovers
@@ -54,12 +54,15 @@ class ShardReplica(LogOwner):
                 an orderly hand-over takes no time in which its predecessor's promises could pass.
         """
         super().__init__(shard, core, log, disk, send)
-        self.gathering.keeps_clients = False
         self.snapshot = snapshot
         self.program = with_handovers(program)
         self.rng = rng
         self.clock_offset_us = clock_offset_us
         self.is_synchronous = False
+        self.is_volatile = False
+        """Durability `memory`: transactions are final without an entry."""
+        self.notice_ts = 0
+        """Of the last followed transaction with notices, while this node's clients listen."""
         self.participant: Participant | None = None
         self.in_progress: set[Hashable] = set()
         """Tickets that the participant owes an answer."""
@@ -74,6 +77,8 @@ class ShardReplica(LogOwner):
         self.early: list[TransactionRecord] = []
         """What is chosen and depends on no other shard, where this replica may be the first to know."""
         self.wall_us = 0
+        self.undone_count = 0
+        """Requests that were rolled back because a leadership ended."""
         self.reads_by_quorum = False
         """Whether a lease is never enough to answer."""
         self.shard_set: ShardSet | None = None
@@ -93,7 +98,7 @@ class ShardReplica(LogOwner):
     def note_configuration(self, committed: Configuration) -> None:
         """Takes note of the shard set in a configuration, before anything that follows it in the log takes effect."""
         shard_set = notes_of(committed).shard_set
-        if shard_set is not None and shard_set.version > self.set_version:
+        if self.shard != METADATA and shard_set is not None and shard_set.version > self.set_version:
             self.shard_set, self.set_version = shard_set, shard_set.version
             self.snapshot.knowledge.note_version(shard_set.version)
             if self.participant is not None:
@@ -248,6 +253,11 @@ class ShardReplica(LogOwner):
     def propose(self) -> bool:
         """Has what was executed since the last call written to the log. Returns whether there was anything."""
         participant = self.participant
+        if self.is_volatile and participant is not None and participant.is_serving:
+            has_entry = participant.has_entry()
+            if has_entry:
+                participant.finalise_unlogged()
+            return has_entry
         if participant is None or self.unwritten:
             return False  # the disk could not take another entry anyway; what waits becomes one
         if self.gathering.is_on and participant.turn_count() < ENTRY_TRANSACTIONS_WAIT:
@@ -270,6 +280,12 @@ class ShardReplica(LogOwner):
         self.gathering.end()
         participant.proposed(index)
         return True
+
+    def propose_empty(self) -> None:
+        """Appends an entry that changes nothing, unless the log has uncommitted entries."""
+        participant = self.participant
+        if participant is not None and participant.is_serving and self.applied_index == self.core.status().last_index:
+            self.core.propose(encode_payload(EntryPayload(participant.epoch, participant.closed_ts, [])))
 
     def confirm(self) -> bool:
         """Asks a quorum whether this replica still leads, if somebody waits for that. Returns whether it was asked."""
@@ -308,6 +324,8 @@ class ShardReplica(LogOwner):
 
     def _change_role(self, change: RoleChange) -> None:
         was_leader, old_term = self.is_leader, self.term
+        if change.leader is not None and (self.leader is None or change.term != old_term):
+            self.leaders_seen += 1
         self.term = change.term
         self.leader = change.leader
         self.knows_early = False
@@ -321,6 +339,7 @@ class ShardReplica(LogOwner):
     def _stand_down(self) -> None:
         """What was executed and not chosen is forgotten; whether it is chosen after all, the next leader finds out."""
         if self.participant is not None:
+            self.undone_count += self.participant.pending.request_count
             self.snapshot.local[self.shard], _ = self.participant.step_down()
             output = self.participant.take_output()
             self.voided += output.voided
@@ -383,7 +402,9 @@ class ShardReplica(LogOwner):
                 replica.take(entry.index, payload, self.snapshot.knowledge)
                 if self.knows_early:
                     self.early += [each for each in payload.transactions if each.cross is None]
-                    self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
+                if replica.reports:
+                    self.notice_ts = max([self.notice_ts, *[each.ts for each in payload.transactions if each.notices]])
+                self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
         replica.index = self.applied_index = chosen[-1].index
         self.core.applied(self.applied_index)
         return self.core.has_ready()

@@ -12,7 +12,7 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.groups import SOLE_SHARD
+from makoredis.cluster.shard_set import METADATA
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 
@@ -54,7 +54,7 @@ class GroupReports:
             if self._votes is False:
                 reports.append(("info", "this node is now a voter in every group and counts toward the majority"))
             self._votes = True
-        reports += self._membership(statuses[SOLE_SHARD], now)
+        reports += self._membership(statuses[METADATA], now)
         return reports
 
     def _membership(self, status: Status, now: float) -> Iterable[tuple[str, str]]:
@@ -116,7 +116,8 @@ class CatchingUp:
         if self.is_over or not self._target_ts or snapshot_ts < self._target_ts:
             return None
         self.is_over = True
-        return f"caught up with all {shards} shards in {now - self.started:.1f} s"
+        what = "the leader" if shards == 1 else f"all {shards} shards"
+        return f"caught up with {what} in {now - self.started:.1f} s"
 
 
 def _is_chosen(status: Status) -> bool:

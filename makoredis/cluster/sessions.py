@@ -48,7 +48,7 @@ class ClosedSessions:
     def add(self, incarnation: int, first: int, last: int) -> None:
         """Sessions of a process of this node are gone."""
         self._closed.setdefault(incarnation, Intervals()).add(first, last)
-        for shard in self.shards.replicas:
+        for shard in self.shards.groups:
             self._untold.setdefault((shard, incarnation), Intervals()).add(first, last)
 
     def add_shard(self, shard: ShardId) -> None:
@@ -85,7 +85,7 @@ class ClosedSessions:
     def asked(self, sender: NodeId, message: CloseSessions) -> None:
         """A node tells the leader of a shard."""
         shard = ShardId(message.shard)
-        replica = self.shards.replicas.get(shard)
+        replica = self.shards.groups.get(shard)
         if replica is None or replica.participant is None or not replica.is_serving() or replica.term != message.term:
             return
         done = close_sessions(replica.participant, message.incarnation, message.sessions, message.around)

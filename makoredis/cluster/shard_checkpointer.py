@@ -1,4 +1,4 @@
-"""Checkpoints where there are several shards. What they are made of, and why it is right: `makoredis.txn.replica`.
+"""Checkpoints of one replica. What they are made of, and why it is right: `makoredis.txn.replica`.
 
 Keys are captured, a bounded time per tick, while transactions go on; each row says up to which timestamp it goes. Until
 everything up to the highest of them is chosen, and the global watermark there, something in a row could turn out to be
@@ -17,10 +17,11 @@ all begins anew.
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
+from math import inf
 
 from makoredis.base.ids import Index, Slot
 from makoredis.base.record import wire_encode
-from makoredis.cluster.budget import Budget, key_set_bytes
+from makoredis.cluster.budget import UNLIMITED, Budget, key_set_bytes
 from makoredis.cluster.checkpointer import (
     CAPTURE_KEYS_BETWEEN_LOOKS,
     CAPTURE_SECONDS_PER_TICK,
@@ -187,13 +188,29 @@ class ShardCheckpointer:
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
             self.is_requested = True
-        if not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
+        if self.replica.is_volatile:
+            self._save_unlogged(local.waiting_count())
+        elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             assert isinstance(local, Replica | Participant)
             self._begin(local)
         if self._capture is not None:
             self._proceed(self._capture)
         elif not self.is_running:
             self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes)
+
+    def _save_unlogged(self, waiting_count: int) -> None:
+        """Durability `memory`: no log makes rows of different moments fit, so all keys are captured at once. An empty
+        entry gives the checkpoint an index of its own."""
+        participant = self.replica.participant
+        if self.is_running or not self.is_requested or participant is None or waiting_count:
+            return
+        if participant.checkpoint_index() <= self.table.checkpoint.index:
+            self.replica.propose_empty()
+            return
+        self._begin(participant)
+        participant.written.lose_changed()
+        if self._capture is not None:
+            self._capture.capture(Pace(inf).start(), UNLIMITED)
 
     def _begin(self, local: Replica | Participant) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""

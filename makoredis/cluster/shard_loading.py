@@ -1,5 +1,6 @@
-"""From rows and record of a shard's checkpoint to a replica, where there are several shards (`txn.replica`)."""
+"""From rows and record of a shard's checkpoint to a replica (`txn.replica`)."""
 
+from makoredis.base.errors import Fatal
 from makoredis.cluster.loading import Progress, load_rows
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
@@ -19,10 +20,16 @@ class ShardLoader:
         Args:
             blob: empty where there are no data, on a log witness.
             index: what the checkpoint goes up to then.
+        Raises: Fatal if the data has more databases than the configuration.
         """
         self.shard = shard
         self.space = space
         self.saved = decode_checkpoint(blob) if blob else _without_data(index)
+        if self.saved.databases > len(space.by_id):
+            raise Fatal(
+                f"the data has {self.saved.databases} databases, the configuration only {len(space.by_id)}; set the "
+                "parameter databases to at least that"
+            )
         self._newer: dict[tuple[int, bytes], int] = {}
 
     def put(self, row: Row) -> None:

@@ -12,6 +12,7 @@ Every transition raises the version by one, and one change runs at a time. A num
 """
 
 from collections.abc import Callable
+from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
@@ -20,6 +21,9 @@ from makoredis.consensus.types import Configuration
 from makoredis.txn.messages import Watermark
 
 SHARDS_MAX = 1024
+
+METADATA: Final = ShardId(0)
+"""The group without keys: members, the shard set, function libraries and index definitions."""
 
 
 class Tombstone(Wire):

@@ -1,5 +1,8 @@
-"""All shards of a node that has several: drives their participants, the coordinator of its clients' transactions, and
+"""All groups of a node: drives their participants, the coordinator of its clients' transactions, and
 what the node knows of everybody's logs (docs/protocol.md).
+
+The metadata group is driven like a shard. It has a watermark and a snapshot of its own, and takes no part in
+transactions over several shards.
 
 The pure machines in `makoredis.txn` say what to do; here it is done. Invariants:
 * After `end_turn` no machine wants anything: what one of them says to another on this node has been heard.
@@ -37,9 +40,10 @@ from makoredis.cluster.moving import Mover, MoveTicket
 from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.replicated import Replicated
 from makoredis.cluster.sessions import ClosedSessions
-from makoredis.cluster.shard_set import ShardSet
+from makoredis.cluster.shard_set import METADATA, ShardSet
 from makoredis.cluster.slots import SlotMap
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SlotTable
 from makoredis.txn.coordinator import Coordinator, Finished
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.follower import Snapshot
@@ -117,7 +121,6 @@ class Shards:
         node: NodeId,
         incarnation: int,
         slots: SlotMap,
-        make_space: Callable[[], Keyspace],
         send: Callable[[NodeId, PeerMessage], None],
         rng: Random,
     ) -> None:
@@ -131,14 +134,19 @@ class Shards:
         self.send = send
         self.rng = rng
         self.knowledge = Knowledge(slots.shards)
-        self.snapshot = Snapshot([Replica(shard, make_space()) for shard in slots.shards], self.knowledge)
+        self.snapshot = Snapshot([], self.knowledge)
+        self.definitions = Snapshot([], Knowledge([METADATA]))
+        """Of the metadata group alone."""
         self.coordinator = Coordinator(node, incarnation, self.knowledge)
         self.coordinator.session_of = _session_of
         self.replicas: dict[ShardId, ShardReplica] = {}
+        """Of the shards with keys."""
+        self.groups: dict[ShardId, ShardReplica] = {}
+        """These and the metadata group's."""
         self._everyone: list[ShardReplica] = []
         """The same for what is done in every turn: a list is gone over in a fraction of the time."""
-        self.leaders = Leaders(node, self.replicas)
-        self.announcer = Announcer(self.replicas, self._tell)
+        self.leaders = Leaders(node, self.groups)
+        self.announcer = Announcer(self.groups, self._tell)
         self.mover = Mover(self.replicas, self.submit_own, slots)
         self.replicated = Replicated(node, self.replicas, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
@@ -174,18 +182,21 @@ class Shards:
         self._has_written = False  # logs, since the last time that everything was performed
 
     def add(self, replica: ShardReplica) -> None:
-        """A shard's replica is loaded."""
-        self.replicas[replica.shard] = replica
+        """A group's replica is loaded."""
+        self.groups[replica.shard] = replica
         self._everyone.append(replica)
         replica.flush_peers = partial(self._flush_early, replica)
         replica.wall_us = self.wall_us
-        self.snapshot.local[replica.shard].reports = self.reports
+        if replica.shard != METADATA:
+            self.replicas[replica.shard] = replica
+            self.snapshot.local[replica.shard].reports = self.reports
         self.sessions.add_shard(replica.shard)
         self._is_stirred = True
 
     def remove(self, shard: ShardId) -> None:
         """Stops a shard's replica and forgets it."""
         replica = self.replicas.pop(shard)
+        del self.groups[shard]
         self._everyone.remove(replica)
         replica.stop()
         self._take_ended(replica)
@@ -203,8 +214,11 @@ class Shards:
                 self.knowledge.hear(tombstone.watermark)
                 snapshot.floor_ts = max(snapshot.floor_ts, tombstone.watermark.ts)
         if snapshot.floor_ts > max(floor_ts, snapshot.ts):
-            self._everyone[0].has_skipped = True  # the last changes of a removed shard are never announced here
+            # The last changes of a removed shard are never announced here.
+            next(iter(self.replicas.values())).has_skipped = True
         self.slots.adopt(new)
+        for replica in self.replicas.values():
+            replica.gathering.keeps_clients = len(new.shards) == 1
         self.knowledge.change_shards(sorted(self.replicas), new.version)
         self._is_stirred = True
 
@@ -241,7 +255,10 @@ class Shards:
             participant.now_us, participant.wall_ahead_us = self.time_us, self.wall_us - self.time_us
             participant.has_lease = replica.has_lease()
             participant.resolve_after_us = self.resolve_after_us
-            participant.first_table = self.slots.first_table
+            participant.first_table = self._first_table(replica)
+
+    def _first_table(self, replica: ShardReplica) -> SlotTable | None:
+        return None if replica.shard == METADATA else self.slots.first_table
 
     def tick_cores(self, elapsed: int) -> None:
         self._is_stirred = True
@@ -257,7 +274,7 @@ class Shards:
             if participant is not None:
                 # Its lease is not looked at for this: that would count as use, and no group would ever fall silent.
                 participant.resolve_after_us = self.resolve_after_us
-                participant.first_table = self.slots.first_table
+                participant.first_table = self._first_table(replica)
                 participant.tick(self.time_us)
             self.leaders.tick(replica)
         self.coordinator.suspect(self.leaders.silent())
@@ -268,6 +285,7 @@ class Shards:
         self.replicated.tick()
         self.sessions.tick(self._now)
         self.knowledge.forget()
+        self.definitions.knowledge.forget()
 
     # -- requests of clients
 
@@ -276,7 +294,7 @@ class Shards:
 
         The answer follows in `take_results`, or the ticket in `take_turned`.
         """
-        replica = self.replicas.get(shard)
+        replica = self.groups.get(shard)
         participant = None if replica is None else replica.participant
         if replica is None or participant is None or not replica.is_serving():
             return False
@@ -398,23 +416,25 @@ class Shards:
         self.coordinator.wait_for(self.leaders.note_alive(node))
 
     def _hear(self, sender: NodeId, watermark: Watermark, since: float) -> None:
-        if watermark.shard not in self.replicas:
+        if watermark.shard not in self.groups:
             return  # of a shard that this node has not heard of yet, or knows to be removed
-        if self.knowledge.hear(watermark) and self.leaders.quiesced:
+        if watermark.shard == METADATA:
+            self.definitions.knowledge.hear(watermark)
+        elif self.knowledge.hear(watermark) and self.leaders.quiesced:
             self._wake_behind(watermark.ts)
         self.leaders.hear(sender, watermark, since)
 
     def _wake_behind(self, ts: int) -> None:
         """The leaders of shards whose watermark is below another's have to follow it, and show that they are there."""
         for shard in self.leaders.quiesced:
-            if self.knowledge.watermarks.get(shard, (0, 0))[1] < ts:
+            if shard != METADATA and self.knowledge.watermarks.get(shard, (0, 0))[1] < ts:
                 self.replicas[shard].core.wake()
 
     def asked(self, sender: NodeId, message: Submit) -> None:
         """Another node has a transaction for a shard that is led here."""
         ticket = Ticket(sender, message.incarnation, message.session, message.sequence, message.attempt)
         shard = ShardId(message.shard)
-        replica = self.replicas.get(shard)
+        replica = self.groups.get(shard)
         if replica is None or message.term != replica.term or not self.submit(shard, ticket, message.part):
             self.turn_away(ticket)
 
@@ -448,7 +468,7 @@ class Shards:
         if self._tell_commits():
             self._perform_all()
         self.announcer.end_turn(self._now)
-        self._is_stirred = self.snapshot.is_behind
+        self._is_stirred = self.snapshot.is_behind or self.definitions.is_behind
 
     def _perform_all(self) -> None:
         while True:
@@ -462,7 +482,7 @@ class Shards:
 
     def _flush_early(self, replica: ShardReplica) -> None:
         """An entry is about to be written. If no other shard is led here, it need not leave together with theirs."""
-        if replica.is_leader and [each.is_leader for each in self._everyone].count(True) == 1:
+        if replica.is_leader and [each.is_leader for each in self.replicas.values()].count(True) == 1:
             self.flush_peers()
 
     def _perform(self) -> bool:
@@ -520,6 +540,7 @@ class Shards:
             if replica.early:
                 self._answer_from_log(replica)
         self.snapshot.advance()
+        self.definitions.advance()
         for shard in self.slots.shards:  # also while the snapshot stands still, because a shard is down
             self.slots.follow(shard, self.snapshot.local[shard].space)
         has_done |= self.mover.proceed(self.coordinator)
@@ -613,6 +634,10 @@ class Shards:
         """Counts transactions that changed something here, in all shards."""
         return self._removed_versions + sum(local.version for local in self.snapshot.local.values())
 
+    def has_unshown_notices(self) -> bool:
+        """Whether a followed transaction has notices that wait for the snapshot."""
+        return any(replica.notice_ts > self.snapshot.ts for replica in self._everyone)
+
     def leads_any(self) -> bool:
         """Whether a shard is led here."""
         return any(replica.is_leader for replica in self._everyone)
@@ -632,7 +657,7 @@ class Shards:
 
     def is_idle(self) -> bool:
         """Whether all shards are quiesced, and nothing here waits for time to pass."""
-        if len(self.leaders.quiesced) < len(self.replicas) or len(self.coordinator) or self.sessions.untold_count():
+        if len(self.leaders.quiesced) < len(self.groups) or len(self.coordinator) or self.sessions.untold_count():
             return False
         for replica in self._everyone:
             participant = replica.participant

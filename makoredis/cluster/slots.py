@@ -5,8 +5,6 @@ is asked for keys which it does not have says where they are, and the map learns
 shards' replicas on this node. It may be told old news, and then sends a request to a shard that sends it on.
 
 Shards are numbered from 1, with gaps where one was removed (`shard_set`).
-0 is the group that every cluster has: it keeps the members, libraries of functions and published messages, and all keys
-where there is only one shard.
 """
 
 from collections.abc import Iterable
@@ -79,6 +77,11 @@ class SlotMap:
 
     def shard_of(self, key: bytes) -> ShardId:
         return ShardId(self.table.shard_of(key))
+
+    def sole_shard(self) -> int:
+        """The shard that has all slots; 0 if they are divided."""
+        shards = self.table.shards
+        return shards[0] if len(shards) == 1 else 0
 
     def is_right_about(self, shard: int, space: Keyspace) -> bool:
         """Whether all keys that are sent to a shard belong to it, in this state of the shard."""

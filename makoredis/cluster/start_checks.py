@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 
 from makoredis.base.addresses import address_text
 from makoredis.base.errors import Fatal
-from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ids import NodeId
 from makoredis.cluster.members import Address, notes_of
 from makoredis.consensus.types import Configuration
 
@@ -49,23 +49,6 @@ def moved_address(stored: Configuration, node: NodeId, listens_on: Address | Non
         f"the other nodes dial this node at {address_text(*at)}, but it listens on {here}; if these are different "
         f"endpoints, run on any other node: makoctl add {node} {here}"
     )
-
-
-def check_shards(stored: Collection[ShardId], shards: int) -> None:
-    """Compares the shards that have a replica on the disk with the file's number.
-
-    Raises: Fatal if one of the two is for a single shard and the other is not: their data differ in layout.
-    """
-    if stored and shards == 1:
-        raise Fatal(
-            "this directory holds several shards, but the configuration says shards: 1; set the number that the "
-            "cluster started with, and remove shards with makoctl remove-shard"
-        )
-    if not stored and shards > 1:
-        raise Fatal(
-            f"this directory holds 1 shard, but the configuration says {shards}; set shards: 1, or restore a backup "
-            "into a new cluster with several"
-        )
 
 
 def _list(nodes: Collection[NodeId]) -> str:

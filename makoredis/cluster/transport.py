@@ -33,7 +33,6 @@ from makoredis.cluster.messages import (
     QuiescedGroup,
     encode_peer_message,
     lane_of,
-    may_be_passed,
     may_come_back,
 )
 from makoredis.cluster.names import Lookup
@@ -218,8 +217,7 @@ class Transport:
         link = self.links.get(node)
         has_lane = len(encoded) > PIECE_BYTES or (link is not None and link.lanes.by_name)
         lends = len(encoded) > AHEAD_BYTES and may_come_back(message)
-        is_whole = len(encoded) > PIECE_BYTES and not may_be_passed(message)
-        self.send_encoded(node, encoded, lane=lane_of(message) if has_lane else None, lends=lends, is_whole=is_whole)
+        self.send_encoded(node, encoded, lane=lane_of(message) if has_lane else None, lends=lends)
 
     def send_encoded(
         self,
@@ -229,7 +227,6 @@ class Transport:
         may_wait: bool = False,
         lane: Hashable = None,
         lends: bool = False,
-        is_whole: bool = False,
     ) -> None:
         """The same for bytes that may be for several peers.
 
@@ -237,15 +234,13 @@ class Transport:
             may_wait: whether `flush` may keep it back until `release`, or until there is something that may not wait.
             lane: what has to arrive in order with it, even if that is long (`lanes`).
             lends: whether the peer may soon have long parts of it to send.
-            is_whole: whether it goes in one piece however long it is, so that nothing passes it.
         """
         link = self.links.get(node)
         if link is None or link.state != "up":
             self.dropped += 1
             return
         self.begin_if_long(len(encoded))  # more than one copy is made of it
-        is_in_pieces = len(encoded) > PIECE_BYTES and not is_whole and node in self.callers.take_pieces
-        if is_in_pieces or lane in link.lanes.by_name:
+        if len(encoded) > PIECE_BYTES or lane in link.lanes.by_name:
             self._prepare_lanes(link)
             if lends:
                 link.lanes.put_and_lend(lane, encoded, self._due())
@@ -265,16 +260,9 @@ class Transport:
         if link is None or link.state != "up":
             self.dropped += 1
             return
-        if node in self.callers.take_pieces:
-            self._prepare_lanes(link)
-            link.lanes.put_with_gaps(lane, encoded, value, self._due(), self.callers.assembly(node))
-            self._write_lanes(link)
-            return
-        self._end_frame(link)
-        head = b"*1\r\n$%d\r\n" % (len(encoded) + len(value)) + encoded
-        link.queue += [(self._due(), head), (0.0, value), (0.0, b"\r\n")]
-        link.queued_bytes += len(head) + len(value) + len(b"\r\n")
-        self._write(link)
+        self._prepare_lanes(link)
+        link.lanes.put_with_gaps(lane, encoded, value, self._due(), self.callers.assembly(node))
+        self._write_lanes(link)
 
     def send_ahead(self, node: NodeId, value: bytes, *, is_kept: bool = False) -> int:
         """Sends a long value that an entry of the log will have, while others pass it.
@@ -285,7 +273,7 @@ class Transport:
         Returns: its number for `has_left` and `forget`; 0: it cannot be done.
         """
         link = self.links.get(node)
-        if link is None or link.state != "up" or node not in self.callers.take_pieces:
+        if link is None or link.state != "up":
             return 0
         self._prepare_lanes(link)
         number = link.lanes.put_ahead(value, self._due(), is_kept=is_kept)

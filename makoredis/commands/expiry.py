@@ -27,13 +27,8 @@ def _expire_series(access: Access, keys: Sequence[bytes], times: Sequence[bytes]
     replies = [0 if value is None else 1 for value in access.get_all(keys)]
     database = access.database
     present = dict.fromkeys(compress(keys, replies))
-    if access.unlogged is not None:
-        for key in present:
-            database.set_deadline(key, deadline_ms)
-        access.unlogged += present
-    else:
-        for key in present:
-            access.apply(SetDeadline(database.id, key, deadline_ms))
+    for key in present:
+        access.apply(SetDeadline(database.id, key, deadline_ms))
     return replies
 
 

@@ -27,7 +27,7 @@ from makoredis.commands.table import COMPARISONS
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import Delete, SetDeadline, SetString
-from makoredis.data.effects.string_values import KEEP_DEADLINE, put_strings
+from makoredis.data.effects.string_values import KEEP_DEADLINE
 from makoredis.data.encoding import weight
 from resp.numbers import LongDouble
 from resp.replies import OK, Reply
@@ -99,10 +99,6 @@ def _put_all(access: Access, keys: Sequence[bytes], values: Sequence[bytes]) -> 
         return
     latest = dict(zip(keys, values))  # nobody sees a value that is set again in the same transaction
     access.use_all(latest)
-    if access.unlogged is not None:
-        put_strings(database, latest)
-        access.unlogged += latest
-        return
     number = database.id
     effects = [SetString(number, key, value) for key, value in latest.items()]
     access.undo += [effect.apply(space) for effect in effects]
@@ -358,12 +354,8 @@ def _count_all(access: Access, keys: Sequence[bytes]) -> list[int] | None:
         totals[key] = total
         replies.append(total)
     latest = {key: b"%d" % total for key, total in totals.items()}
-    if access.unlogged is not None:
-        put_strings(access.database, latest)
-        access.unlogged += latest
-    else:
-        for key, text in latest.items():
-            access.apply(SetString(access.database.id, key, text, KEEP_DEADLINE))
+    for key, text in latest.items():
+        access.apply(SetString(access.database.id, key, text, KEEP_DEADLINE))
     return replies
 
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.data import events
-from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, SwapDatabases, Undo
+from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, Undo
 from makoredis.data.effects.base import Forget
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
@@ -31,15 +31,12 @@ class Access:
         database: the selected database.
         protocol: 2 or 3, for the few commands whose reply's shape depends on it.
         effects, undo: what was changed, in order.
-        notices: keyspace notifications to send when final: (class, event, key, database number).
-        messages: published messages to deliver when final: (channel, message, is_sharded, how many notices go first).
+        notices: notifications and messages to send when final: (class, event, key, database number).
         origin: the client whose transaction this is; 0 = the server's own (active expiry).
         leaves_no_trace: whether using keys is not to count as a use (CLIENT NO-TOUCH).
         script_reads: whether a script has run a reading command in this transaction.
         notes_new: whether a key that comes into being is worth a notification (the class is wanted).
         notes_misses: whether a read of a missing key is worth a notification (a reading command; the class is wanted).
-        unlogged: where what is executed is final, so that nobody needs effects or inverses: keys that were changed
-            without. A handler may do that if nothing can fail any more. None: they are needed.
         may_block: whether a blocking command may wait (not inside MULTI or a script).
         unnamed: where keys have to be locked: those that were used though no command names them. None: never mind.
         is_replica: reads on a follower: expired keys are hidden, but never deleted from here.
@@ -53,7 +50,6 @@ class Access:
         "is_replica",
         "leaves_no_trace",
         "may_block",
-        "messages",
         "notes_misses",
         "notes_new",
         "notices",
@@ -65,7 +61,6 @@ class Access:
         "script_reads",
         "space",
         "undo",
-        "unlogged",
         "unnamed",
     )
 
@@ -79,7 +74,6 @@ class Access:
         self.effects: list[Effect] = []
         self.undo: list[Undo] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
-        self.messages: list[tuple[bytes, bytes, bool, int]] = []
         self.origin = 0
         self.notes_new = bool(space.config.notify_events & events.NEW)
         self.notes_misses = False
@@ -88,7 +82,6 @@ class Access:
         self.may_block = False
         self.in_script = False
         self.is_replica = False
-        self.unlogged: list[bytes] | None = None
         self.unnamed: set[tuple[int, bytes]] | None = None
         self.count_receivers: Callable[[bytes, bool], int] = _nobody
 
@@ -271,8 +264,7 @@ class Access:
 
     def swap(self, first: int, second: int) -> None:
         """Exchanges two databases (SWAPDB)."""
-        is_shard = self.space.slot_table is not None
-        self.apply(ExchangeDatabases(first, second) if is_shard else SwapDatabases(first, second))
+        self.apply(ExchangeDatabases(first, second))
         self.select(self.number)
 
     def select(self, number: int) -> None:
@@ -283,7 +275,7 @@ class Access:
     def in_database(self, number: int) -> "Access":
         """The same transaction, seen from another database (COPY … DB, MOVE)."""
         other = Access(self.space, self.rng, number, self.now_ms, self.protocol)
-        other.effects, other.undo, other.notices, other.messages = self.effects, self.undo, self.notices, self.messages
+        other.effects, other.undo, other.notices = self.effects, self.undo, self.notices
         other.is_replica = self.is_replica
         other.origin, other.notes_misses = self.origin, self.notes_misses
         return other
@@ -292,7 +284,7 @@ class Access:
         """Takes back every effect so far."""
         for undo in reversed(self.undo):
             undo.apply(self.space)
-        self.effects, self.undo, self.notices, self.messages = [], [], [], []
+        self.effects, self.undo, self.notices = [], [], []
 
     def rollback_to(self, effect_count: int, undo_count: int) -> None:
         """Takes back what was done since there were so many of either. Nothing was to be told of it."""
@@ -309,8 +301,12 @@ class Access:
 
     def publish(self, channel: bytes, message: bytes, is_sharded: bool = False) -> int:
         """Notes a message for a channel. Returns how many clients would get it now."""
-        self.messages.append((channel, message, is_sharded, len(self.notices)))
+        self.notices.append((events.SHARD_MESSAGE if is_sharded else events.MESSAGE, message, channel, 0))
         return self.count_receivers(channel, is_sharded)
+
+    def force_record(self) -> None:
+        """Has the transaction logged even if it changes nothing, by a notice of no class."""
+        self.notices.append((0, b"", b"", 0))
 
 
 def _nobody(channel: bytes, is_sharded: bool) -> int:

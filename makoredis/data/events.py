@@ -16,6 +16,10 @@ STREAM: Final = 1 << 10  # t
 KEY_MISS: Final = 1 << 11  # m, not part of A
 MODULE: Final = 1 << 13  # d
 NEW: Final = 1 << 14  # n, not part of A
+MESSAGE: Final = 1 << 20
+"""Not a notification: a notice of this class is a published message, with the channel in the place of the key."""
+SHARD_MESSAGE: Final = 1 << 21
+"""The same for SPUBLISH."""
 ALL = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE  # A
 
 LETTERS: dict[str, int] = {

@@ -256,7 +256,7 @@ class AccessControl:
 
     def unnamed_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
         """Why a client may not run a request that names no forbidden key. It is looked at when the command runs."""
-        return acl_unnamed.refusal(session.user, row, argv, self.server.node.host.space.catalog)
+        return acl_unnamed.refusal(session.user, row, argv, self.server.node.definitions().catalog)
 
     def text_of(self, session: Session, row: CommandRow, denied: Denied) -> str:
         """What a client is told of why it may not."""

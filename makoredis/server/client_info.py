@@ -27,7 +27,7 @@ def client_flags(server: "Server", session: Session) -> str:
         letters += "b"
     if session.tracking is not None:
         letters += "t" + "R" * session.tracking.is_broken + "B" * session.tracking.is_broadcast
-    if session.watched and not server.watches.is_current(server, session):
+    if session.watch_marks and server.router.has_dirty_watch(session):
         letters += "d"
     if session.close_after_reply:
         letters += "c"
@@ -77,7 +77,7 @@ def client_line(server: "Server", session: Session, asks: Session | None = None)
         "rbs": 0,
         "rbp": 0,
         "obl": 0,
-        "oll": len(session.unsent) + len(session.held),
+        "oll": len(session.unsent),
         "omem": waiting,
         "tot-mem": waiting + held,
         "events": "rw" if session.writable_wanted else "r",

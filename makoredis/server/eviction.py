@@ -25,7 +25,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from makoredis.data.eviction import POLICIES, Order, Policy
-from makoredis.server.victims import Deletion, HostVictims, ShardVictims, Victims, evictable_count, replaced_bytes
+from makoredis.server.victims import Deletion, ShardVictims, Victims, evictable_count, replaced_bytes
 from makoredis.txn.gate import Gate
 
 if TYPE_CHECKING:
@@ -88,7 +88,6 @@ class Eviction:
         self._policy: Policy | None = None
         self._samples = 5
         self._seconds_max = 0.0
-        self._host = HostVictims(server)
         self._of_shards: dict[int, ShardVictims] = {}
         """Of those that were led here when keys were evicted last."""
         self._expected: deque[tuple[float, int]] = deque()
@@ -163,7 +162,7 @@ class Eviction:
         changes = version - self._version_run
         self._used += int((version - self._version) * self._change_bytes)
         self._version = self._version_run = version
-        if self._used <= self.limit or not self._judges():
+        if self._used <= self.limit:
             self._within_limit()
         elif self._policy is None:
             self._refuse(self._is_measured_above())
@@ -171,23 +170,18 @@ class Eviction:
             self._evict(now, self._seconds_max * max(changes, 1))
             self.server.note_spike("eviction-cycle", int(1000 * (time.perf_counter() - now)))
 
-    def _judges(self) -> bool:
-        """Whether this node is the one that evicts or refuses: a follower passes requests on to its leader."""
-        host = self.server.node.host
-        return self.server.router is not None or not self.server.node.is_replicated or host.is_leader
-
     def counted_bytes(self) -> int:
         """Measures what counts against the limit."""
         node = self.server.node
         # Other threads fill and free the storage's buffers meanwhile. To count too much would evict keys for nothing.
         before = node.memory_beside_data()
         used = self.server.memory.used() - max(before, node.memory_beside_data())
-        return used - sum(map(replaced_bytes, () if node.shards is None else node.shards.snapshot.local.values()))
+        return used - sum(map(replaced_bytes, node.shards.snapshot.local.values()))
 
     def version(self) -> int:
         """How many transactions have changed the data here."""
         node = self.server.node
-        return node.host.executor.version if node.shards is None else node.shards.version()
+        return node.shards.version()
 
     def _within_limit(self) -> None:
         self.exceeded_seconds += self.exceeding_seconds()
@@ -278,11 +272,7 @@ class Eviction:
                 is_late = deletion.count % KEYS_BETWEEN_LOOKS == 0 and time.perf_counter() - started > seconds_max
             if deletion.count:
                 self._note(deletion, victims.commit())
-            has_more = has_more or deletion.has_more
-        if self.server.router is not None:
-            has_more = self._leave_to_others(missing, 1 - sum(share for _, share in groups), policy)
-        elif not groups:
-            return
+        has_more = self._leave_to_others(missing, 1 - sum(share for _, share in groups), policy)
         self._goes_on = has_more and self._used > self.limit
         if has_more and not self._goes_on:
             self._within_limit()
@@ -292,8 +282,6 @@ class Eviction:
     def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
         """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
         node = self.server.node
-        if node.shards is None:
-            return [(self._host, 1.0)] if node.host.is_complete() else []
         counts = {shard: evictable_count(local.space, policy) for shard, local in node.shards.snapshot.local.items()}
         total = sum(counts.values())
         groups: list[tuple[Victims, float]] = []

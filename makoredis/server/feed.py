@@ -18,10 +18,10 @@ from itertools import chain, takewhile
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.cluster.barrier import Barrier, logs_of
+from makoredis.cluster.barrier import Barrier
+from makoredis.server.announcement import Announcement
 from makoredis.server.routes import Route
 from makoredis.server.session import Session
-from makoredis.txn.executor import Announcement
 from resp.replies import Error
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class Feed:
     def __init__(self, server: "Server") -> None:
         self.server = server
         self._waiting: dict[Session, float] = {}
-        """Sessions that wait to subscribe, each with the time since which none of its replies has been pending."""
+        """Sessions that wait to subscribe, and since when."""
         self._barrier: Barrier | None = None
         self._barrier_count = 0
         self._covered: dict[Session, list[list[bytes]]] = {}
@@ -100,20 +100,13 @@ class Feed:
             self._barrier.ask()
 
     def _begin_barrier(self) -> None:
-        """A session is left for a later barrier while its earlier requests, a PUBLISH for example, are under way."""
-        server = self.server
-        self._barrier, names = None, list[bytes]()
+        self._barrier = None
         for session in self._waiting:
-            if not _has_pending(session):
-                first, *rest = session.backlog
-                requests = [first, *takewhile(lambda argv: self._command(argv) in _SUBSCRIBES, rest)]
-                self._covered[session] = requests
-                names += [name for argv in requests for name in self._names(session, argv)]
-        if self._covered:
-            server.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
-            covers_keys = bool(server.config.data.notify_events) and any(map(_may_be_of_keys, names))
-            self._barrier_count += 1
-            self._barrier = Barrier(server.node, self._barrier_count, covers_keys=covers_keys)
+            first, *rest = session.backlog
+            self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SUBSCRIBES, rest)]
+        self.server.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
+        self._barrier_count += 1
+        self._barrier = Barrier(self.server.node, self._barrier_count)
 
     def _admit(self) -> None:
         covered, self._covered, self._barrier = self._covered, {}, None
@@ -131,9 +124,7 @@ class Feed:
     def _give_up(self, now: float, *, is_member: bool) -> None:
         """Closes those that wait in vain. Client libraries subscribe again after a lost connection, not an error."""
         for session, since in list(self._waiting.items()):
-            if _has_pending(session):
-                self._waiting[session] = now
-            elif not is_member or now - since > self.server.config.request_timeout_seconds:
+            if not is_member or now - since > self.server.config.request_timeout_seconds:
                 session.close_after_reply = True
                 self._release(session)
                 session.send_reply(NO_FEED)
@@ -141,8 +132,11 @@ class Feed:
 
     # -- delivering
 
-    def deliver(self, announcements: Iterable[Announcement]) -> None:
-        """Final transactions of one log, in its order."""
+    def has_unordered(self) -> bool:
+        """Whether something waits for the other shards."""
+        return bool(self._unordered)
+
+    def _deliver(self, announcements: Iterable[Announcement]) -> None:
         self._check_gaps()
         pubsub, tracking = self.server.pubsub, self.server.tracking
         for announcement in announcements:
@@ -151,7 +145,7 @@ class Feed:
                 tracking.announce(announcement)
 
     def merge(self, announcements: Sequence[Announcement], complete_ts: int) -> None:
-        """Final transactions of several logs, whose versions are timestamps.
+        """Delivers final transactions of all shards in the order of their timestamps.
 
         Args:
             complete_ts: every transaction up to here has been handed in.
@@ -164,7 +158,7 @@ class Feed:
         unordered.sort(key=_version)
         count = bisect_right(unordered, complete_ts, key=_version)
         complete, self._unordered = unordered[:count], unordered[count:]
-        self.deliver(complete)
+        self._deliver(complete)
 
     # -- gaps
 
@@ -194,13 +188,12 @@ class Feed:
 
     def _complete_at(self, now: float) -> float:
         """Everything that was final at this time has been delivered; monotonic seconds."""
-        node = self.server.node
-        at = now if node.host.is_leader else node.inbox.recency.at(node.host.applied_index)
-        return at if node.shards is None else min(at, node.shards.freshness.at())
+        shards = self.server.node.shards
+        return now if all(each.is_leader for each in shards.replicas.values()) else shards.freshness.at()
 
     def _check_gaps(self) -> None:
         """Before anything is delivered, so that nobody gets what follows a gap."""
-        for log in logs_of(self.server.node):
+        for log in self.server.node.shards.replicas.values():
             if log.has_skipped:
                 log.has_skipped = False
                 self.close_all("a snapshot has replaced part of the log")
@@ -209,10 +202,6 @@ class Feed:
     def close_all(self, reason: str) -> None:
         """The feed has a gap: closes subscribers and caching clients."""
         self._close(reason, lambda session: session.tracking is not None or _subscribes(session))
-
-    def close_subscribers(self, reason: str) -> None:
-        """Messages may be missing."""
-        self._close(reason, _subscribes)
 
     def close_notified(self, reason: str) -> None:
         """Keyspace notifications may be missing."""
@@ -236,10 +225,6 @@ def _may_be_of_keys(name: bytes) -> bool:
     """Whether a channel or a pattern may get keyspace notifications."""
     literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIX)])[0]
     return literal == _KEYSPACE_PREFIX or (literal != name and _KEYSPACE_PREFIX.startswith(literal))
-
-
-def _has_pending(session: Session) -> bool:
-    return bool(session.held) or session.out_gate is not None
 
 
 def _version(announcement: Announcement) -> int:

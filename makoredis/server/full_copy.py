@@ -190,7 +190,7 @@ class FullCopy:
         while self.pieces:
             piece = self.pieces.popleft()
             self.bytes_taken += len(piece)
-            session.send_bytes(piece)
+            session.out.append(piece)
         if is_done:
             session.close_after_reply = True
             if self.error is not None:

@@ -43,7 +43,7 @@ class Indexing:
         """Goes on for some milliseconds, if there is an index."""
         turn = self.server.stats.turns
         self._last_turn, self._is_alone = turn, turn == self._last_turn + 1
-        catalog, spaces = self.server.node.host.space.catalog, self.server.node.spaces()
+        catalog, spaces = self.server.node.definitions().catalog, self.server.node.spaces()
         if not catalog and all(space.changes is None for space in spaces):
             return
         if catalog != self._catalog:
@@ -55,7 +55,7 @@ class Indexing:
             engine.retain(self._definitions)
             if not self._definitions:
                 continue  # to work would be to have changes noted, which nobody would ever take
-            access = Access(space, self.server.node.host.access.rng, now_ms=self.server.now_ms)
+            access = Access(space, self.server.node.rng, now_ms=self.server.now_ms)
             access.is_replica = True
             while engine.work(access, self._definitions, _DOCUMENTS_BETWEEN_LOOKS):
                 if perf_counter() > until:

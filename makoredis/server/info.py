@@ -72,7 +72,7 @@ def _server(server: "Server") -> Lines:
 
 def _clients(server: "Server") -> Lines:
     sessions = server.by_id.values()
-    waiting = server.blocking if server.router is None else server.router.waiting
+    waiting = server.router.waiting
     blocking_keys, blocking_keys_on_nokey = waiting.key_counts()
     return {
         "connected_clients": len(server.by_id),
@@ -80,20 +80,12 @@ def _clients(server: "Server") -> Lines:
         "maxclients": server.config.maxclients,
         "client_recent_max_input_buffer": max((each.parser.held_bytes for each in sessions), default=0),
         "client_recent_max_output_buffer": max((each.output_bytes() for each in sessions), default=0),
-        "blocked_clients": server.blocking.count
-        + server.pause.count()
-        + len(server.waits.waiting)
-        + _waiting_elsewhere(server),
+        "blocked_clients": waiting.blocked_count() + server.pause.count() + len(server.waits.waiting),
         "tracking_clients": sum(each.tracking is not None for each in sessions),
         "clients_in_timeout_table": 0,
         "total_blocking_keys": blocking_keys,
         "total_blocking_keys_on_nokey": blocking_keys_on_nokey,
     }
-
-
-def _waiting_elsewhere(server: "Server") -> int:
-    """Clients that wait for keys on the leader, or of several shards."""
-    return server.forwarding.blocked_count() if server.router is None else server.router.waiting.blocked_count()
 
 
 def _memory(server: "Server") -> Lines:
@@ -155,7 +147,7 @@ def _script_memory(server: "Server") -> Lines:
         "used_memory_lua": used,
         "number_of_cached_scripts": len(engine.scripts),
         "number_of_functions": engine.libraries.function_count,
-        "number_of_libraries": len(server.node.host.space.libraries),
+        "number_of_libraries": len(server.node.definitions().libraries),
         "used_memory_lua_human": human_bytes(used),
         "used_memory_vm_functions": 0,
         "used_memory_vm_total": used,
@@ -309,7 +301,7 @@ def _modules(server: "Server") -> Lines:
 
 
 def _search(server: "Server") -> Lines:
-    return {"search_number_of_indexes": sum(1 for _ in definitions(server.node.host.space.catalog))}
+    return {"search_number_of_indexes": sum(1 for _ in definitions(server.node.definitions().catalog))}
 
 
 def _commandstats(server: "Server") -> Lines:
@@ -351,7 +343,7 @@ def _cluster(server: "Server") -> Lines:
 
 def _keyspace(server: "Server") -> Lines:
     lines: Lines = {}
-    for number in range(len(server.node.host.space.databases)):
+    for number in range(len(server.node.definitions().databases)):
         databases = [space.databases[number] for space in server.node.spaces()]
         size = sum(database.size for database in databases)
         if size:

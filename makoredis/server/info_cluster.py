@@ -7,9 +7,8 @@ To a Redis client the leader is a master and every other node one of its slaves.
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.groups import SOLE_SHARD
-from makoredis.cluster.host import ShardHost
 from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.server.info_shards import shards
@@ -48,12 +47,10 @@ def shows_cluster(server: "Server") -> bool:
     return server.node.is_replicated and server.node.settings.shows_cluster
 
 
-def _group(server: "Server") -> tuple[ShardHost | ShardReplica, NodeId | None]:
+def _group(server: "Server") -> tuple[ShardReplica, NodeId | None]:
     """What this node's role is about, and who leads it. Of several shards the first that this node leads, else the
     first that has a leader: CLUSTER NODES calls the same nodes masters, and some clients compare the two."""
     node = server.node
-    if node.shards is None:
-        return node.host, node.host.leader
     leaders = {shard: node.shards.leaders.of(shard)[0] for shard in node.shards.replicas}
     shard = min(leaders, key=lambda shard: (leaders[shard] != node.settings.id, leaders[shard] == 0))
     return node.shards.replicas[shard], NodeId(leaders[shard]) if leaders[shard] else None
@@ -67,8 +64,6 @@ def shown_leader(server: "Server") -> NodeId | None:
 def leads_any(server: "Server", node: NodeId) -> bool:
     """Whether a node calls itself a master."""
     shards = server.node.shards
-    if shards is None:
-        return node == server.node.host.leader
     return any(shards.leaders.of(shard)[0] == node for shard in shards.replicas)
 
 
@@ -99,7 +94,7 @@ def is_slave(server: "Server") -> bool:
     return shows_cluster(server) and shown_leader(server) != server.node.settings.id
 
 
-def _leader(server: "Server", group: ShardHost | ShardReplica, has_tls: bool) -> Lines:
+def _leader(server: "Server", group: ShardReplica, has_tls: bool) -> Lines:
     """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds."""
     peers, transport = _shown_peers(server, group), server.node.transport
     lines: Lines = {"role": "master", "connected_slaves": _live(peers)}
@@ -111,11 +106,11 @@ def _leader(server: "Server", group: ShardHost | ShardReplica, has_tls: bool) ->
     return lines
 
 
-def _shown_peers(server: "Server", group: ShardHost | ShardReplica) -> dict[NodeId, PeerStatus]:
+def _shown_peers(server: "Server", group: ShardReplica) -> dict[NodeId, PeerStatus]:
     return group.core.status().peers if shows_cluster(server) else {}
 
 
-def _follower(server: "Server", group: ShardHost | ShardReplica, leader: NodeId | None, has_tls: bool) -> Lines:
+def _follower(server: "Server", group: ShardReplica, leader: NodeId | None, has_tls: bool) -> Lines:
     node = server.node
     host, port = _address(server, leader, has_tls)
     return {
@@ -124,7 +119,7 @@ def _follower(server: "Server", group: ShardHost | ShardReplica, leader: NodeId 
         "master_port": port,
         "master_link_status": "up" if _reaches(server, leader) else "down",
         "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
-        "master_sync_in_progress": int(node.keepers.snapshots.receiver.is_installing),
+        "master_sync_in_progress": int(node.keepers.is_installing()),
         "slave_read_repl_offset": group.applied_index,
         "slave_repl_offset": group.applied_index,
         "slave_priority": 100,
@@ -136,7 +131,7 @@ def _follower(server: "Server", group: ShardHost | ShardReplica, leader: NodeId 
 
 def raft(server: "Server") -> Lines:
     """The consensus core."""
-    host = server.node.host
+    host = server.node.main_group()
     status = host.core.status()
     configuration = status.configuration
     lines: Lines = {
@@ -172,31 +167,31 @@ def raft(server: "Server") -> Lines:
 def mako(server: "Server") -> Lines:
     """Speculation, snapshots and what goes between nodes."""
     node = server.node
-    executor = node.host.executor
+    main, replicas = node.main_group(), node.shards.replicas.values()
+    executed, undone = node.shards.version(), sum(replica.undone_count for replica in replicas)
+    pending = sum(replica.participant.pending.request_count for replica in replicas if replica.participant is not None)
     snapshots = node.keepers.all_snapshots()
     receivers, senders = [each.receiver for each in snapshots], [each.sender for each in snapshots]
     transport = node.transport
     store_bytes, journal_bytes = node.store.disk_bytes()
     table_bytes = node.store.engine.approximate_size(*table_range(b"l")) if node.store.is_open else 0
     return {
-        "consensus_role": "leader" if node.host.is_leader else "follower",
+        "consensus_role": "leader" if main.is_leader else "follower",
         "node_id": node.settings.id,
-        "leader_id": node.host.leader or 0,
+        "leader_id": main.leader or 0,
         "serves": int(_serves(server)),
         "quiesced_groups": sum(core.quiesced() is not None for core in node.cores().values()),
         "quiesced_groups_woken": node.quiescence.woken,
-        "executed_transactions": executor.version,
-        "pending_transactions": executor.pending_count,
-        "released_transactions": executor.version - executor.pending_count - executor.undone_count,
-        "undone_transactions": executor.undone_count,
-        "released_index": node.host.chosen_index(),
-        "executed_index": max(executor.last_proposed, node.host.applied_index),
-        "watermark_us": executor.watermark,
-        "watermark_lag_us": _watermark_lag_us(server),
-        "forwarded_requests": server.forwarding.forwarded_count,
-        "waiting_for_leader": server.forwarding.waiting_count(),
-        "proxies": len(server.forwarding.proxies.by_origin),
-        "remembered_sessions": len(executor.requests),
+        "executed_transactions": executed,
+        "pending_transactions": pending,
+        "released_transactions": executed - pending - undone,
+        "undone_transactions": undone,
+        "released_index": main.applied_index,
+        "executed_index": main.core.status().last_index if main.is_leader else main.applied_index,
+        "forwarded_requests": server.router.requests.forwarded_count,
+        "waiting_for_leader": server.router.requests.remote_count(),
+        "proxies": server.router.leader.remote_waiter_count(),
+        "remembered_sessions": len(main.snapshot.local[main.shard].requests),
         "dropped_messages": 0 if transport is None else transport.dropped,
         "refused_clocks": len(node.clocks.ahead),
         **{f"clock_offset_us_node{peer}": offset for peer, offset in sorted(node.clocks.offsets_us.items())},
@@ -217,16 +212,16 @@ def mako(server: "Server") -> Lines:
 
 def _serves(server: "Server") -> bool:
     """Whether transactions may run here."""
-    return server.node.host.is_complete() and _may_serve(server.node.host.core)
+    main = server.node.main_group()
+    return main.is_serving() and not main.core.is_transferring() and _may_serve(main.core)
 
 
 def unserved_groups(server: "Server") -> list[ShardId]:
-    """Shards (0: the members' own group, or the only one) whose leader this node does not know or reach."""
+    """Shards (0: the metadata group) whose leader this node does not know or reach."""
     node = server.node
-    leaders = {SOLE_SHARD: node.host.leader or 0}
-    if node.shards is not None:
-        slots = node.shards.slots  # the first election of a new shard must not take all nodes out of service
-        leaders |= {each: node.shards.leaders.of(each)[0] for each in slots.shards if each not in slots.set.founding}
+    slots = node.shards.slots  # the first election of a new shard must not take all nodes out of service
+    leaders = {METADATA: node.metadata.leader or 0}
+    leaders |= {each: node.shards.leaders.of(each)[0] for each in slots.shards if each not in slots.set.founding}
 
     def is_served(shard: ShardId) -> bool:
         leader = NodeId(leaders[shard])
@@ -240,20 +235,13 @@ def _may_serve(core: Raft) -> bool:
     return core.quiesced() is not None or core.lease_valid(is_use=False)
 
 
-def _watermark_lag_us(server: "Server") -> int:
-    """How old what is final is; 0 while all that this node knows of is final."""
-    host = server.node.host
-    is_behind = host.executor.pending_count or host.core.status().last_index > host.applied_index
-    return max(0, server.wall_us - host.executor.watermark) if is_behind else 0
-
-
 def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     """ROLE's reply."""
     group, leader = _group(server)
     if is_slave(server):
         host, port = _address(server, leader, has_tls)
         state = b"connected" if _reaches(server, leader) else b"connect"
-        if server.node.keepers.snapshots.receiver.is_installing:
+        if server.node.keepers.is_installing():
             state = b"sync"
         return [b"slave", host.encode(), port, state, group.applied_index]
     slaves = []
@@ -264,9 +252,9 @@ def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     return [b"master", group.applied_index, slaves]
 
 
-def live_peers(server: "Server") -> int:
-    """How many other nodes answer the leader, which this is."""
-    return _live(server.node.host.core.status().peers)
+def live_peers(group: ShardReplica) -> int:
+    """How many other nodes answer a group's leader, which this is."""
+    return _live(group.core.status().peers)
 
 
 def _live(peers: dict[NodeId, PeerStatus]) -> int:
@@ -280,7 +268,7 @@ def _address(server: "Server", node: NodeId | None, has_tls: bool) -> tuple[str,
 
 def is_link_up(server: "Server") -> bool:
     """Whether the leader can be asked."""
-    return _reaches(server, server.node.host.leader)
+    return _reaches(server, server.node.metadata.leader)
 
 
 def _reaches(server: "Server", leader: NodeId | None) -> bool:

@@ -1,4 +1,4 @@
-"""INFO's and MAKO STATUS's lines on several shards: who leads each of them, how far everybody is, and how far the
+"""INFO's and MAKO STATUS's lines on the shards: who leads each of them, how far everybody is, and how far the
 snapshot is that followers read."""
 
 from collections.abc import Iterable
@@ -17,10 +17,8 @@ Lines = dict[str, object]
 
 
 def shards(server: "Server") -> Lines:
-    """Nothing where there is one shard."""
+    """The lines of INFO mako."""
     router = server.router
-    if router is None:
-        return {}
     shards, borrowing = router.shards, router.combining.borrowing
     knowledge, snapshot, coordinator = shards.knowledge, shards.snapshot, shards.coordinator
     lines: Lines = {
@@ -46,7 +44,6 @@ def shards(server: "Server") -> Lines:
 
 def _lag_us(server: "Server", watermark: int, replicas: Iterable[ShardReplica]) -> int:
     """How old what is final is; 0 while all that this node knows of these shards is final."""
-    assert server.node.shards is not None
     known = server.node.shards.knowledge.watermarks
     is_behind = any(
         known.get(replica.shard, (0, 0))[1] > watermark
@@ -58,10 +55,8 @@ def _lag_us(server: "Server", watermark: int, replicas: Iterable[ShardReplica]) 
 
 
 def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
-    """By shard, how old what is final of it is, as this node has heard. Nothing where there is one shard."""
+    """By shard, how old what is final of it is, as this node has heard."""
     shards = server.node.shards
-    if shards is None:
-        return {}
     known = {shard: shards.knowledge.watermarks.get(shard, (0, 0))[1] for shard in shards.replicas}
     return {shard: _lag_us(server, ts, (shards.replicas[shard],)) for shard, ts in known.items() if ts}
 
@@ -83,15 +78,12 @@ def _replica(replica: ShardReplica) -> str:
 def shards_status(server: "Server") -> list[Map]:
     """Each shard as this node knows it; how far the other nodes are, its leader alone knows."""
     shards = server.node.shards
-    if shards is None:
-        return []
     lags_us = watermark_lags_us(server)
     return [_shard_status(server, shard, replica, lags_us.get(shard)) for shard, replica in shards.replicas.items()]
 
 
 def _shard_status(server: "Server", shard: ShardId, replica: ShardReplica, lag_us: int | None) -> Map:
     shards = server.node.shards
-    assert shards is not None
     status = replica.core.status()
     configuration = status.configuration
     epoch, watermark = shards.knowledge.watermarks.get(shard, (0, 0))

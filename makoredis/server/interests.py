@@ -6,17 +6,14 @@ turn's end what has changed. Messages go to all nodes with the log, so only thes
 notifications there are. It may be out of date: a subscription counts elsewhere a moment after it was
 confirmed, and so does `notify-keyspace-events`, which every node has for its own clients.
 
-Two things that another node does for this node's subscribers end with the connection to it, so `feed` closes them then:
-
-* It notes the classes of notifications that this node wants, beyond those of its own `notify-keyspace-events`.
-* With several shards it *relays* what its clients' transactions and scripts publish, after these have committed.
+Another node notes the classes of notifications that this node wants, beyond those of its own
+`notify-keyspace-events`. That ends with the connection to it, so `feed` closes the subscribers then.
 """
 
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.barrier import logs_of
 from makoredis.cluster.messages import Listeners
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
@@ -24,14 +21,12 @@ from makoredis.data import events
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
-CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS, RELAYS = range(5)
+CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS = range(4)
 
 Interest = tuple[int, bytes]
 """One of the kinds above, and a name."""
 OWN_EVENTS: Interest = (EVENTS, b"")
 """Has a mask of `makoredis.data.events` classes instead of a count."""
-HAS_RELAYED: Interest = (RELAYS, b"")
-"""Is 1 once the node has executed a transaction whose messages are relayed."""
 
 
 class Interests:
@@ -44,7 +39,6 @@ class Interests:
         self._elsewhere: dict[NodeId, dict[Interest, int]] = {}
         self._matchers: dict[bytes, Matcher] = {}
         """Of the other nodes' patterns."""
-        self._has_relayed = False
         self._configured: dict[NodeId, int] = {}
         """The `notify-keyspace-events` of each node as it was told last, kept when the node is gone."""
         self._situation: tuple[list[int], list[NodeId]] | None = None
@@ -96,23 +90,14 @@ class Interests:
             *((PATTERN, name) for name in pubsub.patterns),
             *((SHARD_CHANNEL, name) for name in pubsub.shard_channels),
             OWN_EVENTS,
-            HAS_RELAYED,
         ]
         if transport is not None:
             transport.send(node, Listeners(True, [(*each, self._own(each)) for each in own]))
-
-    def note_relay(self) -> None:
-        """A transaction that is executed here publishes something that no shard's log delivers."""
-        if not self._has_relayed:
-            self._has_relayed = True
-            self.changed.add(HAS_RELAYED)
 
     def _own(self, interest: Interest) -> int:
         kind, name = interest
         if kind == EVENTS:
             return self.server.config.notify_events
-        if kind == RELAYS:
-            return int(self._has_relayed)
         pubsub = self.server.pubsub
         if kind == PATTERN:
             return len(pubsub.patterns[name].subscribers) if name in pubsub.patterns else 0
@@ -138,8 +123,6 @@ class Interests:
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is known of a node any more."""
-        if self._has_relayed or any(HAS_RELAYED in known for known in self._elsewhere.values()):
-            self.server.feed.close_subscribers(f"node {node} may not have relayed all messages of its transactions")
         if self._elsewhere.pop(node, None):
             self._find_patterns()
             self._find_events()
@@ -151,7 +134,7 @@ class Interests:
             self._situation = None
             return
         unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
-        situation: tuple[list[int], list[NodeId]] = ([log.term for log in logs_of(node)], unreachable)
+        situation: tuple[list[int], list[NodeId]] = ([log.term for log in node.shards.replicas.values()], unreachable)
         if self._situation is not None and situation != self._situation:
             self._check_notes(unreachable)
         self._situation = situation

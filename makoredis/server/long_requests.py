@@ -48,15 +48,11 @@ class LongRequests:
     def _is_divided(self, session: Session, argv: list[bytes]) -> bool:
         """Whether several shards may take part: then this node and their leaders all send each other its values."""
         router = self.server.router
-        if router is None:
-            return False
-        return session.multi is not None or not router.batcher.shard_of(argv)
+        return not router.slots.sole_shard() and (session.multi is not None or not router.batcher.shard_of(argv))
 
     def _leads(self, session: Session, argv: list[bytes]) -> bool:
         """Whether this node's log will have the request."""
         server = self.server
-        if server.router is None:
-            return server.node.host.is_leader and not session.remote_count
         try:
             keys = server.routes.find(argv).row.keys(argv)
         except ClientError:

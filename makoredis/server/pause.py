@@ -63,7 +63,7 @@ class Pause:
             elif name == "EVALSHA":
                 found = engine.scripts.find(argv[1])
             elif name == "FCALL":
-                found = engine.find_function(self.server.node.host.access, argv[1])
+                found = engine.find_function(self.server.scripting.definitions_access(), argv[1])
             else:
                 return False
         except ClientError:

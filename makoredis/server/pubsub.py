@@ -1,8 +1,7 @@
 """Channels, patterns, and what final transactions announce.
 
 PUBLISH and keyspace notifications are part of their transaction: nobody hears of them before it is final, and all hear
-them in the order of the log. Only the client that caused a message gets it together with its reply, ahead of it, which
-is where Redis puts it.
+them in the same order.
 """
 
 from collections.abc import Iterator
@@ -10,12 +9,10 @@ from typing import TYPE_CHECKING
 
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
-from makoredis.data.access import Access
+from makoredis.server.announcement import Announcement, Notices
 from makoredis.server.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests
 from makoredis.server.session import Session
-from makoredis.txn.executor import Announcement, Messages, Notices
 from resp.encode import encode
-from resp.replies import Push
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -106,15 +103,10 @@ class PubSub:
         return count
 
     def announce(self, announcement: Announcement) -> None:
-        """Delivers what a final transaction has to say, except to its own client, which has it already."""
-        if not (announcement.messages or announcement.notices):
-            return
-        if not (self.channels or self.patterns or self.shard_channels):
-            return
-        # Where a leader may change, nobody gets a message before it is final, its own client neither.
-        origin = 0 if self.server.node.is_replicated else announcement.origin
-        for message in self._in_order(announcement.notices, announcement.messages):
-            self._deliver(message, origin)
+        """Delivers the messages and notifications of a final transaction."""
+        if announcement.notices and (self.channels or self.patterns or self.shard_channels):
+            for message in _as_messages(announcement.notices, self.server.config.notify_events):
+                self._deliver(message)
 
     def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:
         """Something of this node, for those of its own clients that speak TLS, or for the others."""
@@ -124,57 +116,21 @@ class PubSub:
                 audiences.append((entry.subscribers, (b"pmessage", pattern)))
         for subscribers, head in audiences:
             chosen = {id: session for id, session in subscribers.items() if session.has_tls == has_tls}
-            _push(chosen, (*head, channel, text), 0)
+            _push(chosen, (*head, channel, text))
 
-    def own_messages(self, session: Session, access: Access) -> bytes:
-        """What the client of a transaction hears of it itself."""
-        parts: list[bytes] = []
-        for channel, text, is_sharded in self._in_order(access.notices, access.messages):
-            if is_sharded:
-                if channel in session.shard_channels:
-                    parts.append(_encoded(session, (b"smessage", channel, text)))
-                continue
-            if channel in session.channels:
-                parts.append(_encoded(session, (b"message", channel, text)))
-            for pattern, entry in self.patterns.items():
-                if pattern in session.patterns and entry.matches(channel):
-                    parts.append(_encoded(session, (b"pmessage", pattern, channel, text)))
-        return b"".join(parts)
-
-    def _deliver(self, message: Message, origin: int) -> None:
+    def _deliver(self, message: Message) -> None:
         channel, text, is_sharded = message
         if is_sharded:
             subscribers = self.shard_channels.get(channel)
             if subscribers is not None:
-                _push(subscribers, (b"smessage", channel, text), origin)
+                _push(subscribers, (b"smessage", channel, text))
             return
         subscribers = self.channels.get(channel)
         if subscribers is not None:
-            _push(subscribers, (b"message", channel, text), origin)
+            _push(subscribers, (b"message", channel, text))
         for pattern, entry in self.patterns.items():
             if entry.matches(channel):
-                _push(entry.subscribers, (b"pmessage", pattern, channel, text), origin)
-
-    def messages_of(self, notices: Notices) -> list[Message]:
-        """Notices as what is published, for clients of any node."""
-        self.interests.note_relay()
-        return list(_as_messages(notices, self.server.config.data.notify_events))
-
-    def _in_order(self, notices: Notices, messages: Messages) -> Iterator[Message]:
-        """Notices as messages, between the messages that the transaction published."""
-        if not notices:
-            for channel, text, is_sharded, _ in messages:
-                yield channel, text, is_sharded
-            return
-        at = 0
-        for channel, text, is_sharded, before in messages:
-            yield from self._notices_as_messages(notices[at:before])
-            at = before
-            yield channel, text, is_sharded
-        yield from self._notices_as_messages(notices[at:])
-
-    def _notices_as_messages(self, notices: Notices) -> Iterator[Message]:
-        return _as_messages(notices, self.server.config.notify_events)
+                _push(entry.subscribers, (b"pmessage", pattern, channel, text))
 
 
 def _as_messages(notices: Notices, wanted: int) -> Iterator[Message]:
@@ -183,6 +139,8 @@ def _as_messages(notices: Notices, wanted: int) -> Iterator[Message]:
         wanted: a mask; other nodes' clients may have wanted more.
     """
     for event_class, event, key, number in notices:
+        if event_class >= events.MESSAGE:
+            yield key, event, event_class == events.SHARD_MESSAGE
         if not wanted & event_class:
             continue
         if wanted & events.KEYSPACE:
@@ -191,14 +149,9 @@ def _as_messages(notices: Notices, wanted: int) -> Iterator[Message]:
             yield b"__keyevent@%d__:%b" % (number, event), key, False
 
 
-def _push(subscribers: Subscribers, items: tuple[bytes, ...], origin: int) -> None:
+def _push(subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
     """Sends one message to many; it is encoded once for each protocol."""
     plain = encode(items, 2)
     push = b">" + plain[1:]
     for session in subscribers.values():
-        if session.id != origin:
-            session.push(plain if session.protocol == 2 else push)
-
-
-def _encoded(session: Session, items: tuple[bytes, ...]) -> bytes:
-    return encode(Push(items), session.protocol)
+        session.push(plain if session.protocol == 2 else push)

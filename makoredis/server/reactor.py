@@ -20,10 +20,8 @@ from makoredis.base.errors import Fatal
 from makoredis.cluster.lanes import AHEAD_BYTES
 from makoredis.cluster.messages import LONG_BYTES
 from makoredis.server.batching.request import COMMANDS_MAX
-from makoredis.server.divided import DividedTransaction
 from makoredis.server.doors import Doors
 from makoredis.server.request import INTERNAL_ERROR
-from makoredis.server.scripting import ServerStops
 from makoredis.server.session import INTERNAL, Session, Work
 
 if TYPE_CHECKING:
@@ -39,8 +37,6 @@ fifth of a turn with 50 clients; under load the next request is never far, nor t
 timer runs in between."""
 SHORT_LINGER_SECONDS: Final = 0.001
 """The same while something is due soon: an entry that gathers, delayed frames."""
-HELD_BYTES_LOOK: Final = 16 * 1024
-"""A client with fewer bytes of held replies is not measured: Redis does not count its first 16 KiB either."""
 CONGESTION_SLEEP_SECONDS: Final = 0.001
 """Between looks at the sockets while the disk has to catch up."""
 REQUESTS_PER_LOOK: Final = 64
@@ -48,11 +44,8 @@ REQUESTS_PER_LOOK: Final = 64
 OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
 """While more than this waits to be sent to a client, its requests wait too. Lower would be a trap for clients that send
 all of a long pipeline before they read; a limit in `client-output-buffer-limit` closes them earlier."""
-REMOTE_BYTES_MAX: Final = 8 * 1024 * 1024
-"""While a client waits for more than this from other nodes, as far as can be judged, its next requests wait too. All
-answers of a turn travel together, and a connection between nodes on which too much waits is given up."""
-CHUNK_BYTES_MAX: Final = 16 * 1024
-"""Larger pieces of what clients send are parsed at once, so that a turn does not hold many of them."""
+REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
+"""A client's commands run in portions whose replies are likely to be shorter than this."""
 
 
 class Reactor:
@@ -64,8 +57,6 @@ class Reactor:
         self.sessions: dict[int, Session] = {}
         """By file descriptor."""
         self.flush_queue: list[Session] = []
-        self._unready: list[Session] = []
-        """What these are answered waits for the entry that gathers."""
         self._resumed: list[Session] = []
         self._deferred: list[Callable[[], None]] = []
         """What goes on in the next turn."""
@@ -75,11 +66,6 @@ class Reactor:
         """What is still to be run of what this turn has read."""
         self._gathered: list[Work] = []
         """What it has read and not begun to run."""
-        self._chunks: dict[Session, bytes] = {}
-        """What it has read and not even parsed, because equal requests can be parsed together. It may be kept for the
-        next turn, when there are more (`SeriesRunner.awaits_more`)."""
-        self._is_urgent = False
-        """Whether one of these sessions has gone on meanwhile."""
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
         """Has a function called with what is ready at a descriptor that is no client's (the nodes' connections)."""
@@ -100,7 +86,7 @@ class Reactor:
         if disk_fd is not None:
             self.epoll.register(disk_fd, select.EPOLLIN)
         while True:
-            if self._resumed or self._deferred or self._chunks or self.server.node.is_gathering():
+            if self._resumed or self._deferred or self.server.node.is_gathering():
                 await trio.lowlevel.checkpoint()
             else:
                 await trio.lowlevel.wait_readable(self.epoll.fileno())
@@ -126,36 +112,20 @@ class Reactor:
 
     def _linger_seconds(self, seconds_left: float) -> float:
         node = self.server.node
-        is_short = self._chunks or node.is_gathering() or node.settings.peer_delay_seconds
+        is_short = node.is_gathering() or node.settings.peer_delay_seconds
         longest = node.outbox.slow_seconds() if node.outbox.is_sparing() else LINGER_SECONDS
         return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
 
     def turn(self, linger_seconds: float = 0) -> bool:
         """One turn, waiting at most so long for something to do. Returns whether anything was."""
-        server = self.server
         has_work = bool(self._resumed or self._deferred)
-        has_portion = bool(self._chunks) and server.series.is_portion(len(self._chunks))
-        events = self.epoll.poll(0 if has_work or has_portion else linger_seconds)
-        is_idle = has_portion and not events
-        if not events and not has_work and not self._chunks and not server.node.is_gathering():
+        events = self.epoll.poll(0 if has_work else linger_seconds)
+        if not events and not has_work and not self.server.node.is_gathering():
             return False
-        if not has_work and server.series.is_gathering():
-            events = self._read_ahead(events)
-            if not events and self._keeps_chunks(is_idle):
-                return True
-        self._turn(events, is_idle)
+        self._turn(events)
         return True
 
-    def _keeps_chunks(self, is_idle: bool) -> bool:
-        """Whether what was read and not parsed waits for more.
-
-        Args:
-            is_idle: there is nothing else to do, and enough to begin with.
-        """
-        chunks = self._chunks
-        return bool(chunks) and not (self._is_urgent or is_idle) and self.server.series.awaits_more(chunks)
-
-    def _turn(self, events: list[tuple[int, int]], is_idle: bool) -> None:
+    def _turn(self, events: list[tuple[int, int]]) -> None:
         """Reads and runs what is there, proposes and sends what comes of it."""
         server, sessions = self.server, self.sessions
         server.begin_turn()
@@ -170,8 +140,6 @@ class Reactor:
                 self._readable(session, work)
             if event & select.EPOLLOUT:
                 session.want_flush()
-        if self._chunks and not self._keeps_chunks(is_idle):
-            self._run_chunks(work)
         if work:
             self._gathered = []
             self._execute(work)
@@ -187,16 +155,14 @@ class Reactor:
 
     def _execute(self, work: Collection[Work]) -> None:
         """Runs requests. A session whose request goes wrong ends: what it ran into must not end the others'."""
-        outer, self._work = self._work, iter(self.server.series.run(work))
+        outer, self._work = self._work, iter(work)
         dispatcher = self.server.dispatcher
         while True:
             try:
-                dispatcher.run(self._work)
+                self.server.router.batcher.run(self._work)
                 break
             except Fatal:
                 raise
-            except ServerStops:
-                self._roll_back()
             except Exception:  # noqa: BLE001 - see above
                 assert dispatcher.running is not None
                 self._broken(dispatcher.running)
@@ -207,7 +173,6 @@ class Reactor:
 
         Nothing that they may do now changes the state, so there is nothing to propose.
         """
-        self._run_chunks(self._gathered)
         work = [*self._work, *self._gathered]  # of this turn; `running` is not in it
         self._gathered.clear()
         for fd, event in self.epoll.poll(0):
@@ -220,7 +185,6 @@ class Reactor:
                     self._readable(session, work)
                 if event & select.EPOLLOUT:
                     session.want_flush()
-        self._run_chunks(work)
         caller = self.server.dispatcher.running
         self._execute(work)
         self.server.dispatcher.running = caller
@@ -246,33 +210,6 @@ class Reactor:
 
     # -- reading
 
-    def _read_ahead(self, events: list[tuple[int, int]]) -> list[tuple[int, int]]:
-        """Reads what is kept for the entry that gathers. While nothing else happens there need not be a turn: with 50
-        clients that would be five for each entry. Returns the events from the first on that is something else."""
-        if self.server.node.is_congested():
-            return events
-        sessions, chunks = self.sessions, self._chunks
-        for place, (fd, event) in enumerate(events):
-            session = sessions.get(fd)
-            if session is None or event != select.EPOLLIN or session in chunks:
-                return events[place:]
-            if session.is_special or session.remote_count or session.backlog or not session.parser.at_boundary:
-                return events[place:]
-            assert session.sock is not None
-            try:
-                data = session.sock.recv(CHUNK_BYTES_MAX)
-            except OSError:
-                data = b""
-            if not data:
-                return events[place:]  # the end of the input is seen again
-            self._note_input(session, data)
-            chunks[session] = data
-        return []
-
-    def _note_input(self, session: Session, data: bytes) -> None:
-        session.last_active = self.server.now
-        self.server.stats.input_bytes += len(data)
-
     def _readable(self, session: Session, work: list[Work]) -> None:
         """Reads and parses; what is to be run is added to `work`. What goes wrong ends this session alone."""
         try:
@@ -285,9 +222,6 @@ class Reactor:
     def _read(self, session: Session, work: list[Work]) -> None:
         sock = session.sock
         assert sock is not None
-        if session.remote_count and session.is_ahead(REMOTE_BYTES_MAX):
-            self._hold_up(session)
-            return
         try:
             data = sock.recv(READ_BYTES)
         except BlockingIOError:
@@ -296,36 +230,16 @@ class Reactor:
             self.close(session, error.strerror or "error")
             return
         if not data:
-            if session in self._chunks:
-                self._is_urgent = True  # and the end is seen again
-            else:
-                self._input_ended(session)
+            self._input_ended(session)
             return
-        self._note_input(session, data)
+        session.last_active = self.server.now
+        self.server.stats.input_bytes += len(data)
         if session.is_special and session.blocked is not None:
             session.backlog_bytes += len(data)
             if session.backlog_bytes > self.server.config.request_limits.query_buffer_bytes_max:
                 self.close(session, "query buffer limit")
                 return
-        if session in self._chunks:
-            self._chunks[session] += data
-            self._is_urgent = True
-        elif session.is_special or session.backlog or not session.parser.at_boundary or len(data) > CHUNK_BYTES_MAX:
-            self._parse(session, data, work)
-        else:
-            self._chunks[session] = data
-
-    def _run_chunks(self, work: list[Work]) -> None:
-        """Runs what can be run together of what was read and not parsed; all else is parsed, to be run by itself."""
-        chunks, self._chunks = list(self._chunks.items()), {}
-        self._is_urgent = False
-        for session, data in self.server.series.run_chunks(chunks):
-            try:
-                self._parse(session, data, work)
-            except Fatal:
-                raise
-            except Exception:  # noqa: BLE001 - as in `_execute`
-                self._broken(session)
+        self._parse(session, data, work)
 
     def _parse(self, session: Session, data: bytes, work: list[Work]) -> None:
         if not session.authenticated:
@@ -366,7 +280,6 @@ class Reactor:
 
         Who waits for keys must not get an element that it may never see.
         """
-        session.check_gate()
         if session.parser.broken and not session.close_after_reply:
             self._protocol_error(session)
             return
@@ -374,9 +287,7 @@ class Reactor:
             session.has_ended = True
             self._update_events(session)
             return
-        is_done = not (session.held or session.out or session.unsent) or session.close_after_reply
-        is_blocked = session.blocked is not None and not isinstance(session.blocked, DividedTransaction)
-        if is_done or is_blocked or session.may_wait_for_keys():
+        if not (session.out or session.unsent) or session.close_after_reply or session.blocked is not None:
             self.close(session, None)
             return
         session.close_after_reply = True
@@ -388,10 +299,7 @@ class Reactor:
         """Whether requests of a client that has shut down its side will go on by themselves."""
         if session.blocked is self.server.long_requests or session.blocked is self.server.feed:
             return True
-        router = self.server.router
-        if router is not None:
-            return router.has_more(session)
-        return bool(session.backlog) and (session.blocked is None or isinstance(session.blocked, DividedTransaction))
+        return self.server.router.has_more(session)
 
     def _run_parsed(self, session: Session, requests: list[list[bytes]]) -> None:
         if session.backlog or session.blocked is not None:
@@ -404,41 +312,30 @@ class Reactor:
         session.want_flush()
         if session in self.server.long_requests.sessions:
             requests = self.server.long_requests.hold_back(session, requests)
-        step = REQUESTS_PER_LOOK
-        if session.remote_count:
-            step = max(1, min(step, REMOTE_BYTES_MAX // (session.remote_bytes + 1)))
-        elif self.server.router is not None:
-            # Each portion may be a transaction that waits for the disks of its shards.
-            step = max(step, min(COMMANDS_MAX, REMOTE_BYTES_MAX // (session.remote_bytes + 1)))
+        # Each portion may be a transaction that waits for the disks of its shards.
+        step = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
         for at in range(0, len(requests), step):
             if session.blocked is not None or session.close_after_reply or session.closed_reason is not None:
                 session.backlog.extend(requests[at:])
                 return
-            if session.is_ahead(REMOTE_BYTES_MAX) or (at and session.pending_bytes() > OUTPUT_BYTES_PAUSE):
+            if at and session.pending_bytes() > OUTPUT_BYTES_PAUSE:
                 session.backlog.extend(requests[at:])
                 self._hold_up(session)
                 return
             self._execute(((session, requests[at : at + step]),))
 
     def _hold_up(self, session: Session) -> None:
-        """Its requests wait until enough of what it waits for has come, or has been sent to it."""
+        """Its requests wait until enough of its replies have been sent."""
         session.is_full = True
         self._update_events(session)
 
     def _broken(self, session: Session) -> None:
-        """A command failed in a way that it should not: takes back what it did, says so, and ends the session."""
+        """A command failed in a way that it should not: says so, and ends the session."""
         self.server.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
-        self._roll_back()
         session.send_reply(INTERNAL_ERROR)
         session.close_after_reply = True
         session.refresh_special()
         session.want_flush()
-
-    def _roll_back(self) -> None:
-        """Takes back what the present command did. While a script lets others be served, that would be the script's;
-        theirs change nothing."""
-        if not self.server.scripting.is_busy:
-            self.server.node.host.access.rollback()
 
     def _protocol_error(self, session: Session) -> None:
         """Answers what came before the error, then says what is wrong, then closes."""
@@ -464,10 +361,6 @@ class Reactor:
         while self._resumed:
             resumed, self._resumed = self._resumed, []
             for session in resumed:
-                if session.proxy is not None:
-                    if session.closed_reason is None:
-                        self.server.forwarding.proxies.resume(session)
-                    continue
                 if session.closed_reason is not None or session.is_full:
                     continue  # it goes on, if at all, when that is over
                 try:
@@ -492,34 +385,18 @@ class Reactor:
         """Sends what this turn has made ready."""
         queue = self.flush_queue[:]
         self.flush_queue.clear()
-        if self._unready and not self.server.node.is_gathering():
-            queue = self._unready + queue
-            self._unready = []
         self._flush_sessions(queue)
-        if self.flush_queue:
-            # Answers of this node to its own clients.
-            queue = self.flush_queue[:]
-            self.flush_queue.clear()
-            self._flush_sessions(queue)
         if self.server.waits.waiting:
             self.server.node.outbox.hurry()  # they count all replicas
         else:
             self.server.node.outbox.flush()
 
     def _flush_sessions(self, queue: list[Session]) -> None:
-        is_gathering = self.server.node.is_gathering()
         bytes_free = self.server.config.output_bytes_free
         sent_bytes = 0
         for session in queue:
-            gate = session.out_gate
-            if gate is not None and is_gathering and not gate.is_open:
-                self._unready.append(session)
-                continue
             session.flush_queue = self.flush_queue
             if session.closed_reason is not None:
-                continue
-            if session.proxy is not None:
-                self.server.forwarding.proxies.flush(session)
                 continue
             try:
                 self._send(session, bytes_free)
@@ -530,33 +407,27 @@ class Reactor:
             sent_bytes += session.sent_bytes
             session.sent_bytes = 0
         self.server.stats.output_bytes += sent_bytes
-        self.server.forwarding.proxies.send_answers()
 
     def _send(self, session: Session, bytes_free: int) -> None:
         """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
-        if session.out_gate is not None:
-            session.check_gate()
-        is_small = session.held_bytes < HELD_BYTES_LOOK and not session.unsent and not session.is_full
-        if is_small and not session.out and (session.joint is not None or session.held):
-            return  # all it has waits for the log
         try:
             done = session.flush(bytes_free)
         except OSError as error:
             self.close(session, error.strerror or "error")
             return
-        if done and session.close_after_reply and not session.held:
+        if done and session.close_after_reply:
             self.close(session, None)
             return
         if session.writable_wanted == done:
             self._want_writable(session, not done)
-        if not done or session.held_bytes:
+        if not done:
             self.server.check_output_limit(session)
         if session.is_full and session.closed_reason is None:
             self._go_on(session)
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""
-        if session.output_bytes() <= OUTPUT_BYTES_PAUSE // 2 and not session.is_ahead(REMOTE_BYTES_MAX // 2):
+        if session.output_bytes() <= OUTPUT_BYTES_PAUSE // 2:
             session.is_full = False
             self._update_events(session)
             self.resume(session)

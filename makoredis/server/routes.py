@@ -34,11 +34,8 @@ class Route(Counters):
         "arity",
         "handler",
         "is_data",
-        "is_in_series",
-        "is_repeatable",
         "is_write",
         "latencies",
-        "may_be_in_series",
         "missed",
         "name",
         "reads",
@@ -48,7 +45,6 @@ class Route(Counters):
         "series",
         "skip",
         "summary",
-        "whole_keyspace",
     )
 
     def __init__(self, row: CommandRow, handler: Callable[..., Any], summary: str, *, is_data: bool) -> None:
@@ -64,21 +60,9 @@ class Route(Counters):
         """Whether a missing key is a miss."""
         self.skip = 2 if "|" in row.name else 1
         """How many words the name has: the arguments begin there."""
-        self.whole_keyspace = is_data and (not (row.key_specs and row.names_all_keys) or row.name in _LOOK_BEYOND)
         self.runs_scripts = row.group == "scripting" and bool(row.key_specs)
         self.series = SERIES.get(row.name) if is_data else None
         """Answers several requests at once."""
-        self.may_be_in_series = (
-            is_data
-            and (row.group == "connection" or not self.whole_keyspace)
-            and row.group not in ("scripting", "pubsub")
-        )
-        """Whether several requests that are there at once may be run as one transaction (`makoredis.server.series`)."""
-        is_quick = self.series is not None or "fast" in row.flags or row.name == "DEL"  # it does what UNLINK does
-        self.is_in_series = self.may_be_in_series and is_quick and not self.whole_keyspace
-        """The same where each transaction is kept with its answers, for other nodes."""
-        self.is_repeatable = row.name not in _WITH_CHANCE
-        """Whether a request that has changed nothing would be answered the same if it came again at once."""
         self.allowed_in_subscribe = row.name in _SUBSCRIBER_COMMANDS
         self.seconds = 0.0
         """Time spent in it."""
@@ -129,13 +113,7 @@ _WRITES_THAT_READ = frozenset((
 ))  # fmt: skip
 """What they write to is no miss: they say so (`Access.notes_misses`) when they come to that."""
 FLUSHES = ("FLUSHALL", "FLUSHDB")
-OF_SCRIPT_CACHE = frozenset(("SCRIPT|LOAD", "SCRIPT|EXISTS", "SCRIPT|FLUSH"))
-"""Each node has scripts of its own where there are several shards: it runs those of its clients."""
 _SILENT = frozenset(("OBJECT|ENCODING", "OBJECT|FREQ", "OBJECT|IDLETIME", "OBJECT|REFCOUNT", "MEMORY|USAGE"))
-
-_LOOK_BEYOND = frozenset(("TS.GET", "TS.RANGE", "TS.REVRANGE", "TS.NRANGE", "TS.NREVRANGE", "TS.INFO"))
-"""They may read a key that the value names."""
-_WITH_CHANCE = frozenset(("SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "VRANDMEMBER", "RANDOMKEY"))
 
 _SESSION_COMMANDS: dict[str, tuple[Callable[..., Reply], str]] = {}
 _Bound = TypeVar("_Bound", bound=Callable[..., Reply])
@@ -185,8 +163,6 @@ class Routes:
                 self._meant[other] = name
             self.direct.pop(name.encode(), None)
             self.direct.pop(name.lower().encode(), None)
-        self.about_data = frozenset(word for word, route in self.direct.items() if route.row.group != "connection")
-        """Those whose use keeps a shard from falling silent: not PING, which any node answers, whoever leads."""
 
     def find(self, argv: Sequence[bytes]) -> Route:
         """The route of a request.

@@ -224,7 +224,7 @@ def _write_and_exit(server: "Server", path: Path, server_pid: int) -> NoReturn:
 
 def _write(server: "Server", path: Path, server_pid: int) -> None:
     """Raises: OSError, also when the server has exited."""
-    config, definitions = server.config.data, server.node.host.space
+    config, definitions = server.config.data, server.node.definitions()
     hashes = (value for _, _, value, _ in _entries(server) if isinstance(value, Hash))
     with path.open("xb") as file:
         writer = FileWriter(file, config, any(type_of(value, config) == HASH_DEADLINES for value in hashes))

@@ -15,6 +15,7 @@ from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surroundings
 from makoredis.commands.table import CommandRow
+from makoredis.data.access import Access
 from makoredis.server.routes import NO_REPLY
 from makoredis.server.session import INTERNAL, Session
 from resp.replies import OK, Error, Reply
@@ -79,7 +80,13 @@ class Scripting(Surroundings):
         """How many keys the run lacked when it was looked at last."""
         self.engine = ScriptEngine(self, server.routes.by_name, redis_version=server.config.redis_version)
         self.engine.rename(server.config.renamed)
-        server.node.host.space.scripting = self.engine
+
+    def definitions_access(self) -> Access:
+        """An access to this node's replica of the libraries and index definitions."""
+        node = self.server.node
+        space = node.definitions()
+        space.scripting = self.engine
+        return Access(space, node.rng, now_ms=self.server.now_ms)
 
     def refusal_here(self) -> str | None:
         """Why this node's disk takes no writes."""
@@ -142,16 +149,10 @@ class Scripting(Surroundings):
         self.server.log("warning", f"slow script {name}: still running after {duration_ms} ms; {command} ends it")
 
     def _serve_others(self) -> None:
-        """Answers other clients. They share the access with the script, so what it had selected is put back."""
         dispatcher = self.server.dispatcher
         session = dispatcher.session
-        access = self.server.node.host.access
-        number, protocol, origin, now_ms = access.number, access.protocol, access.origin, access.now_ms
-        is_replica = access.is_replica
         self.server.reactor.serve_while_busy(session)
         dispatcher.session = session
-        access.select(number)
-        access.protocol, access.origin, access.now_ms, access.is_replica = protocol, origin, now_ms, is_replica
 
     # -- what scripts may do
 
@@ -204,10 +205,6 @@ class Scripting(Surroundings):
 
     def notes_misses(self, row: CommandRow) -> bool:
         return self.server.notes_misses and self.server.routes.by_name[row.name].reads
-
-    def note_read(self, row: CommandRow, argv: Sequence[bytes], change_count: int) -> None:
-        if self.caller is not None and self.caller.tracking is not None:
-            self.server.tracking.note_read(self.caller, row, argv, change_count)
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if self._held is not None:

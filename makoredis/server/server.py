@@ -4,7 +4,6 @@ import secrets
 import socket
 import time
 import traceback
-from collections.abc import Sequence
 
 import trio
 
@@ -13,16 +12,13 @@ from makoredis.base.errors import ClientError, CountedError
 from makoredis.cluster.backup import Backup
 from makoredis.cluster.node import Node
 from makoredis.data import events
-from makoredis.data.effects import Effect
 from makoredis.server.acl import DEFAULT, EXEC_REASONS, AccessControl
 from makoredis.server.admission import is_local
-from makoredis.server.blocking import Blocking
 from makoredis.server.config import Config
 from makoredis.server.dispatch import Dispatcher
 from makoredis.server.eviction import Eviction
 from makoredis.server.expiry import ActiveExpiry
 from makoredis.server.feed import Feed
-from makoredis.server.forwarding import Forwarding
 from makoredis.server.full_copy import FullCopies
 from makoredis.server.indexing import Indexing
 from makoredis.server.info_cluster import live_peers
@@ -41,11 +37,9 @@ from makoredis.server.rates import Rates
 from makoredis.server.reactor import Reactor
 from makoredis.server.reclaimer import Reclaimer
 from makoredis.server.redaction import redacted
-from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route, Routes
 from makoredis.server.saves import Saves
 from makoredis.server.scripting import NO_REPLICAS, OUT_OF_MEMORY, Scripting
-from makoredis.server.series import SeriesRunner
 from makoredis.server.session import Session
 from makoredis.server.shards.keys import names_of
 from makoredis.server.shards.router import Router
@@ -55,7 +49,6 @@ from makoredis.server.switches import Switches
 from makoredis.server.timer import Timer
 from makoredis.server.tracking import TrackingTable
 from makoredis.server.waits import Waits
-from makoredis.server.watches import WatchTable
 from resp.replies import Error
 
 LATE_US = 10_000
@@ -81,15 +74,9 @@ class Server:
         self.wall_us = int(self.started * 1_000_000)
         self.routes = Routes(config.renamed)
         self.dispatcher = Dispatcher(self, self.routes)
-        self.series = SeriesRunner(self)
         self.reactor = Reactor(self)
         self.listeners = Listeners(self.reactor.doors, config.table.integer("tcp-backlog"))
-        self.forwarding = Forwarding(self)
-        node.forwarding = self.forwarding
-        self.router = None if node.shards is None else Router(self, node.shards)
-        """Where the requests of clients go if there are several shards."""
-        self.watches = WatchTable()
-        self.blocking = Blocking(self)
+        self.router = node.clients = Router(self, node.shards)
         self.pause = Pause(self)
         self.long_requests = LongRequests(self)
         self.oversize = Oversize(self)
@@ -126,11 +113,10 @@ class Server:
         self.monitors = Monitors()
         self.by_id: dict[int, Session] = {}
         self.is_special = False
-        self.observes_effects = False
+        self.notes_new = False
         self.notes_misses = False
         """Whether notifications about reads of missing keys are wanted: no request is on the fast path then."""
         self._next_session_id = 0
-        self.node.host.access.count_receivers = self.pubsub.count_receivers
         self._configure(loaded_bytes)
 
     def _configure(self, loaded_bytes: int) -> None:
@@ -148,10 +134,8 @@ class Server:
         """Fixes the time for everything in this turn, as long as nothing in it takes long (`note_slow`)."""
         self.set_time()
         self.stats.turns += 1
-        if self.node.is_replicated:
-            self.node.account_time()
-        if self.node.shards is not None:
-            self.node.shards.set_time(self.wall_us, self.node.now())
+        self.node.account_time()
+        self.node.shards.set_time(self.wall_us, self.node.now())
         if self.eviction.limit:
             self.eviction.run()
 
@@ -164,17 +148,12 @@ class Server:
 
     def end_turn(self) -> None:
         """Proposes what was executed, and tells the world what has become final."""
-        if self.router is not None and self.router.batcher.batches:
+        if self.router.batcher.batches:
             self.router.batcher.flush()
         self.node.long_values.end_turn()
         self.feed.ask()
-        self.announce()
-        if self.node.is_replicated:
-            self._end_replicated_turn()
-        elif self.node.host.undone_gates:
-            self.oversize.hang_up()
-        if self.router is not None:
-            self.router.end_turn()
+        self.node.shards.gather(self.node.now())
+        self.router.end_turn()
         if self.node.is_replicated:
             self.feed.end_turn()
         if self.tracking.sessions:
@@ -185,37 +164,6 @@ class Server:
             self.long_requests.end_turn()
         if self.pubsub.interests.changed:
             self.pubsub.interests.end_turn()
-
-    def announce(self) -> None:
-        """Proposes what was executed, and tells what has become final to those who want to know."""
-        announcements = self.node.end_turn()
-        if announcements:
-            self.feed.deliver(announcements)
-
-    def _end_replicated_turn(self) -> None:
-        """What clients wait for is asked again or goes on, until nothing of it makes work for the shard."""
-        host = self.node.host
-        while True:
-            if host.undone_gates:
-                self.oversize.look()
-                gates, host.undone_gates = host.undone_gates, []
-                self.forwarding.leadership_lost(gates)
-            self.forwarding.end_turn()
-            if not host.may_propose() and not host.core.has_ready():
-                return
-            self.announce()
-
-    def after_commit(self, effects: Sequence[Effect]) -> None:
-        """A transaction has changed something that somebody here watches or waits for. Who waits is served by
-        `Blocking.serve`, once the transaction is counted and before the next one."""
-        if self.watches.keys:
-            self.watches.note(effects, self.node.host.space, self.now_ms)
-        if self.blocking.queues:
-            self.blocking.note(effects)
-
-    def refresh_observers(self) -> None:
-        """To be called when somebody begins or stops to watch or to wait for keys."""
-        self.observes_effects = bool(self.watches.keys) or bool(self.blocking.queues)
 
     def refresh_special(self) -> None:
         """To be called when something changes that every request has to be checked for."""
@@ -272,7 +220,7 @@ class Server:
 
     def write_refusal(self, route: Route) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""
-        if self.node.full_disk.refusal is not None and route.is_write and self._writes_here():
+        if self.node.full_disk.refusal is not None and route.is_write and self._leads_all():
             return ClientError(self.node.full_disk.refusal)
         if route.is_write and self.lacks_replicas():
             return NO_REPLICAS
@@ -280,30 +228,29 @@ class Server:
             return OUT_OF_MEMORY
         return None
 
+    def leader_refusal(self) -> str | None:
+        """Why the shards that are led here take no writes now, from any node's clients."""
+        return self.node.full_disk.refusal or (NO_REPLICAS.text if self.lacks_replicas() else None)
+
     def lacks_replicas(self) -> bool:
-        """Whether fewer replicas are alive than `min-replicas-to-write` asks for; only the leader knows."""
-        return self.replicas_min > 0 and not self._is_written_elsewhere() and live_peers(self) < self.replicas_min
+        """Whether a shard that is led here has fewer live followers than `min-replicas-to-write` asks for."""
+        if not self.replicas_min:
+            return False
+        led = [replica for replica in self.node.shards.replicas.values() if replica.is_leader]
+        return any(live_peers(replica) < self.replicas_min for replica in led)
 
     def lacks_leader(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a command would have to wait for a leader that does not answer."""
-        if not route.is_data or route.row.group == "connection":
+        if not self.router.is_routed(route):
             return False
-        if self.router is not None and self.router.takes(route):
-            return self.router.lacks_leader(names_of(route, argv, session.database, self.config.databases))
-        return self.node.is_replicated and not self.forwarding.is_served()
+        return self.router.lacks_leader(names_of(route, argv, session.database, self.config.databases))
 
     def failover_seconds(self) -> float:
         """See `FAILOVER_ELECTIONS`."""
         return FAILOVER_ELECTIONS * self.node.settings.election_ticks * self.node.settings.tick_seconds
 
-    def _writes_here(self) -> bool:
-        """Whether what a client of this node writes goes to this node's disk. Of several shards each leader says it."""
-        return self.node.shards is None and not self._is_written_elsewhere()
-
-    def _is_written_elsewhere(self) -> bool:
-        """Whether another node executes what this one is asked; its disk matters then."""
-        host = self.node.host
-        return self.node.is_replicated and not host.is_leader and host.leader is not None
+    def _leads_all(self) -> bool:
+        return all(replica.is_leader for replica in self.node.shards.replicas.values())
 
     # -- who is who
 
@@ -347,38 +294,21 @@ class Server:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""
         return session.is_cluster_client or self.node.settings.redirects
 
-    def discard_transaction(self, session: Session) -> None:
-        """Leaves MULTI without EXEC. The leader may watch keys for this session, and is to forget them, too."""
-        if session.watches_elsewhere:
-            self.forwarding.submit(session, ForwardKind.UNWATCH, [], is_silent=True)
-        self.leave_transaction(session)
-
     def leave_transaction(self, session: Session) -> None:
         """Leaves MULTI and forgets watched keys."""
         session.multi = None
         session.multi_failed = False
-        session.guard_term = 0
-        session.watches_elsewhere = False
         session.watch_marks.clear()
-        self.watches.forget(session)
         session.refresh_special()
 
     def waits_for_keys(self, session: Session) -> bool:
         """Whether a client waits in a blocking command, wherever that is executed."""
-        if self.router is not None:
-            return session.id in self.router.waiting.waiters
-        return self.blocking.is_parked(session) or self.forwarding.blocking_request(session) is not None
+        return session.id in self.router.waiting.waiters
 
     def session_closed(self, session: Session) -> None:
         """Forgets a session that is gone."""
         self.by_id.pop(session.id, None)
-        if self.blocking.is_parked(session):
-            self.blocking.unpark(session)
-        self.watches.forget(session)
-        if self.router is not None:
-            self.router.session_closed(session)
-        if self.node.is_replicated:
-            self.forwarding.session_closed(session)
+        self.router.session_closed(session)
         self.pubsub.forget(session)
         self.feed.forget(session)
         if session.id in self.backups:
@@ -388,7 +318,6 @@ class Server:
         if session.is_monitor:
             self.monitors.sessions.pop(session.id, None)
             self.refresh_special()
-        self.refresh_observers()
 
     def check_output_limit(self, session: Session) -> None:
         """Closes a client that does not read what it is sent."""
@@ -439,8 +368,7 @@ class Server:
             thresholds_us.append(1000 * self.latency.threshold_ms - 1)  # what takes exactly as long counts
         self.slow_seconds = min([*thresholds_us, LATE_US]) / 1e6
         self.replicas_min = self.config.table.integer("min-replicas-to-write")
-        if self.router is not None:
-            self.router.requests.configure()
+        self.router.requests.configure()
         self.eviction.configure()
         self.pubsub.interests.changed.add(OWN_EVENTS)
         self.refresh_notifications()
@@ -451,10 +379,10 @@ class Server:
         """To be called after any change of what this node's clients or others' want to hear."""
         wanted = self.config.data.notify_events
         self.notes_misses = bool(wanted & events.KEY_MISS)
-        self.node.host.access.notes_new = bool(wanted & events.NEW)
+        self.notes_new = bool(wanted & events.NEW)
 
     def _refresh_use_counts(self) -> None:
-        rng = self.node.host.access.rng if self.config.data.counts_uses else None
+        rng = self.node.rng if self.config.data.counts_uses else None
         for space in self.node.spaces():
             for database in space.by_id:
                 database.count_uses(rng)

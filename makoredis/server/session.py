@@ -1,25 +1,21 @@
 """One client connection: its state, and its replies in order.
 
-Replies leave in the order of the requests. A reply whose gate is closed is *held*, and so is every one behind it;
-`release` lets out what has become final. What the socket does not take stays in `unsent` until it is writable again.
-Both are bounded by the output buffer limits of the client's class.
+A session has one request in flight, and gets its replies when they are final, so they are in order. What the socket
+does not take stays in `unsent` until it is writable again, bounded by the output buffer limits of the client's class.
 """
 
 import socket
 from collections import deque
 from collections.abc import Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.base.tls import TlsSocket
-from makoredis.server.request import Request
-from makoredis.txn.gate import Gate
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
 
 if TYPE_CHECKING:
     from makoredis.server.acl_user import User
-    from makoredis.server.proxies import Proxy
     from makoredis.server.routes import Route
     from makoredis.server.tracking import Tracking
 
@@ -29,24 +25,6 @@ SEND_BYTES_MAX: Final = 4 * 1024 * 1024
 """Handed to one `send`, so that one client with a huge reply doesn't keep the turn."""
 REMOTE_BYTES_AT_FIRST: Final = 128 * 1024
 """What an answer from another node is taken for as long as none has come."""
-
-
-class Held:
-    """Replies that wait for one gate, and the requests they answer (None: a reply that depends on nothing held)."""
-
-    __slots__ = ("chunks", "gate", "requests")
-
-    def __init__(self, gate: Gate | None, chunk: bytes, request: Request | None) -> None:
-        self.gate = gate
-        self.chunks = [chunk]
-        self.requests = [request]
-
-
-class JointReplies(Protocol):
-    """Replies to several sessions that wait for the same gate."""
-
-    def spread(self) -> None:
-        """Has each session hold its own."""
 
 
 INTERNAL = "internal"
@@ -61,7 +39,6 @@ class Session:
     """
 
     __slots__ = (
-        "_held",
         "address",
         "authenticated",
         "backlog",
@@ -74,16 +51,13 @@ class Session:
         "database",
         "fd",
         "flush_queue",
-        "guard_term",
         "has_ended",
-        "held_bytes",
         "id",
         "in_exec",
         "is_cluster_client",
         "is_full",
         "is_monitor",
         "is_special",
-        "joint",
         "laddress",
         "last_active",
         "last_command",
@@ -96,21 +70,14 @@ class Session:
         "no_evict",
         "no_touch",
         "out",
-        "out_gate",
         "overdue",
-        "own_messages",
         "parser",
         "patterns",
         "protocol",
-        "proxy",
         "reads_here",
-        "recorded_to",
         "remote_bytes",
-        "remote_count",
         "reply_mode",
         "reply_mode_waiting",
-        "request_id",
-        "seen_index",
         "seen_ts",
         "sent_bytes",
         "sequence",
@@ -122,8 +89,6 @@ class Session:
         "unsent_bytes",
         "user",
         "watch_marks",
-        "watched",
-        "watches_elsewhere",
         "writable_wanted",
     )
 
@@ -138,32 +103,20 @@ class Session:
     ) -> None:
         """
         Args:
-            sock: None for the proxy of a client of another node.
+            sock: None for a stand-in, such as the caller of another node's script.
             limits: what requests may be; None for Redis's defaults.
         """
         self.id = id
         self.sock = sock
         self.fd = -1 if sock is None else sock.fileno()
-        self.proxy: Proxy | None = None
-        """Of a client of another node."""
         self.sequence = 0
-        """The last number given to a request to the keyspace; only where there are other nodes."""
-        self.remote_count = 0
-        """Requests being asked elsewhere."""
+        """Numbers its requests to the shards."""
         self.remote_bytes = REMOTE_BYTES_AT_FIRST
-        """How long the next answer from another node may be, judged by the last ones."""
-        self.request_id: tuple[int, int, int, int] | None = None
-        """Of the request being executed: incarnation, session, sequence, acknowledged sequence."""
-        self.recorded_to = 0
-        """The answers up to this sequence that the client may not have are in the log."""
-        self.seen_index = 0
-        """A read on a follower must not be older than this."""
+        """How long the next reply may be, judged by the last ones."""
         self.seen_ts = 0
-        """The same where there are several shards, as a timestamp."""
+        """A snapshot read must not be older than this."""
         self.watch_marks: dict[tuple[int, bytes], int] = {}
-        """Watched keys there, and the time up to which their writes don't count."""
-        self.guard_term = 0
-        """The leadership that keeps the versions of this session's watched keys; 0 if it watches none."""
+        """Watched keys, and the timestamp up to which their writes don't count."""
         self.is_cluster_client = False
         """Whether it came in at a port for cluster clients."""
         self.reads_here = False
@@ -183,12 +136,6 @@ class Session:
         self.last_active = now
         self.last_command: list[bytes] = []
         self.out: list[bytes] = []
-        self.out_gate: Gate | None = None
-        """What `out` waits for, if `send_with_entry` has put anything there."""
-        self._held: deque[Held] = deque()
-        self.joint: JointReplies | None = None
-        """What it waits for together with others, if that is all it waits for."""
-        self.held_bytes = 0
         self.unsent: deque[bytes | memoryview] = deque()
         self.unsent_bytes = 0
         self.sent_bytes = 0
@@ -201,9 +148,6 @@ class Session:
         self.multi_failed = False
         self.in_exec = 0
         """How many queued commands EXEC is running, whose replies are elements of one array; 0: it is not."""
-        self.watched: dict[tuple[int, bytes], int] = {}
-        self.watches_elsewhere = False
-        """Whether the leader's proxy of this session watches keys."""
         self.is_monitor = False
         self.no_evict = False
         self.no_touch = False
@@ -213,10 +157,8 @@ class Session:
         """The same as it was for the request that waits, if one does."""
         self.channels: dict[bytes, None] = {}
         self.patterns: dict[bytes, None] = {}
-        self.own_messages = b""
-        """What it has published to itself, which goes behind the reply of the request that did."""
         self.late_pushes: list[bytes] | None = None
-        """Where there are several shards: what goes behind a reply that is not known yet; None: it need not."""
+        """What goes behind a reply that is not known yet; None: it need not."""
         self.shard_channels: dict[bytes, None] = {}
         self.tracking: Tracking | None = None
         self.blocked: object = None
@@ -233,13 +175,6 @@ class Session:
         """Whether the client has shut down its side while there was more to do for it; it is closed behind that."""
         self.closed_reason: str | None = None
         self.is_special = False
-
-    @property
-    def held(self) -> deque[Held]:
-        """Replies that wait for their gates, and what is behind them."""
-        if self.joint is not None:
-            self.joint.spread()
-        return self._held
 
     def refresh_special(self) -> None:
         """To be called after any change of what decides about the fast path."""
@@ -281,116 +216,25 @@ class Session:
 
     # -- output
 
-    def send_reply(self, reply: Any, gate: Gate | None = None, request: Request | None = None) -> None:
-        """Puts a reply behind all earlier ones; it leaves once its gate is open."""
-        self.send_bytes(encode(reply, self.protocol), gate, request)
-
-    def send_bytes(self, data: bytes, gate: Gate | None = None, request: Request | None = None) -> None:
-        """The same for an encoded reply."""
-        held = self.held
-        if gate is not None and not gate.is_open:
-            self.held_bytes += len(data)
-            if held and held[-1].gate is gate:
-                held[-1].chunks.append(data)
-                held[-1].requests.append(request)
-            else:
-                held.append(Held(gate, data, request))
-                gate.waiters.append(self)
-        elif held:
-            self.held_bytes += len(data)
-            held[-1].chunks.append(data)
-            held[-1].requests.append(request)
-        else:
-            self.out.append(data)
-
-    def send_with_entry(self, data: bytes, gate: Gate) -> None:
-        """The same for the gate of this turn's entry, where that will mostly be open before anything is sent."""
-        if self.held:
-            self.send_bytes(data, gate)
-        else:
-            self.out.append(data)
-            self.out_gate = gate
-
-    def check_gate(self) -> None:
-        """Before anything is sent: holds what `send_with_entry` has taken if its gate is still closed."""
-        gate, self.out_gate = self.out_gate, None
-        if gate is None or gate.is_open or not self.out:
-            return
-        first = Held(gate, b"".join(self.out), None)
-        self.out.clear()
-        self.held.appendleft(first)
-        self.held_bytes += len(first.chunks[0])
-        gate.waiters.append(self)
-
-    def hold_place(self, gate: Gate, request: Request) -> Held:
-        """Keeps the place of a reply that is not known yet."""
-        held = Held(gate, b"", request)
-        self.held.append(held)
-        gate.waiters.append(self)
-        return held
-
-    def acknowledged(self) -> int:
-        """Up to which sequence the client has been sent its answers."""
-        for held in self.held:
-            for request in held.requests:
-                if request is not None:
-                    return request.sequence - 1
-        return self.sequence - 1
-
-    def unrecorded(self) -> list[tuple[int, bytes]]:
-        """Sequences and replies, latest first, that wait to be released and are not in the log."""
-        found: list[tuple[int, bytes]] = []
-        for held in reversed(self.held):
-            for chunk, request in zip(reversed(held.chunks), reversed(held.requests)):
-                if request is not None:
-                    if request.sequence <= self.recorded_to:
-                        return found
-                    found.append((request.sequence, chunk))
-        return found
+    def send_reply(self, reply: Any) -> None:
+        """Puts a reply behind all earlier ones."""
+        self.out.append(encode(reply, self.protocol))
 
     def push(self, data: bytes) -> None:
         """Sends something that belongs to no request (a message, an invalidation), behind the replies so far.
 
-        A message must not overtake the confirmation of its subscription, nor an invalidation the value it is about.
-        Only a reply that may never come (BLPOP asked elsewhere) keeps nothing waiting.
-
-        A proxy gets nothing: what leaves it are answers, one for each request. Its client's own node pushes.
+        An invalidation must not overtake the value that it is about (`late_pushes`).
         """
-        if self.proxy is not None:
-            return
         if self.late_pushes is not None:
             self.late_pushes.append(data)
-        elif self.held and not self._awaits_blocking():
-            self.held.append(Held(None, data, None))
-            self.held_bytes += len(data)
         else:
             self.out.append(data)
             self.want_flush()
-
-    def _awaits_blocking(self) -> bool:
-        return any(request is not None and request.may_block for request in self.held[0].requests)
-
-    def may_wait_for_keys(self) -> bool:
-        """Whether one of the replies that are held may never come."""
-        return any(request is not None and request.may_block for held in self.held for request in held.requests)
-
-    def release(self) -> None:
-        """Lets out the replies whose gates have opened, up to the first closed one."""
-        held, out = self.held, self.out
-        while held:
-            first = held[0]
-            if first.gate is not None and not first.gate.is_open:
-                break
-            held.popleft()
-            out += first.chunks
-            self.held_bytes = self.held_bytes - sum(map(len, first.chunks)) if held else 0
-        self.want_flush()
 
     def let_go(self) -> None:
         """Forgets what it waits for, when it is closed. That may hold on to the session, so neither would be freed: the
         collector, which finds such circles, hardly ever looks at what is old."""
         self.blocked = None
-        self._held.clear()
 
     def want_flush(self) -> None:
         """Makes sure that this turn's end sends what is in `out`."""
@@ -410,8 +254,8 @@ class Session:
         return self.address == INTERNAL
 
     def output_bytes(self) -> int:
-        """What waits to be sent, held replies included."""
-        return self.unsent_bytes + self.held_bytes
+        """What waits to be sent."""
+        return self.unsent_bytes
 
     def flush(self, bytes_free: int) -> bool:
         """Sends as much as the socket takes. Returns whether everything is gone.
@@ -422,7 +266,7 @@ class Session:
         Raises: OSError when the connection is gone.
         """
         sock, out = self.sock, self.out
-        assert sock is not None and self.out_gate is None
+        assert sock is not None
         if out:
             size = len(out[0]) if len(out) == 1 else sum(map(len, out))
             if self.unsent or size > SEND_BYTES_MAX or size > bytes_free:
@@ -475,22 +319,13 @@ class Session:
         if sent:
             unsent[0] = memoryview(unsent[0])[sent:]
 
-    def note_remote(self, size: int, count: int) -> None:
-        """An answer from another node has come, which is so many replies."""
-        self.remote_count -= count
-        self.judge_answers(size, count)
-
     def judge_answers(self, size: int, count: int) -> None:
         """So many replies were so many bytes: the next ones may be as long."""
         self.remote_bytes = max(size // count, self.remote_bytes - self.remote_bytes // 8)
 
-    def is_ahead(self, bytes_max: int) -> bool:
-        """Whether it has asked other nodes for as much as may be on its way at once."""
-        return self.remote_count * self.remote_bytes >= bytes_max
-
     def pending_bytes(self) -> int:
         """The same as `output_bytes`, this turn's replies included."""
-        return self.unsent_bytes + self.held_bytes + sum(map(len, self.out))
+        return self.unsent_bytes + sum(map(len, self.out))
 
 
 Work = tuple[Session, Sequence[list[bytes]]]

@@ -83,11 +83,9 @@ class Timer:
             self.tick()
         if server.node.transport is not None:
             server.node.transport.send_due()
-        server.blocking.expire(server.now_ms)
         if is_tick or server.indexing.has_more:
             server.indexing.run()
-        if server.router is not None:
-            server.router.waiting.tick()
+        server.router.waiting.tick()
         server.pause.end_if_over()
         server.reactor.run_resumed()
         server.end_turn()
@@ -101,10 +99,10 @@ class Timer:
     def _is_idle(self) -> bool:
         """Whether nothing here waits for time to pass, but deadlines."""
         server = self.server
-        is_waited_for = server.forwarding.is_waiting() or server.checkpoint_waiters or server.waits.waiting
+        is_waited_for = server.router.propagation.waiting or server.checkpoint_waiters or server.waits.waiting
         if is_waited_for or server.reclaimer.is_running or not server.node.is_quiesced():
             return False
-        if server.router is not None and (server.router.requests.is_asking() or server.router.unknown):
+        if server.router.requests.is_asking() or server.router.unknown:
             return False
         due_ms = server.expiry.next_due_ms()
         return not server.pause.is_on() and (due_ms is None or due_ms > server.now_ms + 1000 * IDLE_TICK_SECONDS)
@@ -122,13 +120,11 @@ class Timer:
         """The earliest of what is due, in trio's time."""
         server, now = self.server, trio.current_time()
         deadlines = [
-            server.blocking.next_deadline_ms(),
+            server.router.waiting.next_deadline_ms(),
             server.waits.next_deadline_ms(),
             server.eviction.next_deadline_ms(),
             server.indexing.next_deadline_ms(),
         ]
-        if server.router is not None:
-            deadlines.append(server.router.waiting.next_deadline_ms())
         at = self._next_tick
         if server.node.transport is not None:
             due = server.node.transport.next_due()
@@ -141,10 +137,8 @@ class Timer:
         server = self.server
         server.node.tick()
         if server.node.is_replicated:
-            server.forwarding.tick()
             server.switches.tick()
-        if server.router is not None:
-            server.router.tick()
+        server.router.tick()
         server.expiry.run()
         server.answer_saves()
         server.reclaimer.tick()

@@ -5,23 +5,18 @@ again. A broadcasting client is told of every change of keys with its prefixes, 
 
 Invalidations follow from the effects of *final* transactions (`Announcement`), so that nobody forgets a value for a
 change that never took place. A read may show a change before it is final (its reply waits, the change's announcement
-comes later): what was read is remembered with the number of the last transaction before, and an older one's
+comes later): what was read is remembered with its timestamp, and an older one's
 announcement doesn't invalidate it. A client may hold the results of several reads of a key (HGET of two fields), so the
 first and the last of them are remembered: a change between the two is told, and the key stays tracked.
-
-A client hears of its own changes right behind the reply of the request that made them.
 """
 
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from makoredis.commands.table import READONLY, CommandRow
-from makoredis.data.effects import Effect
+from makoredis.server.announcement import Announcement
 from makoredis.server.routes import Route
 from makoredis.server.session import Session
-from makoredis.txn.executor import Announcement
-from makoredis.txn.gate import Gate
 from resp.encode import encode
 from resp.replies import Push
 
@@ -50,11 +45,9 @@ class Tracking:
         "no_loop",
         "opts_in",
         "opts_out",
-        "own",
         "prefixes",
         "provisional",
         "reading",
-        "reads",
         "redirect",
         "reread",
         "reread_ts",
@@ -73,11 +66,8 @@ class Tracking:
         self.is_broken = False
         """The client to be told instead is gone."""
         self.prefixes: dict[bytes, None] = {}
-        self.reads: dict[bytes, tuple[int, int]] = {}
-        """Keys that the present transaction has read here, with how many changes it had made before it first and last
-        did so."""
         self.reading: dict[bytes, None] = {}
-        """Keys of the request that is being asked, where there are several shards."""
+        """Keys of the request that is being asked."""
         self.meanwhile: dict[bytes, int] = {}
         """Those of them of which a change was announced since, with its timestamp: whether the answer shows it is not
         known yet."""
@@ -93,8 +83,6 @@ class Tracking:
         """Those of the script or blocking command that is being run there that were not remembered before."""
         self.script_reads = True
         """Whether that script has called a command that reads."""
-        self.own: list[bytes | None] = []
-        """Keys that the request being executed has invalidated for its own client; None = all."""
 
     def caches(self) -> bool:
         """Whether the client may keep what the present request reads."""
@@ -146,7 +134,6 @@ class TrackingTable:
         session.tracking = wanted
         self.sessions[session.id] = session
         session.refresh_special()
-        self.server.node.host.executor.announces = True
 
     def disable(self, session: Session) -> None:
         """Ends a session's tracking. Its entries stay in the table until their keys change or are evicted."""
@@ -164,67 +151,8 @@ class TrackingTable:
             # Nobody hears of changes from now on, so nothing in the table would be current.
             self.keys.clear()
             self.item_count = 0
-            self.server.node.host.executor.announces = False
 
     # -- what is read
-
-    def note_read(self, session: Session, row: CommandRow, argv: Sequence[bytes], change_count: int) -> None:
-        """A command of a transaction that runs here, or of its script, reads keys behind so many changes.
-
-        Of scripts it is their commands that count, whatever keys they declare.
-        """
-        if self.server.router is None and READONLY in row.flags and row.group != "scripting":
-            reads = _wishes(session).reads
-            for key in row.keys(argv):
-                first, _ = reads.get(key, (change_count, 0))
-                reads[key] = first, change_count
-
-    def has_run(self, session: Session, effects: Sequence[Effect], version: int) -> None:
-        """Notes what a transaction of this client has read, and invalidates what it has changed since.
-
-        Args:
-            version: the number of the last transaction before.
-        """
-        tracking = _wishes(session)
-        reads, tracking.reads = tracking.reads, {}
-        if not tracking.caches():
-            reads = {}
-        changes = {effect.key: number for number, effect in enumerate(effects, 1)} if reads else {}
-        emptied = changes.get(None, 0)
-        for key, (first, _) in reads.items():
-            if max(changes.get(key, 0), emptied) > first:
-                self._note_reader(key, session.id, version)
-        self.note_own(session, effects)
-        latest, is_told_later = self.server.node.host.executor.version, self._is_told_later(tracking)
-        for key, (first, last) in reads.items():
-            if max(changes.get(key, 0), emptied) <= (first if is_told_later else last):
-                self._note_reader(key, session.id, latest)
-
-    def _is_told_later(self, tracking: Tracking) -> bool:
-        """Whether a client hears of its own changes like all others, when they are final."""
-        return bool(tracking.redirect) or self.server.node.is_replicated
-
-    def remember(self, session: Session, route: Route, argv: Sequence[bytes]) -> None:
-        """Notes that a client asks another node for what is in the keys of a reading command. A script counts as
-        reading all keys that it declares."""
-        if route.row.group == "scripting" or READONLY in route.row.flags:
-            self.remember_keys(session, route.row.keys(argv))
-
-    def has_waited(self, session: Session, argv: Sequence[bytes]) -> None:
-        """A client has got what it waited for on another node. If it was told of a change meanwhile, it would not be
-        told of those behind the answer: so it is to forget that at once."""
-        row = self.server.routes.find(argv).row
-        if READONLY in row.flags and not _wishes(session).is_broadcast:
-            self.tell(session, [key for key in row.keys(argv) if session.id not in self.keys.get(key, ())])
-
-    def remember_keys(self, session: Session, keys: Iterable[bytes]) -> None:
-        """Notes that a client may cache these keys."""
-        tracking = _wishes(session)
-        if not tracking.caches():
-            return
-        version = self.server.node.host.executor.version
-        for key in keys:
-            self._note_reader(key, session.id, version)
 
     def _note_reader(self, key: bytes, id: int, version: int) -> None:
         readers = self.keys.get(key)
@@ -232,8 +160,6 @@ class TrackingTable:
             readers = self.keys[key] = {}
         self.item_count += id not in readers
         readers[id] = (readers[id][0] if id in readers else version, version)
-
-    # -- the same where there are several shards: what was read is known when the answer has come
 
     def asks(self, session: Session, commands: Iterable[tuple[Route, Sequence[bytes]]]) -> None:
         """Notes what a client is about to be answered. The commands take effect together, so the change of a key that
@@ -302,30 +228,6 @@ class TrackingTable:
 
     # -- what changes
 
-    def note_own(self, session: Session, effects: Sequence[Effect]) -> None:
-        """Notes what a transaction of this client invalidates for itself; `flush_own` tells it."""
-        tracking = _wishes(session)
-        if self._is_told_later(tracking):
-            return
-        for effect in effects:
-            if effect.key is None:
-                if None not in tracking.own:
-                    tracking.own.append(None)
-            elif not tracking.is_broadcast:
-                readers = self.keys.get(effect.key)
-                if readers is not None and session.id in readers:
-                    self._forget(effect.key, readers, session.id)
-                    if not tracking.no_loop:
-                        tracking.own.append(effect.key)
-
-    def flush_own(self, session: Session, gate: Gate | None) -> None:
-        """Sends what the request just answered has invalidated for its own client."""
-        tracking = _wishes(session)
-        keys, tracking.own = tracking.own, []
-        if session.protocol >= 3:
-            for key in keys:
-                session.send_bytes(_invalidate(None if key is None else [key]), gate)
-
     def announce(self, announcement: Announcement) -> None:
         """Tells those who have read what a final transaction has changed."""
         author = announcement.origin
@@ -336,7 +238,7 @@ class TrackingTable:
         for effect in announcement.effects:
             if effect.key is None:
                 if not has_told_all:
-                    self._invalidate_all(author, announcement.version)
+                    self._invalidate_all(announcement.version)
                 has_told_all = True
             else:
                 self._invalidate_key(effect.key, author, announcement.version)
@@ -393,20 +295,7 @@ class TrackingTable:
         if not readers:
             del self.keys[key]
 
-    def forget_all(self, author: int) -> None:
-        """Tells all clients to forget everything, at once: nothing has changed that could be undone."""
-        for _id, session in list(self.sessions.items()):
-            if self._hears_with_reply(session, author):
-                _wishes(session).own.append(None)
-            else:
-                self._send(session, None)
-        self.keys.clear()
-        self.item_count = 0
-
-    def _hears_with_reply(self, session: Session, author: int) -> bool:
-        return session.id == author and not _wishes(session).redirect and not self.server.node.is_replicated
-
-    def _invalidate_all(self, author: int, version: int) -> None:
+    def _invalidate_all(self, version: int) -> None:
         """A whole database has changed. Keys are remembered without theirs.
 
         Where there are several shards, each of them says so. A client is told once, and again if it has read meanwhile
@@ -426,13 +315,13 @@ class TrackingTable:
         if not is_told:
             self._told_all.append(version)
         for session in list(self.sessions.values()):
-            if (not is_told or session.id in forgotten) and not self._hears_with_reply(session, author):
+            if not is_told or session.id in forgotten:
                 self._send(session, None)
 
-    def emptied(self, author: int, ts: int) -> None:
-        """Where there are several shards: databases were emptied that may have been empty, which no shard logs."""
+    def emptied(self, ts: int) -> None:
+        """Databases were emptied that may have been empty, which no shard logs."""
         if ts not in self._told_all:
-            self._invalidate_all(author, ts)
+            self._invalidate_all(ts)
 
     def end_turn(self) -> None:
         """Tells the broadcasting clients of this turn's changes, and keeps the table within its limit."""

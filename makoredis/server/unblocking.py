@@ -1,12 +1,8 @@
-"""Clients that wait for keys or replicas, and are to wait no longer.
-
-They do so in one of four ways: for keys on this node, on the leader, or in several shards; or for replicas (WAIT).
-"""
+"""Clients that wait for keys or replicas, and are to wait no longer."""
 
 from typing import TYPE_CHECKING
 
 from makoredis.server.session import Session
-from makoredis.server.waits import UNBLOCKED
 from resp.encode import encode
 
 if TYPE_CHECKING:
@@ -16,15 +12,8 @@ if TYPE_CHECKING:
 
 def unblock(server: "Server", session: Session, *, with_error: bool) -> bool:
     """CLIENT UNBLOCK: the client is answered as if its time were over, or with an error. False: it does not wait."""
-    if server.waits.unblock(session, with_error=with_error):
-        return True
-    if server.router is not None:
-        return bool(server.router.waiting.unblock(session, with_error=with_error))
-    if not server.blocking.is_parked(session):
-        return bool(server.forwarding.unblock(session, with_error=with_error))
-    reply = server.error_reply(UNBLOCKED) if with_error else server.blocking.parked(session).block.on_timeout
-    server.blocking.finish(session, reply)
-    return True
+    waits, waiting = server.waits, server.router.waiting
+    return waits.unblock(session, with_error=with_error) or waiting.unblock(session, with_error=with_error)
 
 
 def refuse_waiting(server: "Server", user: "User") -> None:
@@ -34,28 +23,9 @@ def refuse_waiting(server: "Server", user: "User") -> None:
     and that knows the user as it was when they began.
     """
     for session in [session for session in server.by_id.values() if session.user is user]:
-        argv = _waits_with(server, session)
-        if argv is None:
-            continue
-        route = server.routes.find(argv)
-        refusal = server.acl_refusal(session, route, argv)
-        if refusal is None:
-            continue
-        error = server.error_reply(refusal)
-        if server.router is not None:
-            server.router.waiting.finish(session, encode(error, session.protocol))
-        elif server.blocking.is_parked(session):
-            server.blocking.refuse(session, error)
-        else:
-            server.forwarding.unblock(session, with_error=True)
-
-
-def _waits_with(server: "Server", session: Session) -> list[bytes] | None:
-    """The request with which a client waits for keys."""
-    if server.router is not None:
         waiter = server.router.waiting.waiters.get(session.id)
-        return None if waiter is None else waiter.asked
-    if server.blocking.is_parked(session):
-        return server.blocking.parked(session).given
-    request = server.forwarding.blocking_request(session)
-    return None if request is None else request.commands[0]
+        if waiter is None:
+            continue
+        refusal = server.acl_refusal(session, server.routes.find(waiter.asked), waiter.asked)
+        if refusal is not None:
+            server.router.waiting.finish(session, encode(server.error_reply(refusal), session.protocol))

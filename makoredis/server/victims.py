@@ -15,7 +15,7 @@ from makoredis.txn.participant import Participant
 from makoredis.txn.replica import Replica
 
 if TYPE_CHECKING:
-    from makoredis.server.server import Server
+    pass
 
 LOCKED_MAX = 8
 """So often in a row a key may be chosen that is locked; then what is left has to wait."""
@@ -34,32 +34,6 @@ class Victims(Protocol):
     def commit(self) -> Gate | None:
         """Makes one transaction of what was deleted. Returns the gate that opens when it is final; None: it is."""
         ...
-
-
-class HostVictims:
-    """Where there is one shard."""
-
-    def __init__(self, server: "Server") -> None:
-        self.server = server
-        host = server.node.host
-        self.access = host.access
-        self.chooser = Chooser(host.space, host.access.rng)
-
-    def may_go(self, id: int, key: bytes) -> bool:
-        return True
-
-    def commit(self) -> Gate | None:
-        server, host = self.server, self.server.node.host
-        effects = self.access.effects
-        gate = host.executor.commit(self.access, server.wall_us)
-        if not host.executor.is_durable and not host.executor.is_all_dirty:
-            host.executor.forget_dirty()
-        if gate is None:
-            server.announce()  # ahead of the replies to what comes now, as in Redis
-        if server.observes_effects:
-            server.after_commit(effects)
-            server.blocking.serve()
-        return gate
 
 
 class ShardVictims:

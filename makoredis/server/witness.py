@@ -24,7 +24,7 @@ def witness_refusal(server: "Server", route: Route, argv: list[bytes]) -> Client
     elif route.name == "CLIENT|TRACKING":
         needs_log = argv[2].upper() == b"ON"
     else:
-        is_run_here = server.router is not None and server.router.takes(route)
+        is_run_here = server.router.takes(route) and not server.router.slots.sole_shard()
         needs_log = is_run_here and route.name.startswith(("FCALL", "FT."))
     if not needs_log:
         return None

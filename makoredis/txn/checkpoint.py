@@ -50,6 +50,11 @@ class ShardCheckpoint(Wire):
     """Since when."""
     gone: list[SessionRange] = field(default_factory=list)
     """Clients that are gone."""
+    libraries: dict[bytes, bytes] = field(default_factory=dict)
+    catalog: dict[bytes, bytes] = field(default_factory=dict)
+    """Of the metadata group, as of `ts`."""
+    databases: int = 0
+    """How many the node had; 0: unknown."""
 
 
 decode_checkpoint: Callable[[bytes], ShardCheckpoint] = wire_decoder(ShardCheckpoint)
@@ -84,6 +89,9 @@ def finish(saved: ShardCheckpoint, rows_ts: int, knowledge: Knowledge) -> ShardC
         saved.committed,
         saved.committed_floor,
         saved.gone,
+        saved.libraries,
+        saved.catalog,
+        saved.databases,
     )
 
 

@@ -45,23 +45,16 @@ class TransactionRecord(Wire):
     request: RequestRecord | None = None
     """Which request it was and what was answered, where a request could be repeated."""
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
+    """What all nodes have to tell their clients (`Access.notices`)."""
     messages: list[tuple[bytes, bytes, bool, int]] = field(default_factory=list)
-    """What other nodes have to tell their clients (`Access.notices`, `Access.messages`)."""
+    """Only in format 2; ignored."""
     cross: CrossShard | None = None
     others: JointAnswers | None = None
-    """Requests of several clients, in place of `request` (`InPlace.commit`, `Executor.commit`)."""
+    """Requests of several clients, in place of `request` (`InPlace.commit`)."""
 
     def request_count(self) -> int:
         """How many clients' requests it was."""
         return 1 if self.others is None else len(self.others.sessions)
-
-
-class PlainTransaction(Wire):
-    """A `TransactionRecord` with nothing but the defaults behind its effects, which is how it is read back: it takes
-    half the time to make and to encode."""
-
-    ts: int
-    effects: list[Effect]
 
 
 class EntryPayload(Wire):

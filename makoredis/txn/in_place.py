@@ -53,16 +53,21 @@ class InPlace:
         return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
 
     def commit(
-        self, names: Sequence[Name], request: RequestRecord | None = None, others: JointAnswers | None = None
+        self,
+        names: Sequence[Name],
+        request: RequestRecord | None = None,
+        others: JointAnswers | None = None,
+        count: int = 0,
     ) -> Gate:
         """Takes what a transaction did that touches these. Its reply waits at the gate.
 
         Args:
             others: requests of several clients, in place of one. They are chosen or lost together, so it is no matter
                 who wrote what.
+            count: how many requests it was, if the record does not say it.
         """
         participant = self.participant
-        item = participant.execute(self.access, participant.pending.seen_on(names), request, others)
+        item = participant.execute(self.access, participant.pending.seen_on(names), request, others, count)
         if participant.is_synchronous:
             self._lock(item, names)
         if item.vector:

@@ -34,7 +34,7 @@ from makoredis.data.effects import Effect, PutSlotTable, Undo
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.txn.awaited import AwaitedKeys
 from makoredis.txn.checkpoint import ShardCheckpoint
-from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, encode_payload
 from makoredis.txn.gate import Gate, void
 from makoredis.txn.handover import Program, elsewhere, moved
 from makoredis.txn.held import Held, Submission, Waiting
@@ -174,8 +174,15 @@ class Participant:
 
     def take_entry(self) -> bytes | None:
         """The payload to propose now, None if there is no need for one; `proposed` has to follow."""
-        if not self.has_entry():
-            return None
+        return encode_payload(self._close_entry()) if self.has_entry() else None
+
+    def finalise_unlogged(self) -> None:
+        """Durability `memory`: what was executed is final at once, as if the last committed entry had held it."""
+        self._close_entry()
+        self.proposed(self.chosen_index)
+        self.chosen(self.chosen_index)
+
+    def _close_entry(self) -> EntryPayload:
         self.closed_ts = self._closable_ts()
         self._last_entry_us = self.now_us
         self.in_place.entry_gate = None
@@ -414,7 +421,7 @@ class Participant:
         if access.unnamed:
             locks = [*locks, *(KeyLock(*name, True) for name in access.unnamed)]
         seen = self.pending.seen_by(locks)
-        if not access.effects:
+        if not access.effects and not access.notices:
             self._reply_reading(submission, seen, results)
             return
         item = self.execute(access, seen, None if request is None else request.answered(results))
@@ -428,19 +435,21 @@ class Participant:
         seen: Iterable[PendingTransaction],
         request: RequestRecord | None,
         others: JointAnswers | None = None,
+        count: int = 0,
     ) -> PendingTransaction:
         """Makes a transaction of what was done on the keyspace, on top of what was seen there.
 
         Args:
-            others: see `InPlace.commit`.
+            others, count: see `InPlace.commit`.
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
         cross = CrossShard(None, to_wire(vector)) if vector else None
         ts = self.clock.tick(self.wall_us)
-        record_ = TransactionRecord(ts, access.effects, request, access.notices, access.messages, cross, others)
+        record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
         item = PendingTransaction(record_, vector, origin=access.origin)
+        item.request_count = count or item.request_count
         undo = access.undo
-        access.effects, access.undo, access.notices, access.messages = [], [], [], []
+        access.effects, access.undo, access.notices = [], [], []
         return self.append(item, undo)
 
     def _answer_again(self, submission: Submission, request: RequestRecord) -> bool:

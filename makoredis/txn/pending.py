@@ -78,7 +78,7 @@ class PendingList:
         self.kept_ts = kept_ts
         """The node's snapshot shows everything up to here, so it is never taken back."""
         self.executed = 0
-        """How many were, since the leadership began."""
+        """Clients' requests that were, since the leadership began."""
         self.request_count = 0
         """Clients' requests in those that are not final."""
         self._plain: deque[PendingTransaction] = deque()
@@ -96,7 +96,7 @@ class PendingList:
             undo = [effect.apply(self.space) for effect in transaction.record.effects]
         undo += self._note_requests(transaction)
         transaction.undo = undo
-        self.executed += 1
+        self.executed += transaction.request_count
         self.request_count += transaction.request_count
         transaction.position = self.executed
         self.items.append(transaction)

@@ -7,7 +7,7 @@ keeps.
 from collections import deque
 from collections.abc import Iterable
 
-from makoredis.txn.entries import ClosedEpochs, EntryPayload, encode_payload
+from makoredis.txn.entries import ClosedEpochs, EntryPayload
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.messages import TransactionId
 from makoredis.txn.pending import PendingTransaction
@@ -112,7 +112,7 @@ class Proposals:
 
     # -- one entry after the other
 
-    def take(self, closed_ts: int) -> bytes:
+    def take(self, closed_ts: int) -> EntryPayload:
         """The payload of the next entry; `proposed` has to follow."""
         self._proposing, self.turn = self.turn, []
         self.request_count = 0
@@ -120,9 +120,7 @@ class Proposals:
         self.facts, self.closed_sessions, self.votes = [], [], []
         records = [item.record for item in self._proposing]
         facts, closed_sessions = taken.facts, taken.closed_sessions
-        return encode_payload(
-            EntryPayload(self.epoch, closed_ts, records, [], facts, taken.prepared, [], closed_sessions)
-        )
+        return EntryPayload(self.epoch, closed_ts, records, [], facts, taken.prepared, [], closed_sessions)
 
     def proposed(self, index: int) -> list[PendingTransaction]:
         """The entry just taken has its place in the log. Returns its transactions."""

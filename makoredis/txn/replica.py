@@ -128,7 +128,7 @@ class Replica:
 
     def _apply(self, transaction: TransactionRecord) -> None:
         ts = transaction.ts
-        self.version += 1
+        self.version += transaction.request_count()
         if len(transaction.effects) > STEP_EFFECTS:
             self.space.begins_long(len(transaction.effects))
         for effect in transaction.effects:
@@ -207,6 +207,9 @@ class Replica:
             [(*id, committed_ts) for id, committed_ts in self.committed.items()],
             self.committed_floor,
             self.requests.gone.dump(),
+            dict(self.space.libraries),
+            dict(self.space.catalog),
+            len(self.space.by_id),
         )
 
     @classmethod
@@ -223,6 +226,8 @@ class Replica:
         replica.index, replica.ts, replica.rows_ts = saved.index, saved.ts, saved.rows_ts
         replica.closed_ts, replica.clock_ts = saved.closed_ts, saved.clock_ts
         replica.rows = dict(rows)
+        space.libraries.update(saved.libraries)
+        space.catalog.update(saved.catalog)
         replica.undecided.extend(LoggedTransaction(index, record_) for index, record_ in saved.undecided)
         replica.facts = list(saved.facts)
         replica.requests.load(saved.requests, saved.gone)

@@ -147,7 +147,7 @@ class NodeMetrics:
             name: GaugeMetricFamily(f"makoredis_shard_{name}", text, labels=["shard"])
             for name, text in described.items()
         }
-        for shard, group in self.server.node.groups().items():
+        for shard, group in self.server.node.shards.groups.items():
             status = group.core.status()
             lags = [max(0, status.commit_index - peer.match_index) for peer in status.peers.values()]
             values = {

@@ -32,7 +32,7 @@ Page = Callable[[Request], Awaitable[Response]]
 
 def _group_names(groups: list[ShardId], server: Server) -> str:
     """As `makoctl status` knows them: it shows no shard 0."""
-    return "the cluster" if server.node.shards is None else ", ".join(map(group_name, groups))
+    return ", ".join(map(group_name, groups))
 
 
 class Pages:

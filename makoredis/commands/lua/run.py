@@ -92,10 +92,6 @@ class Surroundings(ABC):
         """Whether somebody wants to hear of keys that this command reads and that are missing."""
 
     @abstractmethod
-    def note_read(self, row: CommandRow, argv: Sequence[bytes], change_count: int) -> None:
-        """A command reads keys, behind so many changes of the transaction."""
-
-    @abstractmethod
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         """Shows a command on the database with that number."""
 
@@ -284,8 +280,6 @@ class ScriptRun:
         access.protocol, self._protocol = protocol, 0
         if command.reads:
             access.script_reads = True
-            if surroundings is not None:
-                surroundings.note_read(command.row, argv, len(access.effects))
         access.notes_misses = surroundings is not None and surroundings.notes_misses(command.row)
         try:
             if command.handler is not None:

@@ -7,7 +7,7 @@ router as a job.
 
 from collections.abc import Callable, Iterable, Sequence
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.batch_messages import Result, Stop
@@ -18,6 +18,7 @@ from makoredis.server.batching.request import (
     BLOCKING,
     EXEC,
     KEYLESS,
+    MESSAGE,
     MULTI,
     PLAIN,
     SCRIPT,
@@ -27,8 +28,9 @@ from makoredis.server.batching.request import (
 )
 from makoredis.server.request import ARGUMENTS_MANY
 from makoredis.server.session import Session, Work
+from makoredis.server.shards.keys import MESSAGE_KEY
 from makoredis.server.shards.pipelines import Pipelines
-from makoredis.server.shards.requests import Outstanding, Requests
+from makoredis.server.shards.requests import SEVERAL, Outstanding, Requests
 from makoredis.server.shards.scripts import is_unknown, text_of
 from makoredis.txn.messages import WatchedKey
 
@@ -38,37 +40,6 @@ if TYPE_CHECKING:
 CAUTION_SECONDS = 1.0
 """For this long after a step was declined, the client's scripts are jobs; after a pipeline was split, its requests keep
 to one shard. The next ones would most likely fare the same."""
-
-_SEVERAL: Final = -1
-"""In place of a shard."""
-
-
-class Drain:
-    """A session waits until its replies from the metadata group are out; `Session.blocked` meanwhile."""
-
-    def __init__(self, session: Session, resume: Callable[[Session], None]) -> None:
-        self.session = session
-        self.resume = resume
-        session.blocked = self
-        session.refresh_special()
-        self._wait()
-
-    def _wait(self) -> None:
-        gates = (held.gate for held in reversed(self.session.held))
-        next(gate for gate in gates if gate is not None and not gate.is_open).waiters.append(self)
-
-    def release(self) -> None:
-        """A gate has opened, or the replies wait at other gates now."""
-        session = self.session
-        if session.blocked is not self:
-            return
-        session.release()
-        if session.held:
-            self._wait()
-            return
-        session.blocked = None
-        session.refresh_special()
-        self.resume(session)
 
 
 class Batcher:
@@ -101,7 +72,7 @@ class Batcher:
             dispatcher.running = session
             session.last_command = commands[-1]
             if len(commands[-1]) > ARGUMENTS_MANY:
-                self.server.node.host.space.begins_long(len(commands[-1]))
+                self.server.node.outbox.begin_long_command(len(commands[-1]))
             self._take(session, commands)
 
     def _take(self, session: Session, commands: Sequence[list[bytes]]) -> None:
@@ -110,10 +81,6 @@ class Batcher:
         permitted: Sequence[list[bytes]] = ()
         at = 0
         while at < len(commands):
-            if session.held and self._must_drain(commands[at]):
-                session.backlog.extend(commands[at:])
-                Drain(session, server.reactor.resume)
-                return
             count = 0
             if not server.is_special and not (session.is_special and session.is_occupied()):
                 if at >= len(permitted):
@@ -128,13 +95,6 @@ class Batcher:
                 if at < len(commands):
                     session.backlog.extend(commands[at:])
                 return
-
-    def _must_drain(self, argv: list[bytes]) -> bool:
-        """Only what goes to the metadata group too, such as PUBLISH, need not wait for that group's replies."""
-        server = self.server
-        route = server.routes.by_name.get(argv[0].decode("latin-1").upper())
-        assert server.router is not None
-        return route is None or server.router.takes(route) or route.name in ("MULTI", "EXEC", "WATCH")
 
     def _begin(self, session: Session, commands: Sequence[list[bytes]], at: int) -> int:
         """Begins commands that nothing refuses. Returns how many; 0: the first is for the dispatcher."""
@@ -154,7 +114,7 @@ class Batcher:
         request = self._request_of(session, commands[at : at + len(shards)])
         if shards.count(shards[0]) < len(shards):
             request.shards = shards
-        self.add(session, request, shards[0] if request.shards is None else _SEVERAL, self._on_result)
+        self.add(session, request, shards[0] if request.shards is None else SEVERAL, self._on_result)
         return len(shards)
 
     def _measure(
@@ -183,7 +143,9 @@ class Batcher:
             if step_count and size > limits.REQUEST_BYTES_MAX:
                 break
             kind, own = each.kind, shard
-            if kind not in (KEYLESS, MULTI, EXEC):
+            if kind == MESSAGE:
+                own = shard or table.shard_of(MESSAGE_KEY)
+            elif kind not in (KEYLESS, MULTI, EXEC):
                 own = table.shard_of(argv[each.only_key]) if each.only_key else table.shard_of_all(each.keys(argv))
             if kind not in (PLAIN, KEYLESS):
                 if is_spread or not self._may_follow(session, each, argv, place - at, is_in_multi, caution):
@@ -267,7 +229,7 @@ class Batcher:
         self, session: Session, request: Request, shard: int, on_result: Callable[[Outstanding, Result, int], None]
     ) -> None:
         """Puts a request into this turn's batch for a shard."""
-        outstanding = self.requests.track(session, request, max(shard, 0), on_result)
+        outstanding = self.requests.track(session, request, shard, on_result)
         members = self.batches.get(shard)
         if members is None:
             self.batches[shard] = [outstanding]
@@ -279,7 +241,7 @@ class Batcher:
         batches, self.batches = self.batches, {}
         for shard, members in batches.items():
             members = [each for each in members if self.requests.is_unsent(each)]
-            if shard == _SEVERAL:
+            if shard == SEVERAL:
                 self.multi_shard.add(members)
             elif members:
                 self._send(ShardId(shard), members)
@@ -309,7 +271,7 @@ class Batcher:
             portions[-1].append(outstanding)
         for portion in filter(None, portions):
             shards.send(NodeId(leader), message_of(server, self._batch_of(shard, portion, asked), term))
-            server.forwarding.forwarded_count += 1
+            self.requests.forwarded_count += 1
 
     def _batch_of(self, shard: ShardId, members: list[Outstanding], asked: tuple[int, int]) -> Batch:
         """The first attempt of requests."""

@@ -64,7 +64,7 @@ def message_of(server: "Server", batch: Batch, term: int) -> SubmitBatch:
         for each in request.kinds:
             has_functions = has_functions or (each.kind == SCRIPT and each.route.name.startswith("FCALL"))
     requests = [request.to_message() for request in batch.requests]
-    libraries = library_digests(server) if has_functions else None
+    libraries = library_digests(server) if has_functions and server.node.has_replica() else None
     return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries)
 
 
@@ -167,9 +167,9 @@ class Leader:
             self._submit(batch, alone)
 
     def _needs_jobs(self) -> bool:
-        """Whether each command needs a look of its own: for a full disk, its size, or notifications of misses."""
+        """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
         server = self.server
-        return server.node.full_disk.refusal is not None or server.notes_misses or server.oversize.is_measured()
+        return server.leader_refusal() is not None or server.notes_misses or server.oversize.is_measured()
 
     def _submit(self, batch: Batch, requests: list[Request]) -> None:
         for request in requests:
@@ -235,7 +235,8 @@ class Leader:
     def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
         server, access = self.server, participant.in_place.access
         access.now_ms, access.origin = server.now_ms, 0
-        access.notes_new = server.node.host.access.notes_new
+        access.notes_new = server.notes_new
+        access.count_receivers = server.pubsub.count_receivers
         # A read deletes what has expired only if no other transaction can be reading it.
         access.is_replica = not is_write and (bool(participant.locks) or not server.expiry.may_delete())
         waiters = self._waiters_of(participant) if participant.awaited.names else None
@@ -257,12 +258,13 @@ class Leader:
         participant = execution.participant
         in_place, names = participant.in_place, execution.names
         gate: Gate | None
-        if execution.access.effects:
+        if execution.access.effects or execution.access.notices:
             participant.clock.observe(batch.after_ts)
-            gate = in_place.commit(names, others=_logged(batch, requests, results) if execution.is_write else None)
+            # On a standalone node a transaction that depends on no other shard is committed or not, and never retried.
+            may_retry = execution.is_write and (self.server.node.is_replicated or participant.pending.has_bound)
+            gate = in_place.commit(names, None, _logged(batch, requests, results) if may_retry else None, len(requests))
             ts = participant.clock.last
         else:
-            execution.access.notices = []
             gate, ts = in_place.gate_of(names), in_place.ts_of(names)
         for at, gates in tries.items():
             closed = [each for each in (gate, *gates) if each is not None and not each.is_open]
@@ -330,6 +332,11 @@ class Leader:
         """A node's clients may be gone, and must not get elements."""
         for waiters in self.waiters.values():
             waiters.dismiss([waiter for waiter in waiters.by_origin.values() if waiter.node == node])
+
+    def remote_waiter_count(self) -> int:
+        """How many clients of other nodes wait here."""
+        everybody = (waiter for waiters in self.waiters.values() for waiter in waiters.by_origin.values())
+        return sum(waiter.node != self.shards.node for waiter in everybody)
 
     def has_ready(self) -> bool:
         """Whether `serve_waiters` has something to do."""

@@ -12,7 +12,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.cluster.batch_messages import BatchedRequest, Result
 from makoredis.server.routes import Route, Routes
-from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach
+from makoredis.server.shards.keys import MESSAGE_KEY, OTHER_DATABASES, Name, Reach
 from makoredis.txn.messages import WatchedKey
 from resp.replies import OK, QUEUED
 
@@ -40,6 +40,7 @@ SCRIPT: Final = 4
 MULTI: Final = 5
 EXEC: Final = 6
 WATCH: Final = 7
+MESSAGE: Final = 8
 
 _OWN_KINDS: Final = {"PING": KEYLESS, "ECHO": KEYLESS, "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH}
 _NO_WATCHES: Final[list[WatchedKey]] = []
@@ -53,7 +54,7 @@ class Batchable:
         row = route.row
         self.route = route
         self.kind = kind
-        self.is_write = route.is_write or (kind == SCRIPT and "readonly" not in row.flags)
+        self.is_write = route.is_write or kind == MESSAGE or (kind == SCRIPT and "readonly" not in row.flags)
         self.only_key = row.first_key if row.first_key == row.last_key else 0
         """The position of its key if it always has exactly one; else 0."""
         self._arity = row.arity
@@ -64,6 +65,8 @@ class Batchable:
 
     def keys(self, argv: list[bytes]) -> list[bytes]:
         """The keys that it names."""
+        if self.kind == MESSAGE:
+            return []
         return [argv[self.only_key]] if self.only_key else self.route.row.keys(argv)
 
 
@@ -83,6 +86,8 @@ def batchable_commands(routes: Routes, reaches: Mapping[str, Reach]) -> dict[byt
 def _kind_of(route: Route, reach: Reach) -> int | None:
     if route.runs_scripts:
         return SCRIPT
+    if reach is Reach.MESSAGE:
+        return MESSAGE
     if reach is Reach.NAMED:
         return BLOCKING if "blocking" in route.row.flags else PLAIN
     return TIED if reach is Reach.TIED else _OWN_KINDS.get(route.name)
@@ -133,6 +138,8 @@ class Request:
             self.names.append((self.database, key))
         if kind.is_write:
             self.is_write = True
+            if kind.kind == MESSAGE and not self.names:
+                self.names.append((self.database, MESSAGE_KEY))
 
     def watch(self, watches: list[WatchedKey]) -> None:
         """Sets the keys that must be unchanged for the first EXEC."""

@@ -39,8 +39,6 @@ class _Shard(NamedTuple):
 def _shards(server: "Server") -> list[_Shard]:
     """All shards as this node knows them."""
     node = server.node
-    if node.shards is None:
-        return [_Shard([(0, SLOT_COUNT - 1)], node.host.leader, False, node.host.term, node.host.applied_index)]
     slots = node.shards.slots
     found = []
     for shard, replica in node.shards.replicas.items():
@@ -261,7 +259,7 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
     first = next((shard.leader for shard in shards if shard.leader is not None), None)
     term = max(shard.term for shard in shards)
     alive = alive_nodes(server)
-    peer_addresses = server.node.membership.addresses(server.node.host.core.status().configuration)
+    peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)
     lines = []
     for node, host, port in _nodes(server, session, first):
         led = [shard for shard in shards if shard.leader == node]

@@ -32,7 +32,7 @@ def quit_(server: "Server", session: Session, *ignored: bytes) -> Reply:
 
 @session_command("RESET", "Resets the connection.")
 def reset(server: "Server", session: Session) -> Reply:
-    server.discard_transaction(session)
+    server.leave_transaction(session)
     server.pubsub.forget(session)
     if session.is_monitor:
         session.is_monitor = False

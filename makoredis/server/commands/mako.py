@@ -18,20 +18,19 @@ from makoredis.cluster.members import (
     need_member,
     notes_of,
     pinned,
-    removed,
     replaced,
     spread_pins,
     with_shards,
 )
-from makoredis.cluster.shard_set import ShardSet, draining, grown
+from makoredis.cluster.shard_set import METADATA, ShardSet, draining, grown
 from makoredis.commands.help import help_reply
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.server.info_cluster import is_link_up, warnings
 from makoredis.server.info_shards import member_status, shards_status
-from makoredis.server.request import ForwardKind, Request
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.session import Session
+from makoredis.storage.disk import Durability
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:
@@ -42,14 +41,15 @@ if TYPE_CHECKING:
 def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise ClientError("ERR syntax error")
-    if not options and not server.node.host.is_leader and is_link_up(server):
-        return _elsewhere(server, session, [b"MAKO", b"STATUS"])
+    if not options and session is not server.scripting.nobody and is_link_up(server):
+        server.router.administer(session, METADATA, [b"MAKO", b"STATUS"], is_change=False)
+        return NO_REPLY
     return local_status(server)
 
 
 def local_status(server: "Server") -> Map:
     """MAKO STATUS LOCAL."""
-    status = server.node.host.core.status()
+    status, main = server.node.metadata.core.status(), server.node.main_group().core.status()
     addresses = server.node.membership.addresses(status.configuration)
     clients, with_tls = server.node.client_addresses(), server.node.client_addresses(has_tls=True)
     notes = notes_of(status.configuration)
@@ -57,9 +57,9 @@ def local_status(server: "Server") -> Map:
         [
             (b"cluster", server.node.settings.cluster.encode()),
             (b"answered_by", status.node),
-            (b"leader", status.leader),
-            (b"term", status.term),
-            (b"commit_index", status.commit_index),
+            (b"leader", main.leader),
+            (b"term", main.term),
+            (b"commit_index", main.commit_index),
             (b"configuration_index", status.configuration_index),
             (b"is_changing", int(status.configuration_index > status.commit_index or status.configuration.is_joint)),
             (b"goal", notes.goal),
@@ -141,7 +141,7 @@ def _check_move(server: "Server", current: Configuration, node: NodeId, address:
 
 def _answering(server: "Server") -> set[NodeId]:
     """This node, and those of the others that are there."""
-    status = server.node.host.core.status()
+    status = server.node.metadata.core.status()
     others = {node for node, peer in status.peers.items() if peer.is_live or server.node.is_connected(node)}
     return {status.node, *others}
 
@@ -156,7 +156,7 @@ def _without(server: "Server", current: Configuration, node: NodeId) -> Configur
     if node not in current.members():
         return current
     _check_majority(server, current, node)
-    return removed(current, node) if server.node.shards is None else leaving(current, node)
+    return leaving(current, node)
 
 
 def _check_majority(server: "Server", current: Configuration, node: NodeId) -> None:
@@ -205,14 +205,16 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     if shard:
         pins = dict.fromkeys(_shard_numbers(server, shard), int(node))
         return _change(server, session, argv, lambda current: _led_by(current, node, pins))
-    if not server.forwarding.may_run_here(session):
-        return _elsewhere(server, session, argv)
-    status = server.node.host.core.status()
+    main = server.node.main_group()
+    if session is not server.scripting.nobody:
+        server.router.administer(session, main.shard, argv, is_change=True)
+        return NO_REPLY
+    status = main.core.status()
     need_member(status.configuration, node)
     if node != status.node and node in status.peers and node not in server.node.membership.successors(status):
         reason = "is drained" if node in notes_of(status.configuration).drained else "is not caught up"
         raise ClientError(f"ERR node {node} cannot lead: it {reason}")
-    _try(lambda: server.node.host.transfer_leadership(node))
+    _try(lambda: main.transfer_leadership(node))
     return OK
 
 
@@ -230,8 +232,6 @@ def _led_by(current: Configuration, node: NodeId, pins: dict[int, int]) -> Confi
 def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[int]:
     """`SHARD <number> | ALL`. Raises: ClientError."""
     shards = server.node.shards
-    if shards is None:
-        raise ClientError("ERR this cluster has one shard: use TRANSFER without SHARD")
     if len(words) != 2 or words[0].upper() != b"SHARD":
         raise ClientError("ERR syntax error")
     if words[1].upper() == b"ALL":
@@ -244,8 +244,6 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[int]:
 @session_command("MAKO|SPREAD", "Spreads the shard leaders evenly over the nodes.")
 def mako_spread(server: "Server", session: Session) -> Reply:
     shards = server.node.shards
-    if shards is None:
-        raise ClientError("ERR this cluster has one shard: there is nothing to spread")
     numbers = () if server.node.settings.spreads_leaders else [int(shard) for shard in shards.replicas]
     return _change(
         server, session, [b"MAKO", b"SPREAD"], lambda current: pinned(current, spread_pins(current, numbers))
@@ -278,8 +276,8 @@ def _change_shards(
     server: "Server", session: Session, argv: list[bytes], target_of: Callable[[ShardSet, Configuration, int], ShardSet]
 ) -> Reply:
     """Begins a change of the shard set, for the shard that the last word names. `cluster.resizing` finishes it."""
-    if server.node.shards is None:
-        raise ClientError("ERR shards can be added and removed only in a cluster that was started with 2 or more")
+    if server.node.durability is Durability.MEMORY:
+        raise ClientError("ERR durability 'memory' allows only one shard; restart with 'interval' or 'sync'")
     if not argv[-1].isdigit() or len(argv[-1]) > 9:
         raise ClientError(f"ERR '{printable(argv[-1][:64])}' is not the number of a shard")
 
@@ -289,7 +287,7 @@ def _change_shards(
             raise ClientError("TRYAGAIN shards can be added and removed once every member runs this version")
         return with_shards(current, target_of(known, current, int(argv[-1])))
 
-    return _change(server, session, argv, with_target)
+    return _propose(server, session, argv, with_target)
 
 
 @session_command("MAKO|DRAIN", "Moves all leadership off a node until it is undrained.")
@@ -357,20 +355,21 @@ def mako_help(server: "Server", session: Session) -> Reply:
 def _change(
     server: "Server", session: Session, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
 ) -> Reply:
-    """Changes the configuration, here or on the leader; answered when the change is chosen."""
+    """Changes the members or the leaders."""
     _need_cluster(server)
-    if not server.forwarding.may_run_here(session):
-        return _elsewhere(server, session, argv)
-    node = server.node
-    target = target_of(node.host.core.status().configuration)
-    _try(lambda: node.membership.change(target))
-    gate = node.host.executor.want_entry()
-    request: Request | None = None
-    if session.proxy is None:
-        session.sequence += 1
-        request = Request(session.sequence, ForwardKind.SINGLE, session.database, session.protocol, [argv])
-    server.dispatcher.answer(session, OK, gate, request)
-    return NO_REPLY
+    return _propose(server, session, argv, target_of)
+
+
+def _propose(
+    server: "Server", session: Session, argv: list[bytes], target_of: Callable[[Configuration], Configuration]
+) -> Reply:
+    """Has the metadata leader change the configuration. The handler runs again there, without a client."""
+    if session is not server.scripting.nobody:
+        server.router.administer(session, METADATA, argv, is_change=True)
+        return NO_REPLY
+    target = target_of(server.node.metadata.core.status().configuration)
+    _try(lambda: server.node.membership.change(target))
+    return OK
 
 
 def _try(action: Callable[[], object]) -> None:
@@ -381,11 +380,6 @@ def _try(action: Callable[[], object]) -> None:
         raise ClientError(f"TRYAGAIN {error}") from None
     except NotLeader:
         raise ClientError("TRYAGAIN the leadership has just changed") from None
-
-
-def _elsewhere(server: "Server", session: Session, argv: list[bytes]) -> Reply:
-    server.forwarding.submit(session, ForwardKind.SINGLE, [argv])
-    return NO_REPLY
 
 
 def _need_cluster(server: "Server") -> None:

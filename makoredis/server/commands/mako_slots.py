@@ -100,9 +100,7 @@ def _map(*pairs: tuple[str, Any]) -> Map:
 
 
 def _router(server: "Server") -> "Router":
-    router: Router | None = server.router
-    if router is None:
-        raise ClientError("ERR this cluster has one shard, so there is nowhere to move slots to")
+    router = server.router
     configured, known = server.node.settings.shards, router.slots.set.last
     if configured > known:
         raise ClientError(

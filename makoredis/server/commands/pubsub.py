@@ -81,7 +81,7 @@ def _confirm(session: Session, lines: list[tuple[Any, ...]]) -> Reply:
     data = b"".join(encode(Push(line), session.protocol) for line in lines)
     if session.in_exec:
         return Raw(data)
-    session.send_bytes(data)
+    session.out.append(data)
     return NO_REPLY
 
 

@@ -37,30 +37,16 @@ def waitaof(server: "Server", session: Session, local: bytes, replicas: bytes, t
 
 
 def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, disks: int | None) -> Reply:
-    """The reply stands behind those of the client's writes, which are on the disk when they leave."""
     milliseconds = timeout_in_ms(timeout)
     is_within = server.answers_within(session)
     deadline = server.now_ms + milliseconds if milliseconds else 0
     needs_sync = server.waits.needs_sync(disks)
     waiting = Waiting(session, replicas, deadline, disks, needs_sync)
-    host = server.node.host
-    if server.router is not None:
-        # What a client has been told is on the disks of a majority.
-        waiting.known = server.waits.majority(needs_sync=needs_sync)
-        if is_within or (replicas <= waiting.known and not (needs_sync and disks)):
-            return server.waits.reply(waiting, waiting.known)
-        server.waits.park(session, waiting)
-        return NO_REPLY
-    is_synced = not disks or server.node.durability is Durability.SYNC
-    if (replicas <= 0 and is_synced) or is_within:
-        gate = host.executor.gate_of_everything()
-        count = server.waits.count_now(max(host.applied_index, host.executor.last_proposed), needs_sync=needs_sync)
-        reply = server.waits.reply(waiting, count)
-        if is_within:
-            return reply
-        server.dispatcher.answer(session, reply, gate)
-    else:
-        server.waits.park(session, waiting)
+    # What a client has been told is on the disks of a majority.
+    waiting.known = server.waits.majority(needs_sync=needs_sync)
+    if is_within or (replicas <= waiting.known and not (needs_sync and disks)):
+        return server.waits.reply(waiting, waiting.known)
+    server.waits.park(session, waiting)
     return NO_REPLY
 
 

@@ -51,6 +51,6 @@ def function_stats(server: "Server", session: Session) -> Reply:
         )
     table = scripting.engine.libraries
     if scripting.run_of_now is None:
-        scripting.engine.synchronize(server.node.host.access)
+        scripting.engine.synchronize(scripting.definitions_access())
     counts = Map([(b"libraries_count", len(table.libraries)), (b"functions_count", table.function_count)])
     return Map([(b"running_script", running), (b"engines", Map([(ENGINE_NAME, counts)]))])

@@ -98,7 +98,7 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
     if leader is None:
         raise ClientError("INPROG Failover already in progress")
     node = server.node
-    status = node.host.core.status()
+    status = node.main_group().core.status()
     able = [
         each
         for each in sorted(addresses.keys() & alive_nodes(server) - {leader, *notes_of(status.configuration).drained})
@@ -108,7 +108,7 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
         raise ClientError("NOGOODSLAVE No suitable replica to promote")
     caught_up = node.membership.successors(status)
     successor = b"%d" % min(able, key=lambda each: (each not in caught_up, each != node.settings.id))
-    if node.shards is None:
+    if len(node.shards.replicas) == 1:
         return mako_transfer(server, session, successor)
     led = [shard for shard in node.shards.replicas if node.shards.leaders.of(shard)[0] == leader]
     return mako_transfer(server, session, successor, b"SHARD", b"%d" % led[0] if len(led) == 1 else b"ALL")
@@ -170,7 +170,7 @@ def _master(server: "Server", session: Session) -> Map:
     others = b"%d" % (len(addresses) - 1)
     place = ("?", 0) if leader is None else addresses[leader]
     facts = [
-        (b"config-epoch", b"%d" % server.node.host.term),
+        (b"config-epoch", b"%d" % server.node.main_group().term),
         (b"num-slaves", b"%d" % sum(_is_replica(server, node, leader) for node in addresses)),
         (b"num-other-sentinels", others),
         (b"quorum", b"%d" % (len(addresses) // 2 + 1)),

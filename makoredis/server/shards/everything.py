@@ -15,6 +15,7 @@ from makoredis.base.record import wire_encode
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
 from makoredis.commands.time_series.selections import SELECTIONS, parse, show
+from makoredis.data.effects import DeleteDefinition
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.server.routes import FLUSHES, Route
 from makoredis.server.shards.keys import lock_on_all
@@ -22,6 +23,7 @@ from makoredis.server.shards.operations import Look, Looked, Run, decode_looked,
 from makoredis.txn.coordinator import Finished
 from makoredis.txn.messages import Part
 from resp.encode import encode
+from resp.replies import OK
 
 if TYPE_CHECKING:
     from makoredis.server.session import Session
@@ -38,7 +40,7 @@ def start(router: "Router", session: "Session", route: Route, argv: list[bytes])
     refusal = router.server.node.full_disk.refusal if route.is_write else None
     if refusal is not None:
         # The leaders know of their disks; but what all of them do none can refuse alone, and it is little to write.
-        router.server.dispatcher.answer(session, router.server.error_reply(ClientError(refusal)), None)
+        router.server.dispatcher.answer(session, router.server.error_reply(ClientError(refusal)))
     elif route.is_write:
         _change(router, session, route, argv)
     elif route.name == "SCAN":
@@ -54,12 +56,18 @@ def _change(router: "Router", session: "Session", route: Route, argv: list[bytes
     parts = {int(shard): part for shard in router.slots.shards}
 
     def finished(result: Finished) -> None:
-        router.clear_catalog(session, route)
         ran = [decode_ran(each) for each in result.results.values()]
         micros = max(sum(each.micros) for each in ran)
-        _answer(router, session, route, argv, ran[0].replies[0], micros)
-        if route.name in FLUSHES:
-            router.server.tracking.emptied(session.id, result.ts)
+
+        def answer() -> None:
+            _answer(router, session, route, argv, ran[0].replies[0], micros)
+            if route.name in FLUSHES:
+                router.server.tracking.emptied(result.ts)
+
+        # Indexes and dictionaries go with the keys of the first database, as `commands.databases` has it.
+        is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
+        names = router.server.node.definitions().catalog if is_first and ran[0].replies[0] == OK.encoded else {}
+        router.define(session, [DeleteDefinition(name) for name in names], answer)
 
     again = partial(_change, router, session, route, argv)
     router.requests.coordinate(session, parts, finished, again, is_read_only=False)
@@ -101,7 +109,7 @@ def _reply(router: "Router", session: "Session", route: Route, argv: list[bytes]
     else:
         found = [part for part in parts if part.keys]
         weights = [max(1, part.number) for part in found]
-        rng = router.server.node.host.access.rng
+        rng = router.server.node.rng
         reply = rng.choices(found, weights)[0].keys[0] if found else None
     micros = max([part.micros for part in parts], default=0)
     _answer(router, session, route, argv, encode(reply, session.protocol), micros)

@@ -30,27 +30,43 @@ class Reach(Enum):
     """To all keys."""
     TIED = 4
     """To the keys that it names, and perhaps to those that their values name: a time series and its compactions."""
+    MESSAGE = 5
+    """Into the log of a shard, without keys: PUBLISH."""
+    DEFINITIONS = 6
+    """To function libraries or index definitions."""
 
+
+MESSAGE_KEY = b""
+"""A message goes to the shard of its transaction. Without keys it goes to this key's shard."""
 
 _EVERYTHING = SELECTIONS | frozenset((
-    *("DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "FLUSHALL", "FLUSHDB", "SWAPDB"), "FT.CURSOR", "FT.DROPINDEX", "FT.DROP"
+    *("DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "FLUSHALL", "FLUSHDB", "SWAPDB"),
+    *("FT.CURSOR", "FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"),
 ))  # fmt: skip
 OTHER_DATABASES = frozenset(("MOVE", "COPY"))
 """They name keys of databases that are not selected."""
-_NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN")) | SELECTIONS
+_NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN", "FT._DROPINDEXIFX")) | SELECTIONS
 
 
 def reach_of(route: Route) -> Reach:
     """Where a command goes."""
     if route.name in _EVERYTHING or route.name in QUESTIONS:
         return Reach.EVERYTHING
-    if not route.is_data or route.row.group in ("connection", "pubsub") or not route.row.key_specs:
+    if not route.is_data:
         return Reach.ELSEWHERE
+    if route.row.group == "pubsub":
+        return Reach.MESSAGE
+    if not route.row.key_specs:
+        return Reach.DEFINITIONS if route.name.startswith(("FUNCTION|", "FT.", "MAKO|")) else Reach.ELSEWHERE
     if route.row.group == "search":
         return Reach.OPEN  # not that it goes to other keys: it has to know the index
     if route.row.group == "timeseries" or route.name in ("RENAME", "RENAMENX"):
         return Reach.TIED
     return Reach.OPEN if route.runs_scripts or not route.row.names_all_keys else Reach.NAMED
+
+
+def is_on_keys(reach: Reach) -> bool:
+    return reach not in (Reach.ELSEWHERE, Reach.MESSAGE, Reach.DEFINITIONS)
 
 
 def wants_names(route: Route) -> bool:
@@ -64,7 +80,7 @@ def names_of(route: Route, argv: Sequence[bytes], database: int, databases: int)
     Args:
         databases: how many there are. Where there is none, the command itself will refuse.
     """
-    keys = route.row.keys(argv)
+    keys = [] if route.row.group == "pubsub" else route.row.keys(argv)
     names = [(database, key) for key in keys]
     for word in _other_databases(route.name, argv) if route.name in OTHER_DATABASES else ():
         with suppress(ClientError):

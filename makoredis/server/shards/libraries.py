@@ -26,6 +26,8 @@ class SameLibraries:
 
     def __init__(self, server: "Server") -> None:
         self._server = server
+        self.asking_node: int = server.node.settings.id
+        """The node whose client is served now."""
         self._done: dict[tuple[str, Request], tuple[float, set[int], Any]] = {}
         """By command and arguments, oldest first: when it took place (monotonic seconds), through which nodes it was
         asked since, and the reply."""
@@ -42,7 +44,7 @@ class SameLibraries:
         handler = route.handler
 
         def run(access: Access, *words: bytes) -> Any:
-            node, now = self._asking_node(), self._server.node.now()
+            node, now = self.asking_node, self._server.node.now()
             while self._done and now - next(iter(self._done.values()))[0] > SAME_SECONDS:
                 del self._done[next(iter(self._done))]
             try:
@@ -58,9 +60,3 @@ class SameLibraries:
             return reply
 
         route.handler = run
-
-    def _asking_node(self) -> int:
-        """The node whose client is served now."""
-        session = self._server.dispatcher.session
-        own: int = self._server.node.settings.id
-        return own if session is None or session.proxy is None else int(session.proxy.node)

@@ -9,14 +9,15 @@ from typing import Any
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.batch_messages import Blocked, SubmitBatch
 from makoredis.commands.time_series.selections import Found
+from makoredis.data.effects import Effect
 from makoredis.search.definition import Definition
 from makoredis.txn.history import Change
 from makoredis.txn.messages import Part
 
 Command = tuple[int, list[bytes]]
 """Database and words."""
-Message = tuple[bytes, bytes, bool]
-"""Channel, message, whether the channel is one of a shard."""
+Notice = tuple[int, bytes, bytes, int]
+"""See `Access.notices`."""
 REFUSAL = -1
 """In the place of the database of what was `Fetched`: this is no key, but why nothing may be written."""
 
@@ -42,6 +43,42 @@ class Run(Wire, tag=1):
     """The places of commands that are run if the one before is."""
     is_pipeline: bool = False
     """The commands need not be atomic, so a waiting client should be served between them (`Ran.awaited`)."""
+
+
+class RunOnAll(Wire, tag=20):
+    """Commands that may touch any key, for a shard that has all slots and is locked whole. Results: `Ran`."""
+
+    run: Run
+    shard: int
+    caller: tuple[int, int] | None
+    """Incarnation and session, if scripts need their client: only its own node can run them then."""
+
+
+class RunOnDefinitions(Wire, tag=21):
+    """For the metadata group: commands on libraries and index definitions. Results: `Ran`."""
+
+    run: Run
+    node: int
+    """The client's."""
+
+
+class Define(Wire, tag=22):
+    """For the metadata group: `Ran.definitions`. Results: nothing."""
+
+    changes: list[Effect]
+
+
+class Administer(Wire, tag=23):
+    """A MAKO subcommand that needs the leader of a group. Results: its encoded reply."""
+
+    protocol: int
+    words: list[bytes]
+
+
+class Announce(Wire, tag=24):
+    """Logs `Ran.notices`. Results: nothing."""
+
+    notices: list[Notice]
 
 
 class Fetch(Wire, tag=2):
@@ -106,10 +143,11 @@ class RunRequest(Wire, tag=9):
 
 
 class Ran(Wire):
-    """Encoded replies, what is to be published, and whether the only command has to wait."""
+    """Encoded replies, what is left to do, and whether the only command has to wait."""
 
     replies: list[bytes]
-    messages: list[Message] = field(default_factory=list)
+    notices: list[Notice] = field(default_factory=list)
+    """Those that no transaction has logged, because the commands changed nothing."""
     blocked: Blocked | None = None
     micros: list[int] = field(default_factory=list)
     """How long each command took."""
@@ -119,6 +157,10 @@ class Ran(Wire):
     """Keys that have to be locked, too: nothing was done."""
     awaited: list[tuple[int, bytes]] = field(default_factory=list)
     """Of a pipeline: keys that clients wait for, and that more than one of its commands names."""
+    definitions: list[Effect] = field(default_factory=list)
+    """Changes of libraries and index definitions, still to be made in the metadata group."""
+    has_dropped_messages: bool = False
+    """Writes were refused, so what the commands published does not count."""
 
 
 class Difference(Wire):
@@ -196,7 +238,10 @@ class Surveyed(Wire):
     delta: Delta | None = None
 
 
-Operation = Run | Fetch | Look | Expire | Nothing | Survey | Ask | RunRequest
+Operation = (
+    Run | RunOnAll | RunOnDefinitions | RunRequest
+    | Fetch | Look | Expire | Nothing | Survey | Ask | Define | Administer | Announce
+)  # fmt: skip
 
 WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 """Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""

@@ -18,16 +18,21 @@ from makoredis.commands.time_series.selections import SELECTIONS, find, parse
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.batching.execute import blocked_of
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.borrowing import difference
-from makoredis.server.shards.keys import Name, names_of
+from makoredis.server.shards.definitions import apply_changes, lent
+from makoredis.server.shards.keys import MESSAGE_KEY, Name, names_of
 from makoredis.server.shards.operations import (
     REFUSAL,
+    Administer,
+    Announce,
     Answered,
     Ask,
+    Define,
     Delta,
     Expire,
     Fetch,
@@ -37,6 +42,8 @@ from makoredis.server.shards.operations import (
     Names,
     Ran,
     Run,
+    RunOnAll,
+    RunOnDefinitions,
     RunRequest,
     Survey,
     Surveyed,
@@ -69,8 +76,13 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
         ran = _run_scripts if operation.has_scripts else _run_locked
         return wire_encode(ran(server, access, operation))
     if type(operation) is RunRequest:
-        assert server.router is not None
         return server.router.leader.run_alone(access, operation)
+    if type(operation) is RunOnAll:
+        return _run_on_all(server, access, operation)
+    if isinstance(operation, RunOnDefinitions | Define | Administer):
+        return _perform_on_metadata(server, access, operation)
+    if type(operation) is Announce:
+        access.notices += operation.notices
     if type(operation) is Fetch:
         if not operation.no_touch:
             access.note_uses(operation.keys)
@@ -103,10 +115,47 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
     return b""
 
 
+def _perform_on_metadata(server: "Server", access: Access, operation: RunOnDefinitions | Define | Administer) -> bytes:
+    if isinstance(operation, Define):
+        apply_changes(access, operation.changes)
+        return b""
+    if isinstance(operation, Administer):
+        route, members = server.routes.find(operation.words), server.node.metadata.core
+        last_index = members.status().last_index
+        reply = server.dispatcher.call_own(server.scripting.nobody, route, operation.words)
+        if members.status().configuration_index > last_index:
+            access.force_record()  # so the reply waits until the new configuration is committed
+        return encode(reply, operation.protocol)
+    access.space.scripting = server.scripting.engine
+    server.dispatcher.session, server.router.libraries.asking_node = server.scripting.nobody, operation.node
+    try:
+        return wire_encode(run(server, access, operation.run, server.node.full_disk.refusal))
+    finally:
+        server.router.libraries.asking_node = server.node.settings.id
+
+
+def _run_on_all(server: "Server", access: Access, operation: RunOnAll) -> bytes:
+    """Runs commands in place, with nothing to keep to."""
+    table, caller = access.space.slot_table, server.scripting.nobody
+    if table is not None and not table.owns(operation.shard, 0, POSITION_MAX):
+        return moved(table.runs())
+    if operation.caller is not None:
+        incarnation, session = operation.caller
+        if incarnation != server.node.incarnation or session not in server.by_id:
+            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
+        caller = server.by_id[session]
+    server.dispatcher.session, access.space.scripting = caller, server.scripting.engine
+    with lent(server.node.definitions(), access) as changes:
+        ran = run(server, access, operation.run, server.leader_refusal())
+    if caller.tracking is not None:
+        caller.tracking.script_reads = access.script_reads
+    return wire_encode(changed(ran, definitions=changes) if changes else ran)
+
+
 def _run_locked(server: "Server", access: Access, operation: Run) -> Ran:
     """Runs commands, unless they use keys that are not locked."""
     access.unnamed = set()
-    refusal = None if operation.is_on_all_keys else server.node.full_disk.refusal
+    refusal = None if operation.is_on_all_keys else server.leader_refusal()
     ran = run(server, access, operation, refusal)
     if access.unnamed:
         for number, words in operation.commands:
@@ -122,7 +171,6 @@ def _run_locked(server: "Server", access: Access, operation: Run) -> Ran:
 
 def _awaited_twice(server: "Server", access: Access, operation: Run) -> list[Name]:
     """See `Ran.awaited`."""
-    assert server.node.shards is not None
     awaited = server.node.shards.leader_on(access.space).awaited.names
     commands = operation.commands if awaited else []
     counts = Counter((number, key) for number, words in commands for key in server.routes.find(words).row.keys(words))
@@ -131,7 +179,6 @@ def _awaited_twice(server: "Server", access: Access, operation: Run) -> list[Nam
 
 def _run_scripts(server: "Server", access: Access, operation: Run) -> Ran:
     """Runs commands among which are scripts, unless these use what is not to be had here."""
-    assert server.node.shards is not None
     participant, names = server.node.shards.leader_on(access.space), set[Name]()
     for number, words in operation.commands:
         names.update(names_of(server.routes.find(words), words, number, len(access.space.databases)))
@@ -141,7 +188,7 @@ def _run_scripts(server: "Server", access: Access, operation: Run) -> Ran:
         bounds.begin(has_scripts=True)
         try:
             seconds_max = pipelines.SECONDS_MAX if operation.may_cut else inf
-            ran = run(server, access, operation, server.node.full_disk.refusal, seconds_max)
+            ran = run(server, access, operation, server.leader_refusal(), seconds_max)
         finally:
             counts = bounds.end()
         if counts:
@@ -156,6 +203,10 @@ def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
     operation = decode_operation(encoded)
     if type(operation) is RunRequest:
         return wire_encode(Result(b"", 0, [], Stop.DECLINED))
+    if type(operation) is Administer:
+        return encode(error, operation.protocol)
+    if isinstance(operation, RunOnAll | RunOnDefinitions):
+        operation = operation.run
     if type(operation) is Run:
         return wire_encode(Ran([encode(error, operation.protocol)] * len(operation.commands)))
     if type(operation) is Ask:
@@ -165,7 +216,7 @@ def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
 
 def _refusals(server: "Server", operation: Fetch | Survey) -> list[Fetched]:
     """Beside the values, for whoever runs commands on them: why nothing of it may be written."""
-    text = server.node.full_disk.refusal if operation.to_write else None
+    text = server.leader_refusal() if operation.to_write else None
     return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
 
 
@@ -188,7 +239,7 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
     replies: list[bytes] = []
     micros: list[int] = []
     blocked: Blocked | None = None
-    size, is_cut, began = 0, False, perf_counter()
+    size, is_cut, is_refused, began = 0, False, False, perf_counter()
     for number, words in operation.commands:
         started = perf_counter()
         is_enough = (operation.may_cut and size > CUT_BYTES) or (len(replies) > 0 and started - began > seconds_max)
@@ -199,7 +250,7 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
         route = server.routes.find(words)
         reply: Any
         if refusal is not None and route.is_write:
-            reply = server.error_reply(ClientError(refusal))
+            reply, is_refused = server.error_reply(ClientError(refusal)), True
         else:
             reply = server.dispatcher.invoke(access, route, words)
         if isinstance(reply, WouldBlock):
@@ -207,12 +258,10 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
         replies.append(encode(reply, operation.protocol))
         size += len(replies[-1])
         micros.append(_micros_since(started))
-    messages = [(channel, message, is_sharded) for channel, message, is_sharded, _ in access.messages]
-    if messages:
-        server.pubsub.interests.note_relay()
-    if access.notices and not access.effects:
-        messages += server.pubsub.messages_of(access.notices)  # nothing is logged that could say it
-    return Ran(replies, messages, blocked, micros, is_cut)
+    if is_refused and access.notices and not access.effects:
+        access.notices = []
+        return Ran(replies, [], blocked, micros, is_cut, has_dropped_messages=True)
+    return Ran(replies, [], blocked, micros, is_cut)
 
 
 def _micros_since(started: float) -> int:
@@ -221,8 +270,7 @@ def _micros_since(started: float) -> int:
 
 def fetch(server: "Server", access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
     """The values of the keys that exist, past their deadline or not. For `known_ts` see `Fetch`."""
-    shards = server.node.shards
-    participant = shards.leader_on(access.space) if known_ts and shards is not None else None
+    participant = server.node.shards.leader_on(access.space) if known_ts else None
     found: list[Fetched] = []
     for number, key in keys:
         database = access.space.databases[number]
@@ -239,7 +287,6 @@ def fetch(server: "Server", access: Access, keys: list[tuple[int, bytes]], known
 
 def _delta(server: "Server", access: Access, known_ts: int) -> Delta:
     """What a replica at a timestamp lacks of this leader's shard."""
-    assert server.node.shards is not None
     space = access.space
     participant = server.node.shards.leader_on(space)
     written = participant.written.written_after(known_ts) if known_ts else None

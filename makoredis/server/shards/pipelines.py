@@ -33,7 +33,6 @@ NAMES_MAX = 2000
 _ECHOES = frozenset(("PING", "ECHO"))
 """They need no keys, and nothing of their connection."""
 _MESSAGES = frozenset(("PUBLISH", "SPUBLISH"))
-"""Within MULTI they leave when the transaction is final. By themselves they go ahead of what the client does next."""
 _OF_TRANSACTIONS = _MESSAGES | {"MULTI", "EXEC"}
 
 
@@ -74,10 +73,9 @@ class Together:
     def finish(self, ran: Ran | None) -> None:
         """Answers those that were run."""
         assert ran is not None
-        if ran.messages and refusal_of_all(self._replies_to_writes(ran)):
+        if ran.has_dropped_messages:
             self.router.pipelines.run_apart(self)  # nothing was written; a MULTI that is refused must not publish
             return
-        self.router.publish(self.session, ran)
         answers: list[bytes] = []
         end = 0
         for step in self.steps:
@@ -85,9 +83,6 @@ class Together:
             if start < len(ran.replies):
                 answers.append(self._answer(step, ran.replies[start:end], ran.micros[start:end]))
         self.router.pipelines.answer(self, answers)
-
-    def _replies_to_writes(self, ran: Ran) -> list[bytes]:
-        return [reply for (route, _), reply in zip(self.commands, ran.replies) if route.is_write]
 
     def _answer(self, step: Step, replies: list[bytes], micros: list[int]) -> bytes:
         assert len(replies) == len(step.commands), "nothing is cut within a step"

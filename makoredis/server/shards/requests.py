@@ -10,11 +10,12 @@ starts over (`Outstanding.again`).
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.batch_messages import BatchAnswered, Result, Stop
 from makoredis.cluster.messages import Submit
+from makoredis.cluster.shard_set import METADATA
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
 from makoredis.server.batching.request import Request
 from makoredis.server.outage import UNKNOWN_OUTCOME, timeout_error
@@ -31,6 +32,8 @@ from resp.replies import Error
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
+SEVERAL: Final = -1
+"""In place of a shard: the coordinator has the request."""
 REDIRECTIONS_MAX = 3
 """So often in a row a request is sent on at once; then it waits for the next tick."""
 
@@ -58,8 +61,7 @@ class Outstanding:
         """When a leader was last there for it, monotonic seconds."""
         self.is_silent = is_silent
         """CLIENT REPLY OFF or SKIP: the reply is not shown."""
-        self.shard = 0
-        """0: it is the coordinator's."""
+        self.shard = SEVERAL
         self.part: Part | None = None
         """What the shard is sent; of a batch's request it is made for the first retry."""
         self.request: Request | None = None
@@ -75,6 +77,8 @@ class Outstanding:
         next request."""
         self.is_unsent = True
         """Whether no leader can have seen it."""
+        self.follows_commit = False
+        """Whether an earlier step of the same command has taken effect."""
         self.is_parked = False
         """Whether it waits for keys at its leader."""
 
@@ -85,8 +89,8 @@ class Outstanding:
 
     def may_have_effect(self) -> bool:
         """Whether it may have changed something."""
-        if self.is_unsent:
-            return False
+        if self.is_unsent or self.follows_commit:
+            return self.follows_commit
         if self.request is not None:
             return self.request.is_write
         return self.part is None or any(lock.is_exclusive for lock in self.part.locks)
@@ -112,6 +116,7 @@ class Requests:
         self._expected: dict[int, list[bytes]] = {}
         """By session, if what it waits for has several answers: see `expect`."""
         self._later: list[tuple[Session, Again]] = []
+        self.forwarded_count = 0
         self.configure()
 
     def configure(self) -> None:
@@ -121,6 +126,10 @@ class Requests:
     def is_asking(self) -> bool:
         """Whether a client waits for an answer, other than for keys."""
         return any(not each.is_parked or each.asked is None for each in self.waiting.values())
+
+    def remote_count(self) -> int:
+        """How many requests wait for another node, or for a leader."""
+        return sum(each.asked is None or each.asked[0] != self.shards.node for each in self.waiting.values())
 
     # -- beginning
 
@@ -133,11 +142,12 @@ class Requests:
         outstanding.shard, outstanding.request, outstanding.on_result = shard, request, on_result
         return outstanding
 
-    def ask(self, session: Session, shard: int, part: Part, on_answer: Answered, again: Again) -> None:
-        """Has one shard do its part as a transaction of its own."""
+    def ask(self, session: Session, shard: int, part: Part, on_answer: Answered, again: Again) -> Outstanding:
+        """Has one shard, or the metadata group, do its part as a transaction of its own."""
         outstanding = self._enter(session)
         outstanding.shard, outstanding.part, outstanding.on_answer, outstanding.again = shard, part, on_answer, again
         self.send(outstanding)
+        return outstanding
 
     def coordinate(
         self, session: Session, parts: dict[int, Part], on_finished: Settled, again: Again, *, is_read_only: bool
@@ -190,9 +200,9 @@ class Requests:
         ticket = self._ticket(outstanding, outstanding.attempt + 1)
         if asked[0] != shards.node:
             name = (ticket.incarnation, ticket.session, ticket.sequence)
-            shards.replicas[shard].core.wake()  # the leader may be gone unnoticed
+            shards.groups[shard].core.wake()  # the leader may be gone unnoticed
             shards.send(NodeId(asked[0]), Submit(shard, asked[1], *name, part, ticket.attempt))
-            self.server.forwarding.forwarded_count += 1
+            self.forwarded_count += 1
         elif not shards.submit(shard, ticket, part):
             return
         outstanding.part, outstanding.asked, outstanding.attempt = part, asked, ticket.attempt
@@ -215,7 +225,7 @@ class Requests:
                 assert isinstance(result, Finished)
                 result.ticket.on_finished(result)
             elif isinstance(result.ticket, Bundle):
-                assert isinstance(result, Finished) and self.server.router is not None
+                assert isinstance(result, Finished)
                 self.server.router.combining.bundles.finished(result.ticket, result)
             else:
                 self.answered(result)
@@ -230,7 +240,7 @@ class Requests:
         outstanding = self.waiting.get(session)
         if outstanding is None or outstanding.sequence != sequence or incarnation != self.shards.incarnation:
             return None
-        is_logged = attempt == ANY_ATTEMPT and outstanding.shard != 0
+        is_logged = attempt == ANY_ATTEMPT and outstanding.shard != SEVERAL
         return outstanding if is_logged or outstanding.attempt == attempt else None
 
     def batch_answered(self, message: BatchAnswered) -> None:
@@ -273,7 +283,8 @@ class Requests:
             self.resolve(outstanding, outstanding.request.decode(result.results), result.ts)
         else:
             del self.waiting[ticket.session]
-            self.note_ts(outstanding.session, result.ts)
+            if outstanding.shard != METADATA:
+                self.note_ts(outstanding.session, result.ts)
             assert outstanding.on_answer is not None
             outstanding.on_answer(result.results, result.ts)
 
@@ -311,7 +322,6 @@ class Requests:
     def _fail(self, outstanding: Outstanding, error: Error) -> None:
         session, data = outstanding.session, encode(error, outstanding.session.protocol)
         session.note_timeout()
-        assert self.server.router is not None
         if outstanding.request is not None:
             outstanding.part = None
             self.resolve(outstanding, outstanding.request.failed(data), 0)
@@ -363,7 +373,7 @@ class Requests:
         if self._redirections and data:
             self._redirections.pop(session.id, None)
         if data and session.closed_reason is None and not is_silent:
-            session.send_bytes(data, None)
+            session.out.append(data)
             session.want_flush()
         if session.late_pushes is not None:
             self.flush_late(session)
@@ -377,11 +387,12 @@ class Requests:
         if not self.waiting:
             return
         shards = self.shards
-        leaderships = [shards.leaders.of(shard) for shard in shards.replicas]
+        leaderships = [shards.leaders.of(shard) for shard in shards.groups]
         if leaderships != self._leaderships:
             self._leaderships = leaderships
             for outstanding in list(self.waiting.values()):
-                if outstanding.shard and outstanding.asked != shards.leaders.of(ShardId(outstanding.shard)):
+                shard = ShardId(outstanding.shard)
+                if shard != SEVERAL and outstanding.asked != shards.leaders.of(shard):
                     self.send(outstanding)
 
     def tick(self) -> None:
@@ -393,9 +404,9 @@ class Requests:
         now = self.server.node.now()
         latest = now - self.server.config.request_timeout_seconds
         for outstanding in list(self.waiting.values()):
-            if not outstanding.shard:
+            if outstanding.shard == SEVERAL:
                 continue
-            if self.shards.slots.set.is_removed(outstanding.shard):
+            if outstanding.shard != METADATA and self.shards.slots.set.is_removed(outstanding.shard):
                 self._leave_removed(outstanding)
             elif outstanding.asked is not None and self._is_there(outstanding.asked[0]):
                 outstanding.since = now  # however long it takes, it will answer

@@ -1,9 +1,11 @@
-"""From a request to its reply where there are several shards (docs/architecture.md).
+"""Routes the commands that are no request of a batch (docs/architecture.md).
 
 * Keys of one shard: its leader runs the commands, here or on another node, as one transaction of its own.
 * Keys of several shards, and commands that may touch more keys than they name: they run here, under locks
   (`combining`). A run that touches a key which was not locked changes nothing, and is repeated with it; after
   too many keys or runs, with locks on all shards (`escalation`).
+* If one shard has all slots, its leader runs those in place too, under a lock on the whole shard.
+* Function libraries and index definitions: the metadata group's leader (`definitions`).
 * Keys that have moved: who is asked in vain says where they are, and the job begins anew.
 """
 
@@ -25,26 +27,51 @@ from makoredis.cluster.batch_messages import (
     WakeWaiter,
 )
 from makoredis.cluster.host import nothing
+from makoredis.cluster.messages import AwaitDefinitions, HasDefinitions, Listeners, PeerMessage
+from makoredis.cluster.shard_set import METADATA
 from makoredis.cluster.shards import Shards
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.data.access import Access
+from makoredis.data.effects import Effect
 from makoredis.data.slots import slot_of
-from makoredis.server.batching.batcher import Batcher, Drain
+from makoredis.server.announcement import Announcement
+from makoredis.server.batching.batcher import Batcher
 from makoredis.server.batching.leader import Leader, part_of
 from makoredis.server.batching.request import batchable_commands
 from makoredis.server.commands.cluster import moved
-from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
+from makoredis.server.scripting import ServerStops
 from makoredis.server.session import Session
 from makoredis.server.shards import everything, pipelines, scripts, searching
 from makoredis.server.shards.borrowing import Values
 from makoredis.server.shards.combining import Combining
-from makoredis.server.shards.definitions import Definitions
+from makoredis.server.shards.definitions import Propagation
 from makoredis.server.shards.exec import QueuedCommands
 from makoredis.server.shards.job import Job
-from makoredis.server.shards.keys import Name, Reach, divide, locks_on, names_of, reach_of
+from makoredis.server.shards.keys import (
+    MESSAGE_KEY,
+    Name,
+    Reach,
+    divide,
+    is_on_keys,
+    lock_on_all,
+    locks_on,
+    names_of,
+    reach_of,
+)
 from makoredis.server.shards.libraries import SameLibraries
-from makoredis.server.shards.operations import Expire, Nothing, Ran, Run, decode_ran
+from makoredis.server.shards.operations import (
+    Administer,
+    Announce,
+    Define,
+    Expire,
+    Nothing,
+    Ran,
+    Run,
+    RunOnAll,
+    RunOnDefinitions,
+    decode_ran,
+)
 from makoredis.server.shards.parts import Missing
 from makoredis.server.shards.performing import failed, perform
 from makoredis.server.shards.pipelines import Pipelines, Together
@@ -53,8 +80,7 @@ from makoredis.server.shards.scratch import NAMES_MAX
 from makoredis.server.shards.shares import Shares
 from makoredis.server.shards.snapshot_reads import SnapshotReads
 from makoredis.server.shards.waiting import Waiting
-from makoredis.txn.executor import Announcement
-from makoredis.txn.messages import Part
+from makoredis.txn.messages import Part, WatchedKey
 from resp.replies import OK
 
 if TYPE_CHECKING:
@@ -64,8 +90,8 @@ RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
 _NAMES_PER_TURN = 500
 """With more keys than this the next run waits for the next turn."""
-EXPIRE_KEYS_PER_TICK = 500
-"""Per shard and database."""
+EXPIRE_KEYS_PER_TICK = 2000
+"""Per database, over all shards."""
 
 
 class Router:
@@ -89,12 +115,19 @@ class Router:
         self._inbox: list[BatchMessage] = []
         """From this node to itself."""
         self.libraries = SameLibraries(server)
-        self.definitions = Definitions(self)
+        self.propagation = Propagation(server.node)
         self.unknown: list[searching.Unknown] = []
 
     def takes(self, route: Route) -> bool:
         """Whether a command is about keys."""
-        return self.reaches[route.name] is not Reach.ELSEWHERE
+        return is_on_keys(self.reaches[route.name])
+
+    def is_routed(self, route: Route) -> bool:
+        """Whether a command is for `start`. The others need nothing but this node."""
+        reach = self.reaches[route.name]
+        if reach is Reach.DEFINITIONS:
+            return route.is_write or not self.server.node.has_replica()
+        return reach is not Reach.ELSEWHERE
 
     def lacks_leader(self, names: list[Name]) -> bool:
         """Whether a shard of these keys, or without keys any shard, has no leader that answers."""
@@ -103,9 +136,7 @@ class Router:
 
     def has_more(self, session: Session) -> bool:
         """Whether something is to be done for a client that has shut down its side, other than to wait for keys."""
-        if session.blocked is None and session.held:
-            Drain(session, self.server.reactor.resume)  # of what it waits for, the rest may have to be asked for
-        return isinstance(session.blocked, (Drain, Outstanding)) or (session.blocked is None and bool(session.backlog))
+        return isinstance(session.blocked, Outstanding) or (session.blocked is None and bool(session.backlog))
 
     # -- one command
 
@@ -115,31 +146,39 @@ class Router:
             self.server.monitors.feed(session, route.row, argv)
         redirection = self._redirection(session, route, argv)
         if redirection is not None:
-            self.server.dispatcher.answer(session, self.server.error_reply(redirection), None)
+            self.server.dispatcher.answer(session, self.server.error_reply(redirection))
+            return
+        if self.reaches[route.name] is Reach.DEFINITIONS:
+            self._run_on_definitions(self.job_of(session, route, argv, partial(self._reply, session, route, argv)))
             return
         if session.reads_here and "readonly" in route.row.flags:
             if self._read_in_place(session, route, argv):
                 return
             stale = self.snapshot.refusal()
             if stale is not None:
-                self.server.dispatcher.answer(session, self.server.error_reply(stale), None)
+                self.server.dispatcher.answer(session, self.server.error_reply(stale))
                 return
         if session.tracking is not None:
             self.server.tracking.asks(session, [(route, argv)])
         if self.reaches[route.name] is Reach.EVERYTHING:
-            if route.name in ("FT.DROPINDEX", "FT.DROP"):
-                searching.drop(self, session, route, argv)
-            elif route.name == "FT.CURSOR":
-                searching.read_cursor(self, session, route, argv)
-            elif route.name in QUESTIONS:
-                searching.start(self, session, route, argv)
-            else:
-                everything.start(self, session, route, argv)
-            return
-        if "blocking" in route.row.flags:
+            self._start_on_all(session, route, argv)
+        elif "blocking" in route.row.flags:
             self.waiting.start(session, route, argv)
-            return
-        self.begin(self.job_of(session, route, argv, lambda ran: self._reply(session, route, argv, ran)))
+        else:
+            self.begin(self.job_of(session, route, argv, partial(self._reply, session, route, argv)))
+
+    def _start_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        lacks_definitions = route.row.group == "search" and not self.server.node.has_replica()
+        if route.name == "FT._DROPINDEXIFX" or (lacks_definitions and self.slots.sole_shard()):
+            self.begin_on_all(session, route, argv)
+        elif route.name in ("FT.DROPINDEX", "FT.DROP"):
+            searching.drop(self, session, route, argv)
+        elif route.name == "FT.CURSOR":
+            searching.read_cursor(self, session, route, argv)
+        elif route.name in QUESTIONS:
+            searching.start(self, session, route, argv)
+        else:
+            everything.start(self, session, route, argv)
 
     def _read_in_place(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Answers a plain read of a READONLY session from one replica, without a job. Returns whether it has."""
@@ -172,28 +211,45 @@ class Router:
     def begin_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs a command on all keys that needs values of several shards at once."""
         job = self.job_of(session, route, argv, lambda ran: self._reply(session, route, argv, ran))
-        job.walks, job.seed = {session.database}, self.server.node.host.access.rng.getrandbits(32)
+        job.walks, job.seed = {session.database}, self.server.node.rng.getrandbits(32)
         self.begin(job)
 
     def _reply(self, session: Session, route: Route, argv: list[bytes], ran: Ran | None) -> None:
         assert ran is not None
-        self.publish(session, ran)
         if session.tracking is not None and route.runs_scripts:
             self.server.tracking.script_ended(session)
         self.requests.accounts.answered(session, route, argv, ran.replies[0], sum(ran.micros))
         self.requests.reply(session, ran.replies[0])
 
-    def publish(self, session: Session, ran: Ran) -> None:
-        """Sends what commands have published, now that it is final."""
-        for channel, message, is_sharded in ran.messages:
-            name = b"SPUBLISH" if is_sharded else b"PUBLISH"
-            self.server.forwarding.submit(session, ForwardKind.SINGLE, [[name, channel, message]], is_silent=True)
+    # -- the metadata group
 
-    def clear_catalog(self, session: Session, route: Route) -> None:
-        """Indexes and dictionaries go with the keys, as `commands.databases` has it. They are no part of the shards."""
-        if route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database):
-            for entry in list(self.server.node.host.space.catalog):
-                searching.remove(self, session, entry, is_silent=True)
+    def _run_on_definitions(self, job: Job) -> None:
+        def answered(results: bytes, ts: int) -> None:
+            self._await_propagation(job.session, ts, partial(job.finish, decode_ran(results)))
+
+        part = Part(wire_encode(RunOnDefinitions(job.run, self.shards.node)), lock_on_all(is_exclusive=True))
+        self.requests.ask(job.session, METADATA, part, answered, nothing)
+
+    def define(self, session: Session, changes: list[Effect], then: Callable[[], None]) -> None:
+        """Commits changes of definitions that a transaction on keys has made, if there are any, and goes on."""
+        if not changes:
+            then()
+            return
+        part = Part(wire_encode(Define(changes)), lock_on_all(is_exclusive=True))
+        outstanding = self.requests.ask(
+            session, METADATA, part, lambda results, ts: self._await_propagation(session, ts, then), nothing
+        )
+        outstanding.follows_commit = True
+
+    def _await_propagation(self, session: Session, ts: int, then: Callable[[], None]) -> None:
+        self.propagation.wait(ts, lambda: then() if session.closed_reason is None else None)
+
+    def administer(self, session: Session, group: ShardId, argv: list[bytes], *, is_change: bool) -> None:
+        """Has the leader of a group run a MAKO subcommand; the reply follows."""
+        locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=is_change) if group == METADATA else []
+        part = Part(wire_encode(Administer(session.protocol, argv)), locks)
+        again = partial(self.administer, session, METADATA, argv, is_change=is_change)
+        self.requests.ask(session, group, part, lambda results, ts: self.requests.reply(session, results), again)
 
     # -- any commands
 
@@ -209,7 +265,9 @@ class Router:
         if job.runs > RUNS_MAX:
             self._escalate(job)
         divided = divide(self.slots, job.locked_names())
-        if not divided and job.walks is None:
+        if self._may_run_on_all(job):
+            self._run_on_all(job)
+        elif not divided and job.walks is None:
             self._run_here(job)
         elif self._reads_snapshot(job):
             self._read_snapshot(job)
@@ -221,10 +279,26 @@ class Router:
         else:
             self.combining.begin(job, divided)
 
+    def _may_run_on_all(self, job: Job) -> bool:
+        """Whether a job that may touch any key can run in place, because one shard has them all."""
+        shard, session = ShardId(self.slots.sole_shard()), job.session
+        if not shard or job.runs > 1 or not (job.is_open or job.walks is not None) or self._reads_snapshot(job):
+            return False
+        return self.shards.leaders.of(shard)[0] == self.shards.node or not scripts.needs_caller(self.server, session)
+
+    def _run_on_all(self, job: Job) -> None:
+        shard, session = self.slots.sole_shard(), job.session
+        caller = (self.shards.incarnation, session.id) if scripts.needs_caller(self.server, session) else None
+        operation = wire_encode(RunOnAll(scripts.with_texts(self.server, job.run), shard, caller))
+        locks = lock_on_all(is_exclusive=not job.run.is_read_only)
+        part = Part(operation, locks, job.watched(list(job.watches)), session.seen_ts)
+        again = partial(self.again, job)
+        self.requests.ask(session, shard, part, lambda results, ts: self._answered(job, results), again)
+
     def _escalate(self, job: Job) -> None:
         """Has a job lock all shards whole from now on, as commands on all keys do."""
         job.is_escalated, job.walks = True, job.walks or set()
-        job.seed = job.seed or self.server.node.host.access.rng.getrandbits(32)
+        job.seed = job.seed or self.server.node.rng.getrandbits(32)
 
     def _run_of_shard(self, job: Job) -> Run | None:
         """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
@@ -253,7 +327,7 @@ class Router:
     def _answered(self, job: Job, results: bytes) -> None:
         ran = decode_ran(results) if results else None
         if ran is None or not ran.missing:
-            job.finish(ran)
+            self._finish(job, ran)
             return
         job.names += ran.missing
         job.run = changed(job.run, others=[*job.run.others, *ran.missing])
@@ -271,14 +345,25 @@ class Router:
                 self._escalate(job)
             if missing.sizes or missing.walks:
                 job.walks = missing.walks | (job.walks or set())
-                job.seed = job.seed or self.server.node.host.access.rng.getrandbits(32)
+                job.seed = job.seed or self.server.node.rng.getrandbits(32)
             if len(job.names) > _NAMES_PER_TURN:
                 self.requests.hold_up(job.session)  # nothing may have been asked yet
                 self.server.reactor.defer(partial(self._go_on, job))
             else:
                 self.begin(job)
         else:
-            job.finish(job.ran)
+            self._finish(job, job.ran)
+
+    def _finish(self, job: Job, ran: Ran | None) -> None:
+        """Logs what a job's transaction could not, and has it answered."""
+        if ran is not None and ran.notices:
+            locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=True)
+            part = Part(wire_encode(Announce(ran.notices)), locks, after_ts=job.session.seen_ts)
+            rest, again = changed(ran, notices=[]), partial(self._finish, job, ran)
+            shard = self.slots.shard_of(MESSAGE_KEY)
+            self.requests.ask(job.session, shard, part, lambda results, ts: self._finish(job, rest), again)
+        else:
+            self.define(job.session, [] if ran is None else ran.definitions, partial(job.finish, ran))
 
     def _go_on(self, job: Job) -> None:
         if job.session.closed_reason is None:
@@ -305,6 +390,14 @@ class Router:
         names = [(session.database, key) for key in keys if (session.database, key) not in session.watch_marks]
         self._watch(session, list(divide(self.slots, names).items()))
 
+    def has_dirty_watch(self, session: Session) -> bool:
+        """Whether a watched key is known to have been written, in a shard that is led here."""
+        for (number, key), ts in session.watch_marks.items():
+            participant = self.shards.replicas[self.slots.shard_of(key)].participant
+            if participant is not None and not participant.watches_hold([WatchedKey(number, key, ts)]):
+                return True
+        return False
+
     def _watch(self, session: Session, left: list[tuple[int, list[Name]]]) -> None:
         if not left:
             self.requests.reply(session, OK.encoded)
@@ -322,18 +415,11 @@ class Router:
         part = Part(wire_encode(Nothing()), locks_on(names, is_exclusive=False))
         self.requests.ask(session, shard, part, answered, again)
 
-    def execute(self, session: Session, queued: list[tuple[Route, list[bytes]]]) -> bool:
-        """EXEC. False: it is not about keys at all."""
+    def execute(self, session: Session, queued: list[tuple[Route, list[bytes]]]) -> None:
+        """EXEC; the reply follows."""
         watches = dict(session.watch_marks)
-        if not watches and not any(self.takes(route) for route, _ in queued):
-            return False
         self.server.leave_transaction(session)
-        try:
-            transaction = QueuedCommands(self, session, queued)
-        except ClientError as error:
-            text = f"EXECABORT Transaction discarded because of: {error.text}"
-            self.server.dispatcher.answer(session, self.server.error_reply(ClientError(text)), None)
-            return True
+        transaction = QueuedCommands(self, session, queued)
         for route, argv in queued:
             if self.server.monitors.sessions:
                 self.server.monitors.feed(session, route.row, argv)
@@ -343,9 +429,13 @@ class Router:
         run = Run(session.protocol, commands, transaction.is_read_only, no_touch=session.no_touch)
         job = Job(session, run, transaction.names, transaction.finish, transaction.is_open, watches)
         if transaction.walks is not None:
-            job.walks, job.seed = transaction.walks, self.server.node.host.access.rng.getrandbits(32)
-        self.begin(job)
-        return True
+            job.walks, job.seed = transaction.walks, self.server.node.rng.getrandbits(32)
+        if watches or not transaction.is_on_definitions:
+            self.begin(job)
+        elif commands:
+            self._run_on_definitions(job)
+        else:
+            transaction.finish(Ran([]))
 
     # -- what participants ask for
 
@@ -358,6 +448,9 @@ class Router:
             return results
         except Fatal:
             raise
+        except ServerStops:
+            access.rollback()
+            return failed(operation)
         except ClientError as error:  # too large; or a command that a newer version knows, and this does not
             access.rollback()
             return failed(operation, self.server.error_reply(error))
@@ -366,7 +459,7 @@ class Router:
             access.rollback()
             return failed(operation)
 
-    # -- messages of batches and of clients that wait
+    # -- peers
 
     def send(self, node: NodeId, message: BatchMessage) -> None:
         """Sends to any node. What this one says to itself is heard before the turn ends."""
@@ -375,7 +468,7 @@ class Router:
         else:
             self.shards.send(node, message)
 
-    def peer_message(self, sender: NodeId, message: BatchMessage) -> None:
+    def peer_message(self, sender: NodeId, message: PeerMessage) -> None:
         if type(message) is BatchAnswered:
             self.requests.batch_answered(message)
         elif type(message) is SubmitBatch:
@@ -386,6 +479,22 @@ class Router:
             self.waiting.wake(sender, message)
         elif type(message) is ForgetWaiter:
             self.leader.forget(message)
+        elif isinstance(message, AwaitDefinitions | HasDefinitions):
+            self.propagation.peer_message(sender, message)
+        elif type(message) is Listeners:
+            self.server.pubsub.interests.learn(sender, message)
+
+    def peer_connected(self, node: NodeId) -> None:
+        """Messages on the old connection may have been lost."""
+        self.server.pubsub.interests.peer_connected(node)
+        self.requests.peer_connected(node)
+        self.waiting.peer_connected(node)
+        self.propagation.peer_connected(node)
+
+    def peer_gone(self, node: NodeId) -> None:
+        """Nothing is heard from a node any more."""
+        self.server.pubsub.interests.peer_gone(node)
+        self.leader.peer_gone(node)
 
     # -- the turn
 
@@ -395,21 +504,24 @@ class Router:
 
     def end_turn(self) -> None:
         """Hands out answers and asks anew, until nothing is left to do; then tells the world what has become final."""
-        if self.shards.is_at_rest() and not self._has_work() and not self._is_due:
-            return
+        if not self.shards.is_at_rest() or self._has_work() or self._is_due:
+            self._settle()
+        self.propagation.end_turn()
+
+    def _settle(self) -> None:
         tracking, pubsub = self.server.tracking, self.server.pubsub
-        self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns))
+        self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns or pubsub.shard_channels))
         self._end_turn()
         announcements = []
         for final in self.shards.take_final():
             record = final.record
             origin = final.origin or self.shards.author_of(record)
-            announcements.append(Announcement(record.effects, record.notices, [], origin, record.ts, record.request))
+            announcements.append(Announcement(record.effects, record.notices, origin, record.ts, record.request))
         self.server.feed.merge(announcements, self.shards.snapshot.ts)
         self._is_due = False
-        if tracking.sessions or (self.shards.reports and self.server.config.notify_events):
+        if tracking.sessions or self.server.feed.has_unordered() or self.shards.has_unshown_notices():
             self._keep_up()
-        if self.shards.snapshot.is_behind or self.server.node.host.may_propose():
+        if self.shards.snapshot.is_behind or self.shards.definitions.is_behind:
             self.server.reactor.defer(nothing)  # the next turn goes on with it
 
     def _keep_up(self) -> None:
@@ -457,6 +569,7 @@ class Router:
 
     def expire_keys(self) -> None:
         """Deletes keys past their deadline in the shards that are led here."""
+        count = ceil(EXPIRE_KEYS_PER_TICK / len(self.shards.replicas))
         for shard, replica in self.shards.replicas.items():
             participant = replica.participant
             if participant is None or not replica.is_serving():
@@ -469,8 +582,8 @@ class Router:
             for database in participant.space.by_id:
                 if not database.expires and not database.hash_deadlines.by_name:
                     continue
-                due = database.take_due(self.server.now_ms, EXPIRE_KEYS_PER_TICK)
-                due += database.take_due_hashes(self.server.now_ms, EXPIRE_KEYS_PER_TICK)
+                due = database.take_due(self.server.now_ms, count)
+                due += database.take_due_hashes(self.server.now_ms, count)
                 names = [(database.id, key) for key in due]
                 if names:
                     part = Part(wire_encode(Expire(names)), locks_on(names, is_exclusive=True))

@@ -17,15 +17,16 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
-from makoredis.base.errors import ClientError
+from makoredis.base.record import changed
 from makoredis.commands.glob import matcher
 from makoredis.data.access import Access
 from makoredis.data.copying import copy_value
-from makoredis.data.effects import DeleteDefinition, Effect, ExchangeDatabases, FlushDatabase, PutDefinition, Undo
+from makoredis.data.effects import Effect, ExchangeDatabases, FlushDatabase, Undo
 from makoredis.data.encoding import weight
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
 from makoredis.server.shards.borrowing import WEIGHT_MIN, Values
+from makoredis.server.shards.definitions import is_change, lent
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Ran, Run, Surveyed
 from makoredis.server.shards.parts import Missing, Part, Undeclared, Whole
@@ -193,14 +194,16 @@ class _ScratchAccess(Access):
             super().apply(effect)
             self._applied.append(effect)
             return
+        if is_change(effect):
+            super().apply(effect)
+            self._applied.append(effect)
+            return
         databases = self.space.by_id
         self.undo.append(_PutBackDatabases(databases))
         if isinstance(effect, FlushDatabase):
             emptied = databases[effect.db]
             assert isinstance(emptied, Part | Whole)
             databases[effect.db] = Whole(effect.db, emptied.origin, is_emptied=True)
-        elif isinstance(effect, PutDefinition | DeleteDefinition):
-            raise ClientError("ERR over several shards indexes cannot be changed by a transaction with keys yet")
         else:
             assert isinstance(effect, ExchangeDatabases)
             first, second = effect.first, effect.second
@@ -240,7 +243,7 @@ class _ScratchAccess(Access):
             self.is_replica,
             self.origin,
         )
-        other.effects, other.undo, other.notices, other.messages = self.effects, self.undo, self.notices, self.messages
+        other.effects, other.undo, other.notices = self.effects, self.undo, self.notices
         other._walked, other._applied = self._walked, self._applied
         return other
 
@@ -266,17 +269,15 @@ class Scratch:
             guess: what a run goes on with that is void already.
         """
         self.server = server
-        config = server.node.host.space
+        config = server.node.definitions()
         self.space = Keyspace(0, config.config)
         self.space.begins_long = config.begins_long
         self.missing = Missing()
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
         counts = self._survey(surveys)
         self.space.databases = list(self.space.by_id)
-        self.space.libraries = config.libraries
-        self.space.catalog = config.catalog
-        self.space.scripting = config.scripting
-        rng = server.node.host.access.rng if seed is None else Random(seed)
+        self.space.scripting = server.scripting.engine
+        rng = server.node.rng if seed is None else Random(seed)
         self.access = _ScratchAccess(
             self.space, rng, set(names), self.missing, guess, values.read_other, server.node.keep_alive
         )
@@ -323,10 +324,15 @@ class Scratch:
         scripting = self.server.scripting
         scripting.disk_refusal = lambda: refusal
         try:
-            ran = run(self.server, self.access, operation, refusal, seconds_max)
-            assert self.access.has_looked(), "a command has changed a key without looking at it"
+            with lent(self.server.node.definitions(), self.access) as changes:
+                ran = run(self.server, self.access, operation, refusal, seconds_max)
+                assert self.access.has_looked(), "a command has changed a key without looking at it"
+            if changes:
+                ran = changed(ran, definitions=changes)
             if self.access.effects:
                 self.notices += self.access.notices
+            elif self.access.notices:
+                ran = changed(ran, notices=self.access.notices)
             self.effects += self.access.effects
             self._undo += self.access.undo
             self.access.undo = []

@@ -21,6 +21,7 @@ from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.server.routes import Route
+from makoredis.server.session import Session
 from makoredis.server.shards import pipelines
 from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach, names_of
 from makoredis.server.shards.operations import Command, Run
@@ -47,10 +48,9 @@ class Bounds:
         Args:
             access: to the state of that leader's shard.
             names: the keys that nobody else has locked.
-            is_shared: whether it is one of several clients. Then a script must not publish, take long, or see what
+            is_shared: whether it is one of several clients. Then a script must not take long, or see what
                 depends on other shards: all would wait for it.
         """
-        assert server.router is not None
         self.router = server.router
         self.participant = participant
         self.access = access
@@ -71,7 +71,7 @@ class Bounds:
         self.access.unnamed = set()
         if has_scripts:
             server, space = self.router.server, self.access.space
-            space.scripting, space.libraries = server.scripting.engine, server.node.host.space.libraries
+            space.scripting, space.libraries = server.scripting.engine, server.node.definitions().libraries
             server.scripting.bounds, server.dispatcher.session = self, server.scripting.nobody
             server.scripting.hold()
             self._latest = server.node.now() + pipelines.SECONDS_MAX
@@ -100,8 +100,7 @@ class Bounds:
                 if not self._is_here(name):
                     self._cross()
             return
-        may_publish = reach is Reach.ELSEWHERE and row.group == "pubsub" and not self.is_shared
-        if not may_publish and row.name not in _WITHOUT_CALLER:
+        if reach is not Reach.MESSAGE and row.name not in _WITHOUT_CALLER:
             self._cross()
 
     def check_time(self) -> None:
@@ -134,23 +133,33 @@ class Bounds:
 def for_leader(router: "Router", job: "Job") -> Run | None:
     """What a shard's leader is asked for a job whose named keys are all there; None: it had better run on this node."""
     server, session = router.server, job.session
-    if not job.names or job.runs > 1 or session.is_restricted() or session.tracking is not None:
+    if not job.names or job.runs > 1 or needs_caller(server, session):
         return None
-    if server.monitors.sessions:  # they are shown the script's commands
-        return None
+    for _, argv in job.run.commands:
+        route = server.routes.find(argv)
+        if route.name.startswith("FCALL"):
+            return None  # whoever leads by then may not have heard of a library yet
+        if not route.runs_scripts and router.reaches[route.name] not in (Reach.NAMED, Reach.MESSAGE):
+            return None
+    return changed(with_texts(server, job.run), has_scripts=True)
+
+
+def needs_caller(server: "Server", session: Session) -> bool:
+    """Whether a session's scripts have to run on its own node: for its permissions, its cache, or MONITOR."""
+    return session.is_restricted() or session.tracking is not None or bool(server.monitors.sessions)
+
+
+def with_texts(server: "Server", run: Run) -> Run:
+    """Commands for a leader, which may not know this node's scripts."""
     commands: list[Command] = []
-    for number, argv in job.run.commands:
+    for number, argv in run.commands:
         route = server.routes.find(argv)
         if route.runs_scripts:
-            if route.name.startswith("FCALL"):
-                return None  # whoever leads by then may not have heard of a library yet
             if is_unknown(server, route, argv):
                 argv = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
             argv = with_text(argv, text_of(server, route, argv))
-        elif route.row.group != "pubsub" and router.reaches[route.name] is not Reach.NAMED:
-            return None
         commands.append((number, argv))
-    return changed(job.run, commands=commands, has_scripts=True)
+    return changed(run, commands=commands)
 
 
 def is_unknown(server: "Server", route: Route, argv: list[bytes]) -> bool:
@@ -177,7 +186,7 @@ def with_text(argv: list[bytes], text: bytes | None) -> list[bytes]:
 
 def library_digests(server: "Server") -> list[bytes]:
     """Equal on nodes that have the same libraries of functions."""
-    return sorted([_digest(source) for source in server.node.host.space.libraries.values()])
+    return sorted([_digest(source) for source in server.node.definitions().libraries.values()])
 
 
 @lru_cache(maxsize=256)

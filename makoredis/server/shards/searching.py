@@ -11,17 +11,16 @@ from makoredis.base.record import record, wire_encode
 from makoredis.commands.search.definitions import options_of_drop, what_to_drop
 from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import QUESTIONS, Asker, index_asked, with_dialect
-from makoredis.data.access import Access
+from makoredis.data.effects import DeleteDefinition
 from makoredis.search.catalog import index_entry
 from makoredis.search.definition import Definition
-from makoredis.server.request import ForwardKind
 from makoredis.server.routes import Route
 from makoredis.server.shards.keys import lock_on_all
 from makoredis.server.shards.operations import Answered, Ask, Run, decode_answered
 from makoredis.txn.coordinator import Finished
 from makoredis.txn.messages import Part
 from resp.encode import encode
-from resp.replies import Reply
+from resp.replies import OK, Reply
 
 if TYPE_CHECKING:
     from makoredis.server.session import Session
@@ -32,27 +31,20 @@ HEARSAY_SECONDS = 0.3
 """After so long a node has heard of an index that another one has made."""
 
 
-def remove(router: "Router", session: "Session", entry: bytes, *, is_silent: bool = False) -> None:
-    """Has an entry of the catalog removed by the group that has it."""
-    command = [b"MAKO", b"DEFINE", entry, b""]
-    router.server.forwarding.submit(session, ForwardKind.SINGLE, [command], is_silent=is_silent, defines=True)
-
-
 def drop(router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
     """Runs FT.DROPINDEX or FT.DROP: if documents are meant, too, each shard deletes its own first."""
-    catalog, name, options = router.server.node.host.space.catalog, argv[1], argv[2:]
+    catalog, name, options = router.server.node.definitions().catalog, argv[1], argv[2:]
     try:
         if route.name == "FT.DROP":
             options = options_of_drop(catalog, name, options)
         definition, has_documents = what_to_drop(catalog, name, options)
     except ClientError as error:
-        router.server.dispatcher.answer(session, router.server.error_reply(error), None)
+        router.server.dispatcher.answer(session, router.server.error_reply(error))
         return
 
     def forget(result: Finished | None = None) -> None:
-        remove(router, session, index_entry(definition.name))
-        if result is not None:
-            router.requests.reply(session, b"")  # that to the client comes behind it
+        answer = partial(_reply, router, session, route, argv, OK, 0)
+        router.define(session, [DeleteDefinition(index_entry(definition.name))], answer)
 
     def clear() -> None:
         command = [b"MAKO", b"CLEAR", wire_encode(definition)]
@@ -69,9 +61,8 @@ def drop(router: "Router", session: "Session", route: Route, argv: list[bytes]) 
 
 def read_cursor(router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
     """Runs FT.CURSOR: cursors are where they were opened."""
-    host, server = router.server.node.host, router.server
-    access = Access(host.space, host.access.rng, 0, server.now_ms, session.protocol)
-    server.dispatcher.answer(session, server.dispatcher.invoke(access, route, argv), None)
+    dispatcher = router.server.dispatcher
+    dispatcher.answer(session, dispatcher.invoke(dispatcher.begin(session), route, argv))
 
 
 @record
@@ -100,12 +91,12 @@ def start(
     Args:
         until: when to give up looking for the index.
     """
-    host, now = router.server.node.host, router.server.node.now()
+    node, now = router.server.node, router.server.node.now()
     try:
-        definition = index_asked(route.name, host.space.catalog, argv[1])
+        definition = index_asked(route.name, node.definitions().catalog, argv[1])
     except ClientError as error:
         until = now + HEARSAY_SECONDS if until is None else until
-        if host.is_leader or now >= until:
+        if node.metadata.is_leader or now >= until:
             _reply(router, session, route, argv, router.server.error_reply(error), 0)
         else:
             router.requests.hold_up(session)
@@ -146,7 +137,7 @@ def _show(
             if answer.error:
                 raise ClientError(answer.error)
         found = [question.decode(answer.found) for answer in answers]
-        asker = Asker(session.protocol, server.now_ms, engine_of(server.node.host.space).kept)
+        asker = Asker(session.protocol, server.now_ms, engine_of(server.node.definitions()).kept)
         reply = question.show(definition, argv[2:], found, asker)
     except ClientError as error:
         reply = server.error_reply(error)

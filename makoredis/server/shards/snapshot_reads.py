@@ -43,7 +43,7 @@ class SnapshotReads:
         if not self.may_read(session) or not self.has([(session.database, key) for key in route.row.keys(argv)]):
             return None
         server, snapshot, started = self.server, self.shards.snapshot, perf_counter()
-        space, rng = snapshot.local[shard].space, server.node.host.access.rng
+        space, rng = snapshot.local[shard].space, server.node.rng
         access = Access(space, rng, session.database, server.now_ms, session.protocol)
         access.is_replica = True
         data = encode(route.answer(server, access, argv), session.protocol)
@@ -122,8 +122,8 @@ class SnapshotReads:
 
     def ask(self, operation: Ask) -> list[Answered]:
         """What each shard's index answers."""
-        host, local = self.server.node.host, self.shards.snapshot.local
-        views = [Access(each.space, host.access.rng, now_ms=self.server.now_ms) for each in local.values()]
+        rng, local = self.server.node.rng, self.shards.snapshot.local
+        views = [Access(each.space, rng, now_ms=self.server.now_ms) for each in local.values()]
         return [ask(view, operation) for view in views]
 
     def look(self, operation: Look, shard: int = 0) -> list[Looked]:
@@ -131,6 +131,6 @@ class SnapshotReads:
         local = self.shards.snapshot.local
         found: list[Looked] = []
         for each in [shard] if shard else local:
-            access = Access(local[each].space, self.server.node.host.access.rng, now_ms=self.server.now_ms)
+            access = Access(local[each].space, self.server.node.rng, now_ms=self.server.now_ms)
             found.append(look(self.server, access, operation))
         return found

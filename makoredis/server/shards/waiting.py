@@ -125,7 +125,6 @@ class Waiting:
         assert ran is not None
         self._end_try(waiter)
         waiter.micros += sum(ran.micros)
-        self.router.publish(waiter.session, ran)
         if ran.blocked is None:
             self._end(waiter, ran.replies[0])
         else:
