@@ -21,11 +21,12 @@ LAYERS = {
     "commands": 3,
     "txn": 3,
     "storage": 3,
-    "cluster": 4,
-    "server": 5,
-    "admin": 6,
-    "command_line": 7,
-    "__main__": 8,
+    "upgrade": 4,
+    "cluster": 5,
+    "server": 6,
+    "admin": 7,
+    "command_line": 8,
+    "__main__": 9,
 }
 """Imports point to lower numbers, or stay within the package. Packages of one number never import each other."""
 

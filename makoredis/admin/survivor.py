@@ -10,8 +10,10 @@ Nobody is left who could agree to that, so somebody has to decide it. In this or
 What is missing is what the lost nodes had acknowledged without this one. What was interrupted is simply begun again.
 """
 
+from functools import partial
 from pathlib import Path
 
+from makoredis.base import console
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId, ShardId, Term
@@ -26,11 +28,13 @@ from makoredis.consensus.types import (
     decode_configuration,
     encode_configuration,
 )
+from makoredis.data.config import DataConfig
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
+from makoredis.upgrade.migration import migrate
 
 
 def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
@@ -44,6 +48,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     old = _name_of(path, node)
     store = open_store(path, cluster=old, node_id=NodeId(node.id), now_ms=0)
     try:
+        migrate(store, DataConfig(), partial(console.log, "info"), has_peers=False)
         ops = _sole_member_ops(store, node)
         if ops and old == file.cluster:
             raise Fatal(

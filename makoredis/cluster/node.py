@@ -45,6 +45,7 @@ from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
 from makoredis.txn.checkpoint import decode_checkpoint
+from makoredis.upgrade.migration import migrate
 
 LOOK_SECONDS = 0.2
 """How often a node looks at its members and its disk. It takes longer than everything else that a tick does, and
@@ -484,7 +485,7 @@ def open_node(
     progress: Progress,
     settings: NodeSettings | None = None,
 ) -> Node:
-    """Opens the data directory and loads what is in it.
+    """Opens the data directory, migrates it if an earlier release wrote it, and loads what is in it.
 
     Raises: StorageError (DirectoryRefused, Damaged) with one line that says what to do.
     """
@@ -497,6 +498,7 @@ def open_node(
         disk_free_bytes_min=settings.disk_free_bytes_min,
         ballast_bytes=settings.disk_ballast_bytes,
     )
+    migrate(store, config, progress, has_peers=settings.is_replicated)
     node = Node(store, Durability(durability), databases, config, settings)
     node.load(progress)
     return node
