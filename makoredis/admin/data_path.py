@@ -5,9 +5,9 @@ from pathlib import Path
 from makoredis.base import console, scalars
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import StorageError
-from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ids import NodeId
+from makoredis.cluster.groups import stored_set, stored_shards
 from makoredis.storage.directory import IDENTITY_FILE, OtherNode
-from makoredis.storage.state import StateTable
 from makoredis.storage.store import open_store
 
 
@@ -46,8 +46,10 @@ def _may_be_own(file: FileConfig, node: NodeConfig) -> bool:
             ballast_bytes=file.disk_ballast_bytes,
         )
         try:
-            has_several_shards = StateTable(store.engine, ShardId(2)).checkpoint.metadata is not None
-            return has_several_shards == (file.shards > 1)
+            known = stored_set(store.engine)
+            if known is None:
+                return (len(stored_shards(store.engine)) > 1) == (file.shards > 1)
+            return (known.first > 1) == ((file.first_shards or file.shards) > 1)  # shards come and go later
         finally:
             store.close()
     except StorageError as error:
