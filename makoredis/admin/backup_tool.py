@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from makoredis.admin.backup_file import BackupFile, NotABackup
 from makoredis.admin.new_file import written_beside
 from makoredis.admin.progress import Progress
 from makoredis.admin.wire import (
@@ -27,7 +28,7 @@ from makoredis.admin.wire import (
     database_sizes,
     error_text,
 )
-from makoredis.cluster.backup import BackupFile, BackupHead, NotABackup
+from makoredis.cluster.backup import BackupHead
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump
@@ -224,7 +225,7 @@ def _facts(head: BackupHead) -> Outcome:
 
 
 def _described(head: BackupHead) -> str:
-    at = head.ts / 1_000_000 if head.shards else head.created_ms / 1000
+    at = head.ts / 1_000_000 if len(head.shards) > 1 else head.created_ms / 1000
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
-    what = f"{len(head.shards)} shards" if head.shards else f"entry {head.index:,}"
+    what = f"{len(head.shards)} shards" if len(head.shards) > 1 else f"entry {head.index:,}"
     return f"cluster '{head.cluster}' as of {when} ({what})"

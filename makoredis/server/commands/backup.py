@@ -42,18 +42,9 @@ def _begin(server: "Server", session: Session) -> Map:
     close(server, session)
     if len(server.backups) >= BACKUPS_MAX:
         raise ClientError(f"TRYAGAIN {BACKUPS_MAX} backups are in progress")
-    if node.shards is not None:
-        node.shards.freshness.want(session.seen_ts)
+    node.shards.freshness.want(session.seen_ts)
     try:
-        backup = open_backup(
-            node.host,
-            node.store,
-            index_min=session.seen_index,
-            software=VERSION,
-            now_ms=server.now_ms,
-            shards=node.shards,
-            ts_min=session.seen_ts,
-        )
+        backup = open_backup(node.shards, node.store, ts_min=session.seen_ts, software=VERSION, now_ms=server.now_ms)
     except StorageError as error:
         raise ClientError(f"ERR {error}") from None
     server.backups[session.id] = backup
