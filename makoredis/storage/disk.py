@@ -36,8 +36,9 @@ from makoredis.storage.engine import Batch, Ops, ops_size
 from makoredis.storage.errors import DiskFull
 from makoredis.storage.store import Store
 
-WRITE_BYTES_MAX = 8 << 20
-"""One write takes no more than this from the queue (but at least one submission), which bounds its latency."""
+WRITE_BYTES_MAX = 2 << 20
+"""One write takes no more than this from the queue (but at least one submission), which bounds its latency and the
+memory for its copies."""
 SYNC_INTERVAL_SECONDS = 1.0
 DIRECT_SECONDS_MAX = 0.005
 """While writes take no longer than this (a moving average), the loop may wait for them. All others wait meanwhile, also
@@ -48,6 +49,12 @@ AVERAGED_WRITES = 8
 """So many writes make up that average."""
 
 T = TypeVar("T")
+
+
+def copies_bytes_max(queued_bytes: int) -> int:
+    """About the most memory that a queue takes beyond its operations: a batch of each submission, and the joined batch
+    of the write under way, which LevelDB grows by doubling."""
+    return queued_bytes + 3 * min(queued_bytes, WRITE_BYTES_MAX)
 
 
 class Durability(Enum):

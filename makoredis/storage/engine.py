@@ -23,7 +23,7 @@ import os
 import re
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
 from typing import Protocol, cast
@@ -172,23 +172,57 @@ EMPTY_BYTES = 4104
 """What LevelDB says it takes when nothing was written."""
 
 
+class _Pins:
+    """The write buffers that open iterators keep in memory, measured by their log files. For any thread."""
+
+    def __init__(self, wal: WriteAheadLog) -> None:
+        self._wal = wal
+        self._lock = threading.RLock()  # the garbage collector may end a scan at any moment
+        self._descriptors: set[int] = set()
+
+    @contextmanager
+    def held(self) -> Iterator[None]:
+        """For as long as an iterator is open that was made just now."""
+        own: list[int] = []
+        with suppress(OSError):  # only the measurement suffers
+            for log in self._wal.files():
+                with suppress(FileNotFoundError):
+                    own.append(os.open(log, os.O_RDONLY))
+        with self._lock:
+            self._descriptors.update(own)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._descriptors.difference_update(own)
+            for descriptor in own:
+                os.close(descriptor)
+
+    def memory_bytes(self) -> int:
+        """Of the buffers that nothing else keeps."""
+        sizes: dict[int, int] = {}
+        with self._lock:
+            for descriptor in self._descriptors.copy():
+                with suppress(OSError):
+                    status = os.fstat(descriptor)
+                    sizes[status.st_ino] = 0 if status.st_nlink else status.st_size
+        return sum(sizes.values())
+
+
 class _LevelDbView:
     """A frozen view: one LevelDB iterator, which pins the tables and write buffers of the moment it was made.
 
     All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread.
     """
 
-    def __init__(self, db: plyvel.DB, place: str, logs: list[Path]) -> None:
+    def __init__(self, db: plyvel.DB, place: str, pins: _Pins) -> None:
         self.place = place
         self.is_open = True
         self._errors = _MappedErrors(place)
         self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
         self._seeks = 0
-        self._logs: list[int] = []
-        """Descriptors of the log files of the pinned write buffers, to measure them by."""
-        for log in logs:
-            with suppress(OSError):
-                self._logs.append(os.open(log, os.O_RDONLY))
+        self._pinned = ExitStack()
+        self._pinned.enter_context(pins.held())
 
     def get(self, key: bytes) -> bytes | None:
         cursor = self._cursor
@@ -214,15 +248,10 @@ class _LevelDbView:
         self._cursor.seek(key)
         return self._seeks
 
-    def pinned_buffers(self) -> dict[int, int]:
-        """By inode of its log file, the size of each write buffer that only views keep in memory."""
-        return {status.st_ino: status.st_size for status in map(os.fstat, self._logs) if status.st_nlink == 0}
-
     def close(self) -> None:
         self.is_open = False
         self._cursor.close()
-        while self._logs:
-            os.close(self._logs.pop())
+        self._pinned.close()
 
 
 class LevelDbEngine:
@@ -237,6 +266,7 @@ class LevelDbEngine:
         self.place = place = str(path)
         self._errors = _MappedErrors(place)
         self._wal = WriteAheadLog(path)
+        self._pins = _Pins(self._wal)
         self._views: list[_LevelDbView] = []
         self._calls = threading.Condition()
         self._call_count = 0
@@ -279,7 +309,7 @@ class LevelDbEngine:
 
     def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         row: tuple[bytes, bytes] | None = None
-        with self._errors:
+        with self._errors, self._pins.held():
             rows = self._db.iterator(start=start, stop=stop, verify_checksums=True, fill_cache=False)
             try:
                 for row in rows:
@@ -336,7 +366,7 @@ class LevelDbEngine:
 
     def snapshot(self) -> _LevelDbView:
         with self._errors:
-            view = _LevelDbView(self._db, self.place, self._wal.files())
+            view = _LevelDbView(self._db, self.place, self._pins)
         self._views = [*(each for each in self._views if each.is_open), view]
         return view
 
@@ -349,10 +379,7 @@ class LevelDbEngine:
             if not is_open:
                 return 0
             own = max(int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) - EMPTY_BYTES, 0)
-        pinned: dict[int, int] = {}
-        for view in self._views:
-            pinned.update(view.pinned_buffers())
-        return own + sum(pinned.values())
+        return own + self._pins.memory_bytes()
 
     def buffered_bytes(self) -> int:
         return self._wal.newest_bytes()

@@ -109,6 +109,16 @@ def test_a_write_buffer_that_views_pin_is_counted_once(engine: LevelDbEngine) ->
     assert engine.memory_bytes() == 0
 
 
+def test_a_write_buffer_that_an_unfinished_scan_pins_is_counted(engine: LevelDbEngine) -> None:
+    engine.write_ops([(b"a", b""), (b"b", bytes(100_000))], sync=False)
+    rows = engine.scan(b"a", b"z")
+    next(rows)
+    engine.flush()
+    assert 100_000 < engine.memory_bytes() < 120_000
+    rows.close()
+    assert engine.memory_bytes() == 0
+
+
 @pytest.mark.parametrize("step_bytes", [1 << 20, 1 << 30])
 def test_compacting_frees_deleted_rows(
     engine: LevelDbEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step_bytes: int
