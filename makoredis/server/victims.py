@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
 LOCKED_MAX = 8
 """So often in a row a key may be chosen that is locked; then what is left has to wait."""
+KEY_TABLES_BYTES = 200
+"""What a key takes in its slot and in the record of last uses. A deadline takes as much again."""
 
 
 class Victims(Protocol):
@@ -88,7 +90,6 @@ class Deletion:
 
     Attributes:
         freed, count: bytes and keys.
-        has_more: whether anything is left that may go.
     """
 
     def __init__(self, victims: Victims, policy: Policy, samples: int, now_ms: int) -> None:
@@ -97,7 +98,6 @@ class Deletion:
         self.samples = samples
         self.now_ms = now_ms
         self.freed = self.count = 0
-        self.has_more = True
         access = victims.access
         access.now_ms, access.origin, access.is_replica = now_ms, 0, False
         self._numbers = access.space.numbers()
@@ -108,14 +108,13 @@ class Deletion:
         for _ in range(LOCKED_MAX):
             chosen = victims.chooser.choose(self.policy, self.samples, self.now_ms)
             if chosen is None:
-                self.has_more = False
                 return False
             id, key = chosen
             if victims.may_go(id, key):
                 database = access.space.by_id[id]
                 value = database.get(key)
                 assert value is not None
-                self.freed += footprint(key, value)
+                self.freed += footprint(key, value) + KEY_TABLES_BYTES * (2 if key in database.expires else 1)
                 access.select(self._numbers[id])
                 access.apply(Delete(id, key))
                 access.notify(events.EVICTED, b"evicted", key)

@@ -72,8 +72,8 @@ def test_writes_go_on_and_memory_stays_near_the_limit(cluster: Cluster) -> None:
     for policy in ("noeviction", "volatile-lru"):
         limit_everywhere(cluster, policy, 0)
         for client in clients:
-            wait_for(lambda: is_refused(client), f"{policy}: a refusal")  # noqa: B023
-        assert clients[0].get("used") == VALUE.encode() and clients[0].exists("a", "b", "c") == 0
+            fill_until_refused(client)
+        assert clients[0].get("used") == VALUE.encode() and set(clients[0].keys()) == set(plain)
     for client in clients:
         client.config_set("maxmemory", 0)
     for number in range(KEYS // 4):
@@ -85,6 +85,18 @@ def test_writes_go_on_and_memory_stays_near_the_limit(cluster: Cluster) -> None:
     for client in clients:
         client.config_set("maxmemory", 0)
         client.close()
+
+
+def fill_until_refused(client: redis.Redis) -> None:
+    """Writes over all shards until that is refused, without effect, for want of memory. Deletes what it wrote."""
+    written: list[str] = []
+    with pytest.raises(redis.exceptions.OutOfMemoryError):
+        for number in range(ROOM // 2 // (3 * len(VALUE))):
+            keys = [f"{{{tag}}}{number}" for tag in "abc"]
+            client.mset(dict.fromkeys(keys, VALUE))
+            written += keys
+    assert client.exists(*keys) == 0
+    assert client.delete("none", *written) == len(written)
 
 
 def is_refused(client: redis.Redis) -> bool:
