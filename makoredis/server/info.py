@@ -131,7 +131,7 @@ def _memory(server: "Server") -> Lines:
         "mem_cluster_links": 0,
         "mem_aof_buffer": server.node.disk.queued_bytes,
         "mem_replication_backlog": 0,
-        "mem_not_counted_for_evict": server.node.memory_beside_data(),
+        "mem_not_counted_for_evict": max(0, used - server.eviction.counted_bytes()),
         "mem_fragmentation_bytes": resident - used,
         "allocator_allocated": used,
         "allocator_active": used,
