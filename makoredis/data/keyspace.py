@@ -25,6 +25,7 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.changes import Changes
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
+from makoredis.data.key_order import KeyOrder
 from makoredis.data.moves import Moves
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
@@ -85,6 +86,7 @@ _DATABASE_SLOTS: Final = (
     "expires",
     "hash_deadlines",
     "id",
+    "order",
     "ranks_uses",
     "slots",
     "touched",
@@ -103,6 +105,8 @@ class Database:
         """Shared and not to be changed while `_is_blank`."""
         self.expires: dict[bytes, int] = {}
         self.hash_deadlines = Deadlines()
+        self.order: KeyOrder | None = None
+        """The keys in byte order; None until a range is read."""
         self._size = 0
         self.block_sizes = [0] * (SLOT_COUNT // BLOCK_SLOTS)
         self.touched: dict[bytes, int] = {}
@@ -168,6 +172,8 @@ class Database:
             self.block_sizes[number // BLOCK_SLOTS] += 1
             if len(slot) > SLOT_KEYS_MAX and type(slot) is dict:
                 self.slots[number] = ScanDict(slot)
+            if self.order is not None:
+                self.order.add(key)
         if type(value) is Hash and value.deadlines is not None:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
@@ -187,6 +193,8 @@ class Database:
             self.slots[number] = _NO_KEYS  # a dict does not shrink
         self._size -= 1
         self.block_sizes[number // BLOCK_SLOTS] -= 1
+        if self.order is not None:
+            self.order.discard(key)
         return value, self.expires.pop(key, 0) if self.expires else 0
 
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
