@@ -18,9 +18,12 @@ from makoredis.base.record import record
 from makoredis.commands.long import announced
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
+from makoredis.data.key_order import KeyRange
 from resp.replies import Reply
 
 Handler = Callable[..., Any]
+RangeOf = Callable[[Sequence[bytes]], KeyRange]
+"""The range of keys that a command reads, by its arguments. Raises: ClientError."""
 _Bound = TypeVar("_Bound", bound=Handler)
 
 
@@ -54,25 +57,27 @@ class Command:
     row: CommandRow
     handler: Handler
     summary: str
+    key_range: RangeOf | None = None
 
 
 COMMANDS: dict[str, Command] = {}
 """All commands on keys that are implemented, by upper-case name. Sealed once `load` has run."""
 
 
-def command(name: str, summary: str) -> Callable[[_Bound], _Bound]:
+def command(name: str, summary: str, key_range: RangeOf | None = None) -> Callable[[_Bound], _Bound]:
     """Binds a handler to the row of that name.
 
     Args:
         name: as in the table, upper case; `OBJECT|ENCODING` for a subcommand.
         summary: one sentence, for COMMAND DOCS and the docs.
+        key_range: of a command that reads a range of keys, for routing and for ACL.
     """
 
     def bind(handler: _Bound) -> _Bound:
         assert name not in COMMANDS, name
         row = TABLE[name]
         run = _for_all_nodes(handler) if row.is_of_module and row.is_write else handler
-        COMMANDS[name] = Command(row, announced(row, run), summary)
+        COMMANDS[name] = Command(row, announced(row, run), summary, key_range)
         return handler
 
     return bind

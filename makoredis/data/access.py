@@ -14,11 +14,14 @@ from makoredis.base.errors import ClientError
 from makoredis.data import events
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, SwapDatabases, Undo
 from makoredis.data.effects.base import Forget
+from makoredis.data.key_order import KeyOrder, KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 
 _NEVER: Final = 1 << 61
 """Later than any `now_ms`."""
+_Rows = list[Row]
+"""Within `Access`, `list` is a method."""
 WRONG_TYPE = ClientError("WRONGTYPE Operation against a key holding the wrong kind of value")
 
 
@@ -226,6 +229,29 @@ class Access:
             kind: the type of values that will be looked at on the way; None: only names are wanted.
         """
 
+    def build_key_order(self, count: int) -> bool:
+        """Adds up to about `count` keys to the database's ordered index. Returns whether it is complete."""
+        database = self.database
+        if database.order is None:
+            database.order = KeyOrder()
+        return database.order.build(database.slots.__getitem__, count)
+
+    def key_range(self, wanted: KeyRange) -> _Rows:
+        """The live keys of a range, in its direction. It counts as no use of them, and deletes no expired one."""
+        self.build_key_order(_NEVER)
+        order, view = self.database.order, self.in_database(self.number)
+        assert order is not None
+        view.is_replica, view.notes_misses = True, False
+        self.space.begins_long(order.count(wanted))
+        rows: _Rows = []
+        for key in order.keys(wanted):
+            if len(rows) == wanted.limit:
+                break
+            value = view.peek(key)
+            if value is not None:
+                rows.append(row_of(key, value, wanted))
+        return rows
+
     def has_own_indexes(self) -> bool:
         """Whether search indexes are built for this transaction alone, so that no background work completes them."""
         return False
@@ -311,6 +337,11 @@ class Access:
         """Notes a message for a channel. Returns how many clients would get it now."""
         self.messages.append((channel, message, is_sharded, len(self.notices)))
         return self.count_receivers(channel, is_sharded)
+
+
+def row_of(key: bytes, value: Value, wanted: KeyRange) -> Row:
+    """What a range shows of a key."""
+    return key, bytes(value) if wanted.has_values and isinstance(value, bytes | bytearray) else None
 
 
 def _nobody(channel: bytes, is_sharded: bool) -> int:

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Final
 from makoredis.base.errors import ClientError
 from makoredis.commands.table import CommandRow
 from makoredis.search.catalog import find_definition
+from makoredis.server.acl_selector import READ
+from makoredis.server.shards.ranges import ranges_of
 
 if TYPE_CHECKING:
     from makoredis.server.acl_user import User
@@ -21,6 +23,7 @@ _WITHOUT_INDEX: Final = frozenset((
     *("FT.DICTADD", "FT.DICTDEL", "FT.DICTDUMP"),
 ))  # fmt: skip
 _NO_INDEX: Final = ClientError("NOPERM User does not have the required permissions to query the index")
+_NO_RANGE: Final = ClientError("NOPERM this user has no permissions to read all keys in this range")
 
 
 def refusal(
@@ -37,6 +40,10 @@ def refusal(
         return None if row.name in _WITHOUT_INDEX or _may_search(user, row.name, argv, catalog) else _NO_INDEX
     if row.name in _SHOW_SERIES and not user.reads_every_key():
         return _NO_SERIES
+    for _, wanted in ranges_of(row, argv, 0):
+        prefix = wanted.prefix()
+        if not any(each.allows_command(row, argv) and each.allows_prefix(prefix, READ) for each in user.selectors):
+            return _NO_RANGE
     option = user.sort_refusal(row, argv) if row.name in ("SORT", "SORT_RO") else None
     if option is None:
         return None

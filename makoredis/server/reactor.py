@@ -69,6 +69,10 @@ class Reactor:
         self._resumed: list[Session] = []
         self._deferred: list[Callable[[], None]] = []
         """What goes on in the next turn."""
+        self.visit_seconds: float = VISIT_SECONDS
+        """0: every wait goes through trio."""
+        self._sleep: trio.CancelScope | None = None
+        """Of the last wait for a descriptor."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self.doors = Doors(self)
         self._work: Iterator[Work] = iter(())
@@ -103,11 +107,14 @@ class Reactor:
             if self._resumed or self._deferred or self._chunks or self.server.node.is_gathering():
                 await trio.lowlevel.checkpoint()
             else:
-                await trio.lowlevel.wait_readable(self.epoll.fileno())
+                with trio.CancelScope() as scope:
+                    self._sleep = scope
+                    await trio.lowlevel.wait_readable(self.epoll.fileno())
+                self._sleep = None
             if self.server.node.is_congested():
                 # Requests are left in the sockets, which stay readable: this must not become a busy loop.
                 await trio.sleep(CONGESTION_SLEEP_SECONDS)
-            until = time.monotonic() + VISIT_SECONDS
+            until = time.monotonic() + self.visit_seconds
             is_active = self.turn()
             timer = self.server.timer
             due = due_at = 0.0
@@ -455,6 +462,8 @@ class Reactor:
     def defer(self, go_on: Callable[[], None]) -> None:
         """Has something go on in the next turn, so that others come in between."""
         self._deferred.append(go_on)
+        if self._sleep is not None:  # this is a turn of the timer, and no event may follow
+            self._sleep.cancel()
 
     def resume(self, session: Session) -> None:
         """Goes on with a session's backlog in this turn or the next."""

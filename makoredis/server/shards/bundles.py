@@ -300,10 +300,11 @@ class Bundles:
             if missing:
                 member.missing.names.update(dict.fromkeys(islice(missing.names, before, None)))
                 member.missing.sizes, member.missing.walks = missing.sizes, set(missing.walks)
+                member.missing.ranges = dict(missing.ranges)
             is_late = now() > latest
             if is_late and count < len(bundle.members):
                 self._wave_jobs_max = max(WAVE_JOBS_MIN, 2 * count)
-            if missing.sizes or missing.walks or is_late:
+            if missing.needs_all_shards() or is_late:
                 self._ready += bundle.members[count:]
                 bundle.members = bundle.members[:count]
                 return
@@ -311,7 +312,7 @@ class Bundles:
     def _grow(self, bundle: Bundle, missing: Missing, *, is_in_wave: bool) -> None:
         """Passes jobs and locks on to a bundle that has these keys, too, if there may be one."""
         more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
-        is_much = missing.sizes or bool(missing.walks) or len(more) > NAMES_MAX
+        is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
         if is_much or bundle.growths >= GROWTHS_MAX or not self.shards.coordinator.hears(more.values()):
             return
         heir = Bundle(is_read_only=bundle.is_read_only)

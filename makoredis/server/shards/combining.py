@@ -5,7 +5,7 @@ and the shards get their effects, all or none (`makoredis.txn.coordinator`).
 """
 
 import traceback
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
 from functools import partial
 from math import inf
@@ -24,6 +24,7 @@ from makoredis.server.shards.job import Job
 from makoredis.server.shards.keys import Name, lock_on_all, locks_on
 from makoredis.server.shards.operations import Fetch, Survey, Surveyed, decode_fetched, decode_surveyed
 from makoredis.server.shards.performing import refusal_among
+from makoredis.server.shards.ranges import Ranges
 from makoredis.server.shards.scratch import Scratch
 from makoredis.server.shards.solo import Member
 from makoredis.txn.coordinator import PATIENCE_MAX_US, Finished, Verdict
@@ -83,6 +84,9 @@ class Combining:
             return PATIENCE_MAX_US
         spaces = [local.space for local in self.router.shards.snapshot.local.values()]
         walked = sum([space.databases[number].size for space in spaces for number in job.walks or ()])
+        for number, wanted in job.ranges:
+            sizes = [space.databases[number].size for space in spaces]
+            walked += sum(sizes) if wanted.limit is None else sum([min(size, wanted.limit) for size in sizes])
         return int(job.seconds * 1e6) + NAME_US * max(0, walked - FEW_NAMES)
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
@@ -95,7 +99,7 @@ class Combining:
             known_ts = self.borrowing.known_ts(shard) if is_exclusive and job.may_borrow else 0
             return Part(wire_encode(Fetch(names, job.run.no_touch, is_exclusive, known_ts)), locks, watches, after_ts)
         replica_ts = self.borrowing.known_ts(shard) if job.may_borrow else 0
-        survey = Survey(names, sorted(job.walks), is_exclusive, replica_ts if job.is_escalated else None)
+        survey = Survey(names, sorted(job.walks), is_exclusive, replica_ts if job.is_escalated else None, [*job.ranges])
         return Part(wire_encode(survey), [*lock_on_all(is_exclusive=is_exclusive), *locks], watches, after_ts)
 
     def _combine(
@@ -133,10 +137,11 @@ class Combining:
             self.router.shards.coordinator.notify(scratch.notices)
         return scratch.effects_by_shard(owner, results)
 
-    def run_alone(self, job: Job, values: Values, surveys: Iterable[Surveyed] = ()) -> Scratch:
+    def run_alone(self, job: Job, values: Values, surveys: Collection[Surveyed] = ()) -> Scratch:
         """Runs a job's commands on these values."""
         names, seed = job.locked_names(), None if job.walks is None else job.seed
-        scratch = Scratch(self.server, names, values, surveys, seed, self.router.snapshot.guess)
+        ranges = Ranges(job.ranges, [survey.ranges for survey in surveys])
+        scratch = Scratch(self.server, names, values, surveys, seed, self.router.snapshot.guess, ranges)
         with closing(scratch), self.requests.accounts.trying(job.run.commands, scratch.missing):
             self.run(job, scratch)
         job.missing = scratch.missing

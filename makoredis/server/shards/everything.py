@@ -17,7 +17,7 @@ from makoredis.commands.scan_options import parse_scan_options
 from makoredis.commands.time_series.selections import SELECTIONS, parse, show
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.server.routes import FLUSHES, Route
-from makoredis.server.shards.keys import lock_on_all
+from makoredis.server.shards.keys import lock_on_all, reads_range
 from makoredis.server.shards.operations import Look, Looked, Run, decode_looked, decode_ran
 from makoredis.txn.coordinator import Finished
 from makoredis.txn.messages import Part
@@ -34,13 +34,15 @@ CURSOR_DIGITS_MAX = 20
 
 
 def start(router: "Router", session: "Session", route: Route, argv: list[bytes]) -> None:
-    """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, FLUSHALL, FLUSHDB, SWAPDB or one of `SELECTIONS`; the reply follows."""
+    """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, FLUSHALL, FLUSHDB, SWAPDB, a range or one of `SELECTIONS`."""
     refusal = router.server.node.full_disk.refusal if route.is_write else None
     if refusal is not None:
         # The leaders know of their disks; but what all of them do none can refuse alone, and it is little to write.
         router.server.dispatcher.answer(session, router.server.error_reply(ClientError(refusal)), None)
     elif route.is_write:
         _change(router, session, route, argv)
+    elif reads_range(route):
+        router.begin_on_all(session, route, argv)
     elif route.name == "SCAN":
         _Scan(router, session, route, argv).go_on()
     else:

@@ -9,6 +9,7 @@ from makoredis.server.divided import LateCaching, foreseen
 from makoredis.server.routes import FLUSHES, NO_REPLY, Route
 from makoredis.server.shards.keys import Name, Reach, names_of, wants_names
 from makoredis.server.shards.operations import Ran
+from makoredis.server.shards.ranges import Wanted, ranges_of
 from resp.encode import encode
 from resp.replies import NULL_ARRAY, Error
 
@@ -37,6 +38,7 @@ class QueuedCommands:
         self.commands: list[tuple[int, list[bytes]]] = []
         self.names: list[Name] = []
         self.walks: set[int] | None = None
+        self.ranges: list[Wanted] = []
         self.is_open = False
         self.is_read_only = True
         self._queued = queued
@@ -65,6 +67,7 @@ class QueuedCommands:
             return
         if self.router.reaches[route.name] is Reach.EVERYTHING:
             self.walks = self.walks or set()
+            self.ranges += ranges_of(route.row, argv, database)
             if wants_names(route):
                 self.walks.add(0 if route.name in QUESTIONS else database)
         self.names += names_of(route, argv, database, self.router.server.config.databases)

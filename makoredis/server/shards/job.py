@@ -9,6 +9,7 @@ from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Ran, Run
 from makoredis.server.shards.parts import Missing
 from makoredis.server.shards.pipelines import Together
+from makoredis.server.shards.ranges import Wanted
 from makoredis.txn.messages import WatchedKey
 from resp.encode import encode
 from resp.replies import Error
@@ -28,6 +29,8 @@ class Job:
     watches: dict[Name, int] = field(default_factory=dict)
     walks: set[int] | None = None
     """Of commands on all keys: the databases of which all keys' names are needed; None: there are no such commands."""
+    ranges: dict[Wanted, None] = field(default_factory=dict)
+    """The ordered ranges that every shard has to send; only with `walks`."""
     seed: int = 0
     """Of chance, for commands on all keys: what they pick in one run has been fetched in the next."""
     runs: int = 0

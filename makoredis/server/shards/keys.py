@@ -8,6 +8,7 @@ from itertools import pairwise
 from makoredis.base.errors import ClientError
 from makoredis.cluster.slots import SlotMap
 from makoredis.commands.arguments import database_number
+from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.server.routes import Route
@@ -42,7 +43,7 @@ _NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN")) | SELECTIONS
 
 def reach_of(route: Route) -> Reach:
     """Where a command goes."""
-    if route.name in _EVERYTHING or route.name in QUESTIONS:
+    if route.name in _EVERYTHING or route.name in QUESTIONS or reads_range(route):
         return Reach.EVERYTHING
     if not route.is_data or route.row.group in ("connection", "pubsub") or not route.row.key_specs:
         return Reach.ELSEWHERE
@@ -51,6 +52,11 @@ def reach_of(route: Route) -> Reach:
     if route.row.group == "timeseries" or route.name in ("RENAME", "RENAMENX"):
         return Reach.TIED
     return Reach.OPEN if route.runs_scripts or not route.row.names_all_keys else Reach.NAMED
+
+
+def reads_range(route: Route) -> bool:
+    """Whether a command reads a range of keys (`ranges`)."""
+    return route.is_data and COMMANDS[route.name].key_range is not None
 
 
 def wants_names(route: Route) -> bool:

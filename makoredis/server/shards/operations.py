@@ -10,6 +10,7 @@ from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.batch_messages import Blocked, SubmitBatch
 from makoredis.commands.time_series.selections import Found
 from makoredis.search.definition import Definition
+from makoredis.server.shards.ranges import Rows, Wanted
 from makoredis.txn.history import Change
 from makoredis.txn.messages import Part
 
@@ -88,6 +89,7 @@ class Survey(Wire, tag=6):
     """As in `Fetch`."""
     known_ts: int | None = None
     """If given, a `Delta` is wanted too, for a replica at this timestamp; 0: there is no replica."""
+    ranges: list[Wanted] = field(default_factory=list)
 
 
 class Ask(Wire, tag=8):
@@ -194,6 +196,8 @@ class Surveyed(Wire):
     table: bytes = b""
     """Whose slots are whose, as far as the shard itself is concerned."""
     delta: Delta | None = None
+    ranges: list[Rows] = field(default_factory=list)
+    """For each of `Survey.ranges`."""
 
 
 Operation = Run | Fetch | Look | Expire | Nothing | Survey | Ask | RunRequest

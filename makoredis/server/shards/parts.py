@@ -14,6 +14,7 @@ from makoredis.data.keyspace import Database, Slot
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Value
 from makoredis.server.shards.keys import Name
+from makoredis.server.shards.ranges import Wanted
 
 
 class Undeclared(Exception):
@@ -29,11 +30,17 @@ class Missing:
     """How many keys each database has."""
     walks: set[int] = field(default_factory=set)
     """Databases of which all keys' names are wanted."""
+    ranges: dict[Wanted, None] = field(default_factory=dict)
+    is_building: bool = False
+    """Whether a shard has yet to complete its ordered index."""
     looks: int = 0
     """How often a key was looked for that was not fetched."""
 
     def __bool__(self) -> bool:
-        return bool(self.names or self.sizes or self.walks)
+        return bool(self.names) or self.needs_all_shards()
+
+    def needs_all_shards(self) -> bool:
+        return bool(self.sizes or self.walks or self.ranges)
 
 
 class _Slots:

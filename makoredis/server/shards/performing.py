@@ -42,6 +42,7 @@ from makoredis.server.shards.operations import (
     Surveyed,
     decode_operation,
 )
+from makoredis.server.shards.ranges import read_ranges
 from makoredis.server.shards.scripts import Bounds
 from makoredis.txn.handover import moved
 from resp.encode import encode
@@ -79,7 +80,7 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
         found = survey(access.space, operation.walks)
         found.values.extend([*fetch(server, access, operation.keys), *_refusals(server, operation)])
         delta = None if operation.known_ts is None else _delta(server, access, operation.known_ts)
-        return wire_encode(changed(found, delta=delta))
+        return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
     if type(operation) is Look:
         table = access.space.slot_table
         if operation.owner and table is not None and not table.owns(operation.owner, operation.first, operation.last):

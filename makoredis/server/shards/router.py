@@ -42,12 +42,13 @@ from makoredis.server.shards.combining import Combining
 from makoredis.server.shards.definitions import Definitions
 from makoredis.server.shards.exec import QueuedCommands
 from makoredis.server.shards.job import Job
-from makoredis.server.shards.keys import Name, Reach, divide, locks_on, names_of, reach_of
+from makoredis.server.shards.keys import Name, Reach, divide, locks_on, names_of, reach_of, wants_names
 from makoredis.server.shards.libraries import SameLibraries
 from makoredis.server.shards.operations import Expire, Nothing, Ran, Run, decode_ran
 from makoredis.server.shards.parts import Missing
 from makoredis.server.shards.performing import failed, perform
 from makoredis.server.shards.pipelines import Pipelines, Together
+from makoredis.server.shards.ranges import ranges_of
 from makoredis.server.shards.requests import Outstanding, Requests
 from makoredis.server.shards.scratch import NAMES_MAX
 from makoredis.server.shards.shares import Shares
@@ -172,7 +173,9 @@ class Router:
     def begin_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs a command on all keys that needs values of several shards at once."""
         job = self.job_of(session, route, argv, lambda ran: self._reply(session, route, argv, ran))
-        job.walks, job.seed = {session.database}, self.server.node.host.access.rng.getrandbits(32)
+        job.walks = {session.database} if wants_names(route) else set()
+        job.ranges = dict.fromkeys(ranges_of(route.row, argv, session.database))
+        job.seed = self.server.node.host.access.rng.getrandbits(32)
         self.begin(job)
 
     def _reply(self, session: Session, route: Route, argv: list[bytes], ran: Ran | None) -> None:
@@ -269,10 +272,12 @@ class Router:
                 return
             if len(job.names) > NAMES_MAX:
                 self._escalate(job)
-            if missing.sizes or missing.walks:
+            if missing.needs_all_shards():
+                job.ranges.update(missing.ranges)
                 job.walks = missing.walks | (job.walks or set())
                 job.seed = job.seed or self.server.node.host.access.rng.getrandbits(32)
-            if len(job.names) > _NAMES_PER_TURN:
+            job.runs -= missing.is_building  # waiting for an index is no reason to escalate
+            if len(job.names) > _NAMES_PER_TURN or missing.is_building:
                 self.requests.hold_up(job.session)  # nothing may have been asked yet
                 self.server.reactor.defer(partial(self._go_on, job))
             else:
@@ -290,7 +295,7 @@ class Router:
         self.complete(job)
 
     def _read_snapshot(self, job: Job) -> None:
-        surveys = () if job.walks is None else self.snapshot.survey(job.walks)
+        surveys = () if job.walks is None else self.snapshot.survey(job.walks, list(job.ranges))
         values = Values(self.snapshot.values(job.locked_names()))
         if job.is_escalated:
             values.read_other = self.snapshot.read_any
@@ -344,6 +349,7 @@ class Router:
         job = Job(session, run, transaction.names, transaction.finish, transaction.is_open, watches)
         if transaction.walks is not None:
             job.walks, job.seed = transaction.walks, self.server.node.host.access.rng.getrandbits(32)
+            job.ranges = dict.fromkeys(transaction.ranges)
         self.begin(job)
         return True
 

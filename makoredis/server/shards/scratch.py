@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.glob import matcher
-from makoredis.data.access import Access
+from makoredis.data.access import Access, row_of
 from makoredis.data.copying import copy_value
 from makoredis.data.effects import DeleteDefinition, Effect, ExchangeDatabases, FlushDatabase, PutDefinition, Undo
 from makoredis.data.encoding import weight
+from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
 from makoredis.server.shards.borrowing import WEIGHT_MIN, Values
@@ -30,6 +31,7 @@ from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Ran, Run, Surveyed
 from makoredis.server.shards.parts import Missing, Part, Undeclared, Whole
 from makoredis.server.shards.performing import NAMED_VALUES, run
+from makoredis.server.shards.ranges import Ranges
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
@@ -66,7 +68,7 @@ class _ScratchAccess(Access):
 
     __slots__ = (
         "_applied", "_fetched", "_guess", "_guess_length_left", "_keep_alive", "_looks", "_looks_max", "_missing",
-        "_read_other", "_walked",
+        "_ranges", "_read_other", "_walked",
     )  # fmt: skip
 
     def __init__(
@@ -78,8 +80,10 @@ class _ScratchAccess(Access):
         guess: Guess,
         read_other: Guess | None,
         keep_alive: Callable[[], None],
+        ranges: Ranges,
     ) -> None:
         super().__init__(space, rng)
+        self._ranges = ranges
         self._read_other = read_other
         self._keep_alive = keep_alive
         self._looks = 0
@@ -180,6 +184,30 @@ class _ScratchAccess(Access):
         elif not self.database.is_emptied:
             self._missing.names.update({(origin, key): None for key in keys if (origin, key) not in self._fetched})
 
+    def key_range(self, wanted: KeyRange) -> list[Row]:
+        database, missing = self.database, self._missing
+        assert isinstance(database, Part | Whole)
+        if isinstance(database, Whole) and (database.is_emptied or self._read_other is not None):
+            return super().key_range(wanted)
+        own: dict[bytes, Row | None] = {}
+        view = self.in_database(self.number)
+        view.is_replica = True
+        for key in [key for origin, key in self._fetched if origin == database.origin and wanted.includes(key)]:
+            value = view.peek(key)
+            own[key] = None if value is None else row_of(key, value, wanted)
+        found = self._ranges.read(database.origin, wanted, own)
+        if isinstance(found, list):
+            return found
+        missing.is_building = self._ranges.is_building()
+        if self._read_other is not None and not missing.is_building:
+            missing.walks.add(database.origin)  # its ranges may differ in every run; with all names it needs no more
+        else:
+            missing.ranges[found] = None
+        missing.looks += 1
+        if missing.looks > self._looks_max:
+            raise Undeclared
+        return []
+
     def is_live(self, key: bytes) -> bool:
         database = self.database
         assert isinstance(database, Whole)
@@ -231,8 +259,9 @@ class _ScratchAccess(Access):
 
     def in_database(self, number: int) -> Access:
         other = _ScratchAccess(
-            self.space, self.rng, self._fetched, self._missing, self._guess, self._read_other, self._keep_alive
-        )
+            self.space, self.rng, self._fetched, self._missing, self._guess, self._read_other, self._keep_alive,
+            self._ranges,
+        )  # fmt: skip
         other.select(number)
         other.now_ms, other.protocol, other.is_replica, other.origin = (
             self.now_ms,
@@ -256,6 +285,7 @@ class Scratch:
         surveys: Iterable[Surveyed] = (),
         seed: int | None = None,
         guess: Guess = lambda name: None,
+        ranges: Ranges | None = None,
     ) -> None:
         """
         Args:
@@ -264,6 +294,7 @@ class Scratch:
             surveys: what is known of all keys: every shard's, or nothing.
             seed: of chance, where one run has to be like the other; None: the node's.
             guess: what a run goes on with that is void already.
+            ranges: those that the surveys have.
         """
         self.server = server
         config = server.node.host.space
@@ -278,8 +309,9 @@ class Scratch:
         self.space.scripting = config.scripting
         rng = server.node.host.access.rng if seed is None else Random(seed)
         self.access = _ScratchAccess(
-            self.space, rng, set(names), self.missing, guess, values.read_other, server.node.keep_alive
-        )
+            self.space, rng, set(names), self.missing, guess, values.read_other, server.node.keep_alive,
+            ranges or Ranges(),
+        )  # fmt: skip
         self.access.count_receivers = server.pubsub.count_receivers
         for database, key, value, deadline_ms in values.rows:
             part = self.space.by_id[database]

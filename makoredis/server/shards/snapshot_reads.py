@@ -10,6 +10,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
+from makoredis.base.record import changed
 from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.values import Value
@@ -17,6 +18,7 @@ from makoredis.server.routes import Route
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Answered, Ask, Look, Looked, Surveyed
 from makoredis.server.shards.performing import ask, look, survey
+from makoredis.server.shards.ranges import Wanted, read_ranges
 from resp.encode import encode
 
 if TYPE_CHECKING:
@@ -116,9 +118,11 @@ class SnapshotReads:
                 return value, database.expires.get(key, 0)
         return None
 
-    def survey(self, walks: Collection[int]) -> list[Surveyed]:
+    def survey(self, walks: Collection[int], ranges: list[Wanted]) -> list[Surveyed]:
         """What commands on all keys need to know of each shard."""
-        return [survey(local.space, walks) for local in self.shards.snapshot.local.values()]
+        rng, local = self.server.node.host.access.rng, self.shards.snapshot.local
+        views = [Access(each.space, rng, now_ms=self.server.now_ms) for each in local.values()]
+        return [changed(survey(view.space, walks), ranges=read_ranges(view, ranges)) for view in views]
 
     def ask(self, operation: Ask) -> list[Answered]:
         """What each shard's index answers."""

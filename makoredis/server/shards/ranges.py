@@ -1,0 +1,97 @@
+"""Ordered ranges over all shards (docs/adr/0091).
+
+A job that reads ranges locks all shards, and each sends its first rows of every range (`read_ranges`). The coordinator
+merges them, and puts the keys that the job has fetched, and perhaps changed, in their place (`Ranges.read`).
+
+Like a key that was not fetched, a range that was not makes the run void, and the next run has it. That is how a script
+reads one, and how a job gets more rows after it has deleted the first ones. A shard whose index is incomplete builds
+one step of it per request, so the job that waits drives the build, and other clients run between its attempts.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
+
+from makoredis.base.errors import ClientError
+from makoredis.base.record import changed
+from makoredis.commands.registry import COMMANDS, NEEDS_ALL_NODES
+from makoredis.commands.table import CommandRow
+from makoredis.data.access import Access
+from makoredis.data.key_order import KeyRange, Row
+
+Wanted = tuple[int, KeyRange]
+"""A database and a range of it."""
+Rows = list[Row] | None
+"""What one shard has of a range; None: its index is incomplete."""
+
+BUILD_STEP_KEYS = 2000
+"""Keys that a shard adds to an index per request: a few milliseconds."""
+LIMIT_GROWTH = 8
+"""The factor by which a limit grows when the job's own deletions leave too few rows."""
+LIMIT_MAX = 1 << 62
+
+
+def ranges_of(row: CommandRow, argv: Sequence[bytes], database: int) -> list[Wanted]:
+    """The range that a request reads, if any. With bad arguments there is none, and the command itself refuses."""
+    command = COMMANDS.get(row.name)
+    if command is None or command.key_range is None:
+        return []
+    try:
+        return [(database, command.key_range(argv[1 + row.name.count("|") :]))]
+    except ClientError:
+        return []
+
+
+def read_ranges(access: Access, ranges: Sequence[Wanted]) -> list[Rows]:
+    """One shard's rows of each range."""
+    views = {number: access.in_database(number) for number, _ in ranges}
+    is_ready = {number: view.build_key_order(BUILD_STEP_KEYS) for number, view in views.items()}
+    return [views[number].key_range(wanted) if is_ready[number] else None for number, wanted in ranges]
+
+
+class Ranges:
+    """What the shards have sent for the ranges of one job."""
+
+    def __init__(self, wanted: Iterable[Wanted] = (), by_shard: Sequence[list[Rows]] = ()) -> None:
+        self._places = {each: place for place, each in enumerate(wanted)}
+        self._by_shard = by_shard
+
+    def is_building(self) -> bool:
+        """Whether a shard's index is incomplete."""
+        return any(rows is None for shard in self._by_shard for rows in shard)
+
+    def read(self, database: int, wanted: KeyRange, own: Mapping[bytes, Row | None]) -> list[Row] | Wanted:
+        """The rows of a range, or else what has to be fetched for them.
+
+        Args:
+            own: the keys in the range that the job has fetched, as they are now; None for one that does not exist.
+
+        Raises: ClientError if a leader runs a version without ranges.
+        """
+        if any(len(shard) != len(self._places) for shard in self._by_shard):
+            raise NEEDS_ALL_NODES
+        asked = wanted
+        while (place := self._places.get((database, asked))) is not None:
+            sent = [rows for shard in self._by_shard if (rows := shard[place]) is not None]
+            if len(sent) < len(self._by_shard):
+                break
+            merged = _merge(wanted, sent, own)
+            if not asked.limit or all(_covers(asked, rows, merged, wanted.limit) for rows in sent):
+                return merged
+            asked = changed(asked, limit=min(LIMIT_GROWTH * asked.limit, LIMIT_MAX))
+        return database, asked
+
+
+def _merge(wanted: KeyRange, sent: list[list[Row]], own: Mapping[bytes, Row | None]) -> list[Row]:
+    rows = [row for row in chain.from_iterable(sent) if row[0] not in own]
+    rows += filter(None, own.values())
+    rows.sort(reverse=wanted.is_reversed)  # keys are distinct, so values are never compared
+    return rows[: wanted.limit]
+
+
+def _covers(asked: KeyRange, rows: list[Row], merged: list[Row], limit: int | None) -> bool:
+    """Whether none of the keys that a shard has left out belongs among the merged rows."""
+    if len(rows) != asked.limit:
+        return True
+    if len(merged) != limit:
+        return False
+    return merged[-1][0] >= rows[-1][0] if asked.is_reversed else merged[-1][0] <= rows[-1][0]
