@@ -10,7 +10,7 @@ Anything may be forgotten at any time, at the price of a whole value that is sen
 from collections import deque
 from collections.abc import Iterable
 
-from makoredis.data.effects import Delete, Effect, PutValue, SetString
+from makoredis.data.effects import REPLACES_VALUE, Effect
 from makoredis.txn.entries import TransactionRecord
 
 KEYS_MAX = 1024
@@ -35,7 +35,7 @@ class _Key:
         self.asked_us = 0
 
     def note(self, ts: int, effect: Effect) -> None:
-        if effect.key is None or isinstance(effect, (Delete, PutValue, SetString)):
+        if effect.key is None or type(effect) in REPLACES_VALUE:
             self.floor = max(self.floor, ts)  # what a replica has from before is of no use
             self.changes.clear()
             return

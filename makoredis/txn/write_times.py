@@ -18,6 +18,7 @@ from typing import Final
 from makoredis.data.effects import AssignSlots, Effect, ExchangeDatabases
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
+from makoredis.txn.journal import Journals
 
 WRITES_MAX = 200_000
 """Keys per generation."""
@@ -53,6 +54,7 @@ class WriteTimes:
         "_young_bytes",
         "bytes_max",
         "floor",
+        "journals",
     )
 
     def __init__(self, floor: int = 0) -> None:
@@ -71,6 +73,8 @@ class WriteTimes:
         """First and last position, and when all between them changed hands last."""
         self._changed: dict[int, dict[bytes, None]] | None = None
         """Since `take_changed`, in order, so that simulated runs repeat; None: any key may have."""
+        self.journals = Journals()
+        """How the large collections among them changed."""
 
     def __len__(self) -> int:
         return _count(self._young) + _count(self._old)
@@ -122,6 +126,8 @@ class WriteTimes:
 
     def note(self, effects: Iterable[Effect], ts: int) -> None:
         """A transaction with these effects happened, or was taken back, at `ts`."""
+        if self.journals.by_db:
+            self.journals.note(effects, ts)
         is_latest = ts >= self._latest
         if is_latest:
             self._latest = ts
