@@ -8,6 +8,7 @@ from itertools import pairwise
 from makoredis.base.errors import ClientError
 from makoredis.cluster.slots import SlotMap
 from makoredis.commands.arguments import database_number
+from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.server.routes import Route
@@ -50,7 +51,7 @@ _NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN", "FT._DROPINDEXIFX")) | S
 
 def reach_of(route: Route) -> Reach:
     """Where a command goes."""
-    if route.name in _EVERYTHING or route.name in QUESTIONS:
+    if route.name in _EVERYTHING or route.name in QUESTIONS or reads_range(route):
         return Reach.EVERYTHING
     if not route.is_data:
         return Reach.ELSEWHERE
@@ -67,6 +68,11 @@ def reach_of(route: Route) -> Reach:
 
 def is_on_keys(reach: Reach) -> bool:
     return reach not in (Reach.ELSEWHERE, Reach.MESSAGE, Reach.DEFINITIONS)
+
+
+def reads_range(route: Route) -> bool:
+    """Whether a command reads a range of keys (`ranges`)."""
+    return route.is_data and COMMANDS[route.name].key_range is not None
 
 
 def wants_names(route: Route) -> bool:

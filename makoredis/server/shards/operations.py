@@ -11,6 +11,7 @@ from makoredis.cluster.batch_messages import Blocked, SubmitBatch
 from makoredis.commands.time_series.selections import Found
 from makoredis.data.effects import Effect
 from makoredis.search.definition import Definition
+from makoredis.server.shards.ranges import Rows, Wanted
 from makoredis.txn.history import Change
 from makoredis.txn.messages import Part
 
@@ -125,6 +126,7 @@ class Survey(Wire, tag=6):
     """As in `Fetch`."""
     known_ts: int | None = None
     """If given, a `Delta` is wanted too, for a replica at this timestamp; 0: there is no replica."""
+    ranges: list[Wanted] = field(default_factory=list)
 
 
 class Ask(Wire, tag=8):
@@ -236,6 +238,8 @@ class Surveyed(Wire):
     table: bytes = b""
     """Whose slots are whose, as far as the shard itself is concerned."""
     delta: Delta | None = None
+    ranges: list[Rows] = field(default_factory=list)
+    """For each of `Survey.ranges`."""
 
 
 Operation = (

@@ -49,6 +49,7 @@ from makoredis.server.shards.operations import (
     Surveyed,
     decode_operation,
 )
+from makoredis.server.shards.ranges import read_ranges
 from makoredis.server.shards.scripts import Bounds
 from makoredis.txn.handover import moved
 from resp.encode import encode
@@ -91,7 +92,7 @@ def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
         found = survey(access.space, operation.walks)
         found.values.extend([*fetch(server, access, operation.keys), *_refusals(server, operation)])
         delta = None if operation.known_ts is None else _delta(server, access, operation.known_ts)
-        return wire_encode(changed(found, delta=delta))
+        return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
     if type(operation) is Look:
         table = access.space.slot_table
         if operation.owner and table is not None and not table.owns(operation.owner, operation.first, operation.last):
@@ -147,6 +148,9 @@ def _run_on_all(server: "Server", access: Access, operation: RunOnAll) -> bytes:
     server.dispatcher.session, access.space.scripting = caller, server.scripting.engine
     with lent(server.node.definitions(), access) as changes:
         ran = run(server, access, operation.run, server.leader_refusal())
+    if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
+        access.rollback()
+        return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
     if caller.tracking is not None:
         caller.tracking.script_reads = access.script_reads
     return wire_encode(changed(ran, definitions=changes) if changes else ran)
