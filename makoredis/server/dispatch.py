@@ -204,6 +204,8 @@ class Dispatcher:
     def invoke(self, access: Access, route: Route, argv: list[bytes]) -> Any:
         """The reply of one command within a transaction; errors become replies, and do not undo what was done."""
         access.notes_misses = self.server.notes_misses and route.reads
+        if route.runs_scripts:
+            self.server.scripting.command = argv
         if len(argv) > ARGUMENTS_MANY:
             access.space.begins_long(len(argv))
         if access.leaves_no_trace and route.name != "TOUCH":

@@ -61,6 +61,8 @@ class Scripting(Surroundings):
         self.name = b""
         self.caller: Session | None = None
         """Whose request it is."""
+        self.command: list[bytes] = []
+        """That request, if the script may take long."""
         self.is_busy = False
         """Whether other clients are being told that a script runs."""
         self._started = 0.0
@@ -103,7 +105,7 @@ class Scripting(Surroundings):
 
     def end(self) -> None:
         """Lets other clients go on."""
-        self.run_of_now = None
+        self.run_of_now, self.command = None, []
         self._is_killed = False
         if self.is_busy:
             self.is_busy = False

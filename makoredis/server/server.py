@@ -9,6 +9,7 @@ import trio
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, CountedError
+from makoredis.base.ids import ShardId
 from makoredis.cluster.backup import Backup
 from makoredis.cluster.node import Node
 from makoredis.data import events
@@ -250,7 +251,9 @@ class Server:
         return FAILOVER_ELECTIONS * self.node.settings.election_ticks * self.node.settings.tick_seconds
 
     def _leads_all(self) -> bool:
-        return all(replica.is_leader for replica in self.node.shards.replicas.values())
+        """Whether every write is known to go to this node's disk. Otherwise the shards' leaders refuse it."""
+        replica = self.node.shards.replicas.get(ShardId(self.node.shards.slots.sole_shard()))
+        return replica is not None and replica.is_leader
 
     # -- who is who
 

@@ -181,7 +181,7 @@ class TrackingTable:
                 for key in route.row.keys(argv):
                     self._note_asked(session, key)
             elif route.is_write and tracking.reading:
-                written = tracking.reading.keys() & set(route.row.keys(argv))
+                written = tracking.reading.keys() & (route.row.keys(argv) if route.row.key_specs else tracking.reading)
                 tracking.stale |= written
                 tracking.reread -= written
         tracking.provisional = [key for key in tracking.reading if key not in tracking.stale]

@@ -58,7 +58,10 @@ class Waits:
         node = self.server.node
         if node.durability is not Durability.INTERVAL:
             return node.durability is not Durability.MEMORY
-        return bool(waiting.question) and self.replicated.is_synced_here(waiting.question)
+        if waiting.question:
+            return self.replicated.is_synced_here(waiting.question)
+        is_here = node.shards.snapshot.ts >= waiting.session.seen_ts
+        return is_here and all(each.synced.index >= each.applied_index for each in node.shards.replicas.values())
 
     def reply(self, waiting: Waiting, count: int) -> Reply:
         """What a client is told that waits no longer."""

@@ -376,7 +376,9 @@ class Participant:
         if self.space.slot_table is None and self.first_table is not None:
             effect = PutSlotTable(self.first_table.encode())
             ts = self.clock.tick(self.wall_us)
-            self.append(PendingTransaction(TransactionRecord(ts, [effect]), {}))
+            item = PendingTransaction(TransactionRecord(ts, [effect]), {})
+            item.request_count = 0
+            self.append(item)
 
     @property
     def wall_us(self) -> int:

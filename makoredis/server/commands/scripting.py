@@ -41,11 +41,10 @@ def function_stats(server: "Server", session: Session) -> Reply:
     if scripting.run_of_now is not None:
         if scripting.kind is RunKind.SCRIPT:
             raise BUSY_WITH_SCRIPT
-        caller = scripting.caller
         running = Map(
             [
                 (b"name", scripting.name),
-                (b"command", [] if caller is None else list(caller.last_command)),
+                (b"command", scripting.command),
                 (b"duration_ms", int(scripting.running_seconds() * 1000)),
             ]
         )
