@@ -14,7 +14,7 @@ from makoredis.base.errors import ClientError
 from makoredis.data import events
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, Undo
 from makoredis.data.effects.base import Forget
-from makoredis.data.key_order import KeyOrder, KeyRange, Row
+from makoredis.data.key_order import BUILD_STEP_KEYS, KeyOrder, KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 
@@ -37,6 +37,7 @@ class Access:
         notices: notifications and messages to send when final: (class, event, key, database number).
         origin: the client whose transaction this is; 0 = the server's own (active expiry).
         leaves_no_trace: whether using keys is not to count as a use (CLIENT NO-TOUCH).
+        lacks_key_order: whether a range was read from an incomplete index, so the transaction has to be repeated.
         script_reads: whether a script has run a reading command in this transaction.
         notes_new: whether a key that comes into being is worth a notification (the class is wanted).
         notes_misses: whether a read of a missing key is worth a notification (a reading command; the class is wanted).
@@ -51,6 +52,7 @@ class Access:
         "effects",
         "in_script",
         "is_replica",
+        "lacks_key_order",
         "leaves_no_trace",
         "may_block",
         "notes_misses",
@@ -81,6 +83,7 @@ class Access:
         self.notes_new = bool(space.config.notify_events & events.NEW)
         self.notes_misses = False
         self.leaves_no_trace = False
+        self.lacks_key_order = False
         self.script_reads = False
         self.may_block = False
         self.in_script = False
@@ -222,7 +225,7 @@ class Access:
             kind: the type of values that will be looked at on the way; None: only names are wanted.
         """
 
-    def build_key_order(self, count: int) -> bool:
+    def build_key_order(self, count: int = BUILD_STEP_KEYS) -> bool:
         """Adds up to about `count` keys to the database's ordered index. Returns whether it is complete."""
         database = self.database
         if database.order is None:
@@ -230,8 +233,13 @@ class Access:
         return database.order.build(database.slots.__getitem__, count)
 
     def key_range(self, wanted: KeyRange) -> _Rows:
-        """The live keys of a range, in its direction. It counts as no use of them, and deletes no expired one."""
-        self.build_key_order(_NEVER)
+        """The live keys of a range, in its direction. It counts as no use of them, and deletes no expired one.
+
+        If one more step does not complete the index, it sets `lacks_key_order`, and the result means nothing.
+        """
+        if not self.build_key_order():
+            self.lacks_key_order = True
+            return []
         order, view = self.database.order, self.in_database(self.number)
         assert order is not None
         view.is_replica, view.notes_misses = True, False
