@@ -10,14 +10,12 @@ Left out: what is long in other ways than by a string of the request, such as a 
 """
 
 from collections import deque
-from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection, Sequence
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.messages import PeerMessage, may_come_back
-
-if TYPE_CHECKING:
-    from makoredis.cluster.node import Node
+from makoredis.cluster.outbox import Outbox
+from makoredis.consensus.core import Status
 
 MORE_SECONDS = 1.0
 """So much more than a majority needed the others have, where all are waited for."""
@@ -44,8 +42,14 @@ class Ahead:
 class LongValues:
     """All that this node has sent ahead, and messages that wait for it."""
 
-    def __init__(self, node: "Node") -> None:
-        self.node = node
+    def __init__(self, outbox: Outbox, status: Callable[[], Status], now: Callable[[], float]) -> None:
+        """
+        Args:
+            status: of the metadata group.
+        """
+        self._outbox = outbox
+        self._status = status
+        self._now = now
         self._ended: deque[Ahead] = deque()
         self._waiting: list[tuple[NodeId, PeerMessage, Ahead]] = []
         """Requests of other nodes, by what has to keep its order."""
@@ -65,8 +69,9 @@ class LongValues:
             lender: who has them already.
             borrowed: their numbers there.
         """
-        transport, configuration = self.node.transport, self.node.metadata.core.status().configuration
-        followers = {*configuration.voters} - {self.node.settings.id, *configuration.witnesses}
+        transport, status = self._outbox.transport, self._status()
+        configuration = status.configuration
+        followers = {*configuration.voters} - {status.node, *configuration.witnesses}
         needed = min(len(followers), len(configuration.voters) // 2) - (lender in followers)
         numbers: list[tuple[NodeId, int]] = []
         if transport is not None and needed > 0:
@@ -75,11 +80,11 @@ class LongValues:
                 numbers += [(node, number) for number in sent if number]
         if lender is not None:
             numbers += [(lender, -number) for number in borrowed]
-        return Ahead(numbers, needed, self.node.now(), is_kept=is_kept)
+        return Ahead(numbers, needed, self._now(), is_kept=is_kept)
 
     def is_there(self, ahead: Ahead) -> bool:
         """Whether a majority has been sent everything; or cannot be, so that there is nothing to wait for."""
-        transport = self.node.transport
+        transport = self._outbox.transport
         if transport is None or ahead.needed <= 0:
             return True
         have: dict[NodeId, bool] = {}
@@ -93,20 +98,20 @@ class LongValues:
 
     def _waits_for_all(self, ahead: Ahead) -> bool:
         """What several messages will have is of use only to who has all of it before: the others have as long again."""
-        now = self.node.now()
+        now = self._now()
         ahead.enough_at = ahead.enough_at or now
         return now < 2 * ahead.enough_at - ahead.began_at + MORE_SECONDS
 
     def end(self, ahead: Ahead) -> None:
         """The request runs now, or never will."""
-        ahead.ended_at = self.node.now()
+        ahead.ended_at = self._now()
         self._ended.append(ahead)
 
     def holds(self, sender: NodeId, message: PeerMessage, borrowed: Sequence[int]) -> bool:
         """Whether another node's request has to wait here for a long value."""
-        if not borrowed or not may_come_back(message) or self.node.transport is None:
+        if not borrowed or not may_come_back(message) or self._outbox.transport is None:
             return False
-        values = self.node.transport.callers.assembly(sender).borrowed
+        values = self._outbox.transport.callers.assembly(sender).borrowed
         ahead = self.send([values[number] for number in borrowed if number in values], sender, borrowed)
         if self.is_there(ahead):
             self.end(ahead)
@@ -114,17 +119,17 @@ class LongValues:
         self._waiting.append((sender, message, ahead))
         return True
 
-    def end_turn(self) -> None:
-        """Goes on with requests whose time has come."""
+    def end_turn(self, take: Callable[[NodeId, PeerMessage], None]) -> None:
+        """Hands on the requests whose values have arrived."""
         for waiting in [each for each in self._waiting if self.is_there(each[2])]:
             self._waiting.remove(waiting)
             sender, message, ahead = waiting
             self.end(ahead)
-            self.node.inbox.take(sender, message)
+            take(sender, message)
 
     def tick(self) -> None:
         """Has others forget what no entry has had."""
-        transport, latest = self.node.transport, self.node.now() - KEPT_SECONDS
+        transport, latest = self._outbox.transport, self._now() - KEPT_SECONDS
         while self._ended and self._ended[0].ended_at < latest:
             for node, number in self._ended.popleft().numbers:
                 if transport is not None:

@@ -14,11 +14,11 @@ A draining shard (`shard_set`) sets goals for whatever it still has, and every s
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from makoredis.base import console
 from makoredis.base.ids import ShardId
 from makoredis.base.record import record
+from makoredis.cluster.ahead import Ahead, LongValues
 from makoredis.cluster.lanes import AHEAD_BYTES
 from makoredis.cluster.replica import ShardReplica
 from makoredis.cluster.slots import SlotMap
@@ -29,9 +29,6 @@ from makoredis.data.slot_table import HASH_BITS, SlotTable
 from makoredis.txn.coordinator import Coordinator, Finished
 from makoredis.txn.handover import aim, batch, batch_effects, content, keys_in, next_run, reach, runs_left
 from makoredis.txn.messages import Part
-
-if TYPE_CHECKING:
-    from makoredis.cluster.ahead import Ahead, LongValues
 
 BATCH_KEYS = 128
 BATCH_BYTES = 128 * 1024

@@ -89,12 +89,12 @@ class Node:
         """Set by the server, before anything is heard of peers."""
         self.now = uptime_seconds
         self.inbox = Inbox(self)
-        self.long_values = LongValues(self)
         self._ticked_at = self.now()
         self._look_due = 0.0
         self.disk: DiskThread[Token] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(self, settings, self.now, self._average_write_seconds)
+        self.long_values = LongValues(self.outbox, lambda: self.metadata.core.status(), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.format = DataFormat(store, config)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.messages import CloseSessions, SessionsClosed
-from makoredis.txn.sessions import ALL_SESSIONS, Intervals, close_sessions
+from makoredis.txn.sessions import ALL_SESSIONS, Intervals
 
 if TYPE_CHECKING:
     from makoredis.cluster.shards import Shards
@@ -88,7 +88,7 @@ class ClosedSessions:
         replica = self.shards.groups.get(shard)
         if replica is None or replica.participant is None or not replica.is_serving() or replica.term != message.term:
             return
-        done = close_sessions(replica.participant, message.incarnation, message.sessions, message.around)
+        done = replica.participant.close_sessions(message.incarnation, message.sessions, message.around)
         answer = SessionsClosed(shard, message.incarnation, done)
         if sender == self.shards.node:
             self.answered(answer)

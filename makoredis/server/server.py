@@ -151,7 +151,7 @@ class Server:
         """Proposes what was executed, and tells the world what has become final."""
         if self.router.batcher.batches:
             self.router.batcher.flush()
-        self.node.long_values.end_turn()
+        self.node.long_values.end_turn(self.node.inbox.take)
         self.feed.ask()
         self.node.shards.gather(self.node.now())
         self.router.end_turn()

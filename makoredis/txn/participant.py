@@ -49,6 +49,7 @@ from makoredis.txn.proposals import Proposals
 from makoredis.txn.replica import LoggedTransaction, Replica
 from makoredis.txn.request_table import AskedLast
 from makoredis.txn.requests import JointAnswers, RequestRecord
+from makoredis.txn.sessions import Interval
 from makoredis.txn.two_phase import TwoPhaseCommit
 from makoredis.txn.vectors import to_wire
 
@@ -255,6 +256,28 @@ class Participant:
     def turn_count(self) -> int:
         """Clients' requests that wait to be proposed."""
         return self.proposals.request_count
+
+    def close_sessions(
+        self, incarnation: int, sessions: Sequence[Interval], around: Sequence[Interval]
+    ) -> list[Interval]:
+        """A node reports that some of its sessions are over. A log entry drops what is kept of them, so the node
+        repeats the report until nothing is left.
+
+        Args:
+            around: for each of the intervals, all sessions next to it that are over, whether that was told or not.
+        Returns: the intervals of which nothing is kept here.
+        """
+        in_progress = self.sessions_in_progress(incarnation)
+        done: list[Interval] = []
+        for interval, whole in zip(sessions, around):
+            if any(interval[0] <= session <= interval[1] for session in in_progress):
+                continue
+            if self.requests.keeps(incarnation, *interval):
+                self.proposals.closed_sessions.append((incarnation, *whole))
+            else:
+                self.asked.close_range(incarnation, *interval)
+                done.append(interval)
+        return done
 
     def sessions_in_progress(self, incarnation: int) -> set[int]:
         """Those of a node's sessions that have a request here which waits for locks, or for what it shows."""

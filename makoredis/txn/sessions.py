@@ -10,11 +10,7 @@ true for ever, and so it may be told twice, and take effect as soon as it is cho
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from makoredis.txn.participant import Participant
+from collections.abc import Iterable, Iterator
 
 Interval = tuple[int, int]
 """First and last number."""
@@ -109,26 +105,3 @@ class GoneSessions:
     def dump(self) -> list[SessionRange]:
         """Everything, for a checkpoint."""
         return [(each, *interval) for each, known in self._by_incarnation.items() for interval in known]
-
-
-def close_sessions(
-    participant: "Participant", incarnation: int, sessions: Sequence[Interval], around: Sequence[Interval]
-) -> list[Interval]:
-    """A node tells a shard's leader that sessions of it are over. What is kept of them will be dropped by an entry of
-    the log, so the node has to tell again until there is nothing to be dropped.
-
-    Args:
-        around: for each of the intervals, all sessions next to it that are over, whether that was told or not.
-    Returns: the intervals of which nothing is kept here.
-    """
-    in_progress = participant.sessions_in_progress(incarnation)
-    done: list[Interval] = []
-    for interval, whole in zip(sessions, around):
-        if any(interval[0] <= session <= interval[1] for session in in_progress):
-            continue
-        if participant.requests.keeps(incarnation, *interval):
-            participant.proposals.closed_sessions.append((incarnation, *whole))
-        else:
-            participant.asked.close_range(incarnation, *interval)
-            done.append(interval)
-    return done

@@ -23,7 +23,7 @@ from makoredis.txn.participant import RESOLVE_AFTER_US, Participant
 from makoredis.txn.recovery import LogEntry, recover
 from makoredis.txn.replica import Replica
 from makoredis.txn.requests import RequestRecord
-from makoredis.txn.sessions import Interval, Intervals, close_sessions
+from makoredis.txn.sessions import Interval, Intervals
 from tests.sim.txn.checkpoints import Capture, Saved
 from tests.sim.txn.in_place import Waiter, ask_again, is_alone, run_elsewhere, run_in_place, run_together, wait_at
 from tests.sim.txn.workload import contents, is_ring_whole, program, total
@@ -457,7 +457,7 @@ class World:
     def _close_session(self, node: Node, shard: int, session: int, around: Interval) -> None:
         participant = node.participants.get(shard)
         is_serving = participant is not None and participant.is_serving
-        if is_serving and close_sessions(participant, 1, [(session, session)], [around]):
+        if is_serving and participant.close_sessions(1, [(session, session)], [around]):
             self._told.add((shard, session))
 
     def is_first(self, request: RequestRecord) -> bool:

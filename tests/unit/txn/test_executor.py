@@ -3,13 +3,13 @@
 from random import Random
 
 import pytest
+from makoredis.txn.executor import Executor
 
 from makoredis.base.ids import Index
 from makoredis.data.access import Access
 from makoredis.data.effects import FlushDatabase, ListPush, SetString
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.executor import Executor
 from makoredis.txn.gate import Gate
 from makoredis.txn.requests import JointAnswers, RequestRecord
 

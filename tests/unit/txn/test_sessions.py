@@ -12,7 +12,7 @@ from makoredis.txn.output import Turned
 from makoredis.txn.participant import Participant
 from makoredis.txn.request_table import RequestTable
 from makoredis.txn.requests import RequestRecord
-from makoredis.txn.sessions import ALL_SESSIONS, GoneSessions, Intervals, close_sessions
+from makoredis.txn.sessions import ALL_SESSIONS, GoneSessions, Intervals
 from tests.unit.txn.test_recovery import leader
 
 WRITE = Part(b"new", [KeyLock(0, b"k", True)])
@@ -97,17 +97,17 @@ def test_a_leader_logs_that_sessions_are_over_and_then_says_so() -> None:
     participant = fresh()
     participant.submit("write", WRITE, request(3))
     choose(participant)
-    assert close_sessions(participant, 7, [(1, 3)], [(1, 8)]) == []
+    assert participant.close_sessions(7, [(1, 3)], [(1, 8)]) == []
     assert participant.requests.find(7, 3, 1) is not None, "until it is chosen it may not be so for the next leader"
     choose(participant)
     assert participant.requests.find(7, 3, 1) is None and participant.requests.gone.dump() == [(7, 1, 8)]
-    assert close_sessions(participant, 7, [(1, 3)], [(1, 8)]) == [(1, 3)]
+    assert participant.close_sessions(7, [(1, 3)], [(1, 8)]) == [(1, 3)]
     assert not participant.has_entry()
 
 
 def test_nothing_is_logged_of_sessions_that_wrote_nothing() -> None:
     participant = fresh()
-    assert close_sessions(participant, 7, [(1, 3), (6, 6)], [(1, 3), (6, 6)]) == [(1, 3), (6, 6)]
+    assert participant.close_sessions(7, [(1, 3), (6, 6)], [(1, 3), (6, 6)]) == [(1, 3), (6, 6)]
     assert not participant.has_entry()
 
 
@@ -115,7 +115,7 @@ def test_a_late_copy_is_not_executed() -> None:
     participant = fresh()
     participant.submit("write", WRITE, request(3))
     choose(participant)
-    close_sessions(participant, 7, [(3, 3)], [(3, 3)])
+    participant.close_sessions(7, [(3, 3)], [(3, 3)])
     choose(participant)
     participant.take_output()
     assert not participant.submit("copy", WRITE, request(3))
@@ -130,5 +130,5 @@ def test_a_session_whose_request_waits_for_locks_is_closed_later() -> None:
     participant.step(prepare)
     participant.submit("write", WRITE, request(3))
     assert participant.sessions_in_progress(7) == {3} and participant.sessions_in_progress(8) == set()
-    assert close_sessions(participant, 7, [(1, 2), (3, 3)], [(1, 3), (1, 3)]) == [(1, 2)]
+    assert participant.close_sessions(7, [(1, 2), (3, 3)], [(1, 3), (1, 3)]) == [(1, 2)]
     assert not participant.proposals.closed_sessions
