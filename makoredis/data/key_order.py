@@ -19,6 +19,9 @@ from makoredis.data.values.scan_dict import ScanDict
 Row = tuple[bytes, bytes | None]
 """A key and its value; None if values are not wanted, or it is not a string."""
 
+BUILD_STEP_KEYS = 2000
+"""Keys that one request adds to an index: a few milliseconds."""
+
 
 class KeyRange(Wire):
     """The keys from `start` up to, but not including, `end`, and what is wanted of them."""

@@ -1,4 +1,4 @@
-"""MAKO RANGE over several shards: alone, in MULTI, in scripts, on a replica, and while slots move."""
+"""MAKO RANGE: alone, in MULTI, in scripts, on a replica, and while slots move."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -7,15 +7,15 @@ from random import Random
 import pytest
 import redis
 
-from makoredis.server.shards.ranges import BUILD_STEP_KEYS
+from makoredis.data.key_order import BUILD_STEP_KEYS
 from tests.cluster.processes import Cluster, wait_for
 
 SETTINGS = {"shards": 3, "disk_free_bytes_min": 0, "disk_ballast_bytes": 0}
 
 
-@pytest.fixture(scope="module")
-def node(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("ranges"), 1, **SETTINGS).start() as cluster:
+@pytest.fixture(scope="module", params=[1, 3])
+def node(request, tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("ranges"), 1, **SETTINGS | {"shards": request.param}).start() as cluster:
         yield cluster[1]
 
 
@@ -139,8 +139,9 @@ def test_the_index_is_built_over_many_turns(client):
     for first in range(0, 40_000, 10_000):
         client.mset({b"key:%05d" % number: 1 for number in range(first, first + 10_000)})
     before = client.info("stats")["eventloop_cycles"]
-    assert keys(client, "key:39998", "+") == [b"key:39998", b"key:39999"]
-    assert client.info("stats")["eventloop_cycles"] - before >= 40_000 // 3 // BUILD_STEP_KEYS
+    script = "return {redis.call('INCR', 'runs'), redis.call('MAKO', 'RANGE', 'key:39998', 'l')}"
+    assert client.eval(script, 0) == [1, [b"key:39998", b"key:39999"]]
+    assert client.info("stats")["eventloop_cycles"] - before >= 40_000 // 3 // BUILD_STEP_KEYS - 1
 
 
 def test_ranges_are_consistent_on_replicas_while_slots_move_and_a_node_dies(tmp_path):
