@@ -47,7 +47,7 @@ class LongValues:
         Args:
             status: of the metadata group.
         """
-        self._outbox = outbox
+        self.outbox = outbox
         self._status = status
         self._now = now
         self._ended: deque[Ahead] = deque()
@@ -69,7 +69,7 @@ class LongValues:
             lender: who has them already.
             borrowed: their numbers there.
         """
-        transport, status = self._outbox.transport, self._status()
+        transport, status = self.outbox.transport, self._status()
         configuration = status.configuration
         followers = {*configuration.voters} - {status.node, *configuration.witnesses}
         needed = min(len(followers), len(configuration.voters) // 2) - (lender in followers)
@@ -84,7 +84,7 @@ class LongValues:
 
     def is_there(self, ahead: Ahead) -> bool:
         """Whether a majority has been sent everything; or cannot be, so that there is nothing to wait for."""
-        transport = self._outbox.transport
+        transport = self.outbox.transport
         if transport is None or ahead.needed <= 0:
             return True
         have: dict[NodeId, bool] = {}
@@ -109,9 +109,9 @@ class LongValues:
 
     def holds(self, sender: NodeId, message: PeerMessage, borrowed: Sequence[int]) -> bool:
         """Whether another node's request has to wait here for a long value."""
-        if not borrowed or not may_come_back(message) or self._outbox.transport is None:
+        if not borrowed or not may_come_back(message) or self.outbox.transport is None:
             return False
-        values = self._outbox.transport.callers.assembly(sender).borrowed
+        values = self.outbox.transport.callers.assembly(sender).borrowed
         ahead = self.send([values[number] for number in borrowed if number in values], sender, borrowed)
         if self.is_there(ahead):
             self.end(ahead)
@@ -129,7 +129,7 @@ class LongValues:
 
     def tick(self) -> None:
         """Has others forget what no entry has had."""
-        transport, latest = self._outbox.transport, self._now() - KEPT_SECONDS
+        transport, latest = self.outbox.transport, self._now() - KEPT_SECONDS
         while self._ended and self._ended[0].ended_at < latest:
             for node, number in self._ended.popleft().numbers:
                 if transport is not None:

@@ -187,7 +187,7 @@ class Mover:
     def _begin_long(self, size: int) -> None:
         """Others are told that this node may be busy with a large value."""
         if size and self.long_values is not None:
-            self.long_values.node.outbox.begin_long_value(size)
+            self.long_values.outbox.begin_long_value(size)
 
     def finished(self, result: Finished) -> None:
         """A batch is over, one way or the other; the tables know."""

@@ -25,7 +25,7 @@ is final: its watermark may wait for somebody prepared beside it, who waits for 
 """
 
 from collections import deque
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Sequence
 from random import Random
 
 from makoredis.base.clock import HybridClock
