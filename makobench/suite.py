@@ -6,6 +6,7 @@ The most important steps come first.
 """
 
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -30,6 +31,7 @@ from makobench.workloads.key_value import Micro
 from makobench.workloads.tpcc.workload import Tpcc
 
 SUMMARY_FILE = "suite.json"
+RETRY_SECONDS = 0.1
 STEP_SECONDS_MAX = 120
 REDIS = "redis-server"
 LAYOUTS = {"one node": (1, 1), "three replicas": (3, 1), "three shards": (3, 3)}
@@ -167,16 +169,27 @@ class Suite:
 @contextmanager
 def _time_limit(seconds: float) -> Iterator[None]:
     """Raises: BenchError, wherever the block is when the time is up."""
+    stopped = BenchError(f"stopped after {seconds:.0f} s")
+    previous_hook = sys.unraisablehook
 
     def expire(*_: object) -> None:
-        raise BenchError(f"stopped after {seconds:.0f} s")
+        raise stopped
+
+    def retry(unraisable: "sys.UnraisableHookArgs") -> None:
+        """An exception cannot leave a finaliser or a weak reference's callback, so the signal comes again."""
+        if unraisable.exc_value is stopped:
+            signal.setitimer(signal.ITIMER_REAL, RETRY_SECONDS)
+        else:
+            previous_hook(unraisable)
 
     if seconds <= 0:
         raise BenchError("skipped, because the suite's time is up")
     previous = signal.signal(signal.SIGALRM, expire)
-    signal.setitimer(signal.ITIMER_REAL, seconds)
+    sys.unraisablehook = retry
     try:
+        signal.setitimer(signal.ITIMER_REAL, seconds)
         yield
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)
+        sys.unraisablehook = previous_hook
         signal.signal(signal.SIGALRM, previous)
