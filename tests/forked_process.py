@@ -1,6 +1,6 @@
-"""Starts makoredis for tests in a fifth of the time: forked from a process that has imported everything already.
+"""Starts makoredis for tests in a tenth of the time: forked from a process that has imported everything already.
 
-Nearly all that a start takes is imports, 0.7 s of a processor, and the default run starts many hundred nodes. From its
+Nearly all that a start takes is imports, 1 s of a processor, and the default run starts many hundred nodes. From its
 command line on, such a process is what `makoredis` is; the tests of starting and stopping run the command itself.
 """
 
@@ -74,15 +74,18 @@ def start_forked(words: Sequence[str], log_path: Path, network: str = "") -> For
 @cache
 def _fork_server() -> ForkServerContext:
     """Where processes are forked. It has the package that `server_command` would run."""
+    from unittest.mock import patch  # every forked process imports this module
+
     context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(["makoredis.command_line"])
-    path = sys.path[:]
+    context.set_forkserver_preload(["preloaded"])
+    # Newer Pythons pass their path on; older ones only the environment.
+    here = str(Path(__file__).parent)
+    path = [each for each in sys.path if not is_current() or Path(each).resolve() != ROOT]
+    environment = {"PYTHONPATH": os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), here]))}
     if is_current():
-        os.environ["PYTHONSAFEPATH"] = "1"  # as -P does
-        sys.path[:] = [each for each in path if Path(each).resolve() != ROOT]  # newer Pythons pass their path on
-    forkserver.ensure_running()
-    os.environ.pop("PYTHONSAFEPATH", None)
-    sys.path[:] = path
+        environment["PYTHONSAFEPATH"] = "1"  # as -P does
+    with patch.dict(os.environ, environment), patch.object(sys, "path", [*path, here]):
+        forkserver.ensure_running()
     return context
 
 
@@ -108,6 +111,7 @@ def _run(words: list[str], log_path: Path, environment: dict[str, str], network:
     os.environ.clear()
     os.environ.update(environment)
     os.chdir(ROOT)
+    assert "preloaded" in sys.modules, "the fork server hides an ImportError: try `python -m tests.preloaded`"
     from makoredis import command_line
 
     sys.exit(command_line.main(words))

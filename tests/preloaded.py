@@ -1,0 +1,12 @@
+"""Imported by the fork server of `forked_process`: does once what every start of makoredis would repeat."""
+
+import gc
+
+import makoredis.command_line  # noqa: F401
+from makoredis.commands.lua.interpreter import Interpreter
+from makoredis.server.routes import Routes
+
+Routes()  # imports all commands
+Interpreter()  # compiles the Lua library
+gc.collect()
+gc.freeze()  # or each process would copy every page in its first collection
