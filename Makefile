@@ -48,14 +48,15 @@ test: setup ## Runs the tests, in a quarter of an hour (ARGS= for a part; ARGS='
 ifeq ($(ARGS),)
 	@$(MAKE) --no-print-directory --keep-going --jobs 3 lane-clusters lane-servers lane-simulations
 else
-	$(RUN) -m pytest -n 2 --dist loadgroup $(ARGS)
+	$(RUN) -m pytest -n 2 --dist loadfile $(ARGS)
 endif
 
-# `make test` in three lanes. Tests of real processes wait much of the time. Simulations have a clock of their own, so
-# they yield to the others, but only a little: servers cut a batch short after 20 ms of real time.
-SIMULATIONS := tests/sim tests/golden tests/test_tidy.py
+# `make test` in three lanes. Tests of real processes wait much of the time, so two clusters run at once. The lane without
+# servers yields to the others. Tests start Python hundreds of times, so its bytecode is always cached.
+unexport PYTHONDONTWRITEBYTECODE
+SIMULATIONS := tests/sim tests/golden tests/unit tests/test_tidy.py
 lane-clusters:
-	$(RUN) -m pytest tests/cluster
+	$(RUN) -m pytest -n 2 --dist loadfile tests/cluster
 lane-servers:
 	$(RUN) -m pytest $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
 	$(THROUGH_SHARDS) $(RUN) -m pytest tests/compat
@@ -63,7 +64,7 @@ lane-simulations:
 	nice -n 5 $(RUN) -m pytest $(SIMULATIONS)
 
 test-quick: $(VENV)/.packages ## Runs the unit tests and a few of every other kind, in under three minutes; no build
-	$(RUN) -m pytest -n 2 --dist loadgroup $(QUICK) $(ARGS)
+	$(RUN) -m pytest -n 2 $(QUICK) $(ARGS)
 
 test-shards: setup ## The part of `make test` that compares three nodes with three shards to a real redis-server
 	$(THROUGH_SHARDS) $(RUN) -m pytest -n 2 tests/compat $(ARGS)

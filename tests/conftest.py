@@ -3,7 +3,6 @@
 import os
 import shutil
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 from hypothesis import settings
@@ -19,14 +18,6 @@ settings.register_profile("makoredis", deadline=None, derandomize="DIFFERENTIAL_
 settings.load_profile("makoredis")
 
 ServerFactory = Callable[..., ServerProcess]
-CLUSTER_TESTS = Path(__file__).parent / "cluster"
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Where tests run two at a time (`make test`), never two clusters at once: they have elections to win in time."""
-    for item in items:
-        if item.path.is_relative_to(CLUSTER_TESTS):
-            item.add_marker(pytest.mark.xdist_group("cluster"))
 
 
 @pytest.fixture(scope="session")
