@@ -121,6 +121,7 @@ class Callers:
         """The same for those who speak TLS."""
         self.cluster_client_ports: dict[NodeId, tuple[int, int]] = {}
         """The same for cluster clients, without and with TLS."""
+        self.zones: dict[NodeId, str] = {}
         self.formats: dict[NodeId, int] = {}
         """The latest format of data that each reads."""
         self.format = 1
@@ -322,6 +323,7 @@ class Callers:
 
     def _welcome(self, node: NodeId, hello: Hello) -> None:
         self.addresses[node] = (hello.host, hello.peer_port)
+        self.zones[node] = hello.zone
         self.formats[node] = hello.format
         if hello.client_port or hello.client_tls_port:
             self.clients[node] = (hello.client_host, hello.client_port)

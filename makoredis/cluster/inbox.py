@@ -1,11 +1,20 @@
 """What peers say to a node, and what their connections tell it. `outbox` is the other way."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, get_args
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.messages import Consensus, Followed, Links, PeerMessage, QuiescedGroup, ShardPeerMessage
+from makoredis.cluster.messages import (
+    Consensus,
+    Followed,
+    Links,
+    PeerMessage,
+    QuiescedGroup,
+    ReportRequest,
+    ReportResponse,
+    ShardPeerMessage,
+)
 from makoredis.cluster.recency import Recency
 from makoredis.cluster.shard_set import METADATA
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
@@ -25,6 +34,9 @@ class Inbox:
         """When the leader was last heard of; monotonic seconds."""
         self.recency = Recency()
         """Of what the metadata group has applied."""
+        self.on_report_request: Callable[[NodeId, int], None] | None = None
+        self.on_report: Callable[[NodeId, bytes], None] | None = None
+        """These two are set by the console."""
 
     # -- messages
 
@@ -41,6 +53,12 @@ class Inbox:
             node.shards.peer_message(sender, message, self._came_since())  # type: ignore[arg-type]
         elif type(message) is Followed:
             node.membership.followed(ShardId(message.shard), message.number)
+        elif type(message) is ReportRequest:
+            if self.on_report_request is not None:
+                self.on_report_request(sender, message.since)
+        elif type(message) is ReportResponse:
+            if self.on_report is not None:
+                self.on_report(sender, message.encoded)
         elif type(message) is Links:
             node.connectivity.hear(sender, message, node.now())
         else:

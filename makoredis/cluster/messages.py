@@ -49,6 +49,7 @@ class Hello(Wire, tag=1):
     """Protocol 6 has flags here. Either version must decode the other's hello, to say why it refuses it."""
     cluster_client_ports: tuple[int, int] = (0, 0)
     """Where cluster clients reach it, without and with TLS; 0: at the ordinary port."""
+    zone: str = ""
 
 
 class Consensus(Wire, tag=2):
@@ -107,6 +108,20 @@ class Links(Wire, tag=50):
     """Those of them that also hear the sender."""
     can_lead: bool
     """False while the sender's disk is full."""
+
+
+class ReportRequest(Wire, tag=70):
+    """Somebody has the console of the sender open (`admin.web.survey`)."""
+
+    since: int
+    """Unix seconds; the sender has the receiver's history before that."""
+
+
+class ReportResponse(Wire, tag=71):
+    """The response."""
+
+    encoded: bytes
+    """An `admin.web.reports.Report`."""
 
 
 class ToShard(Wire, tag=20):
@@ -255,6 +270,8 @@ PeerMessage = (
     | Listeners
     | Clock
     | Links
+    | ReportRequest
+    | ReportResponse
     | BatchMessage
     | Followed
     | ShardPeerMessage

@@ -217,6 +217,7 @@ class Node:
             settings.secret,
             FORMAT_VERSION,
             cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
+            zone=self.zone_of(settings.id),
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional
@@ -266,6 +267,11 @@ class Node:
                 tls_port = tls_ports.get(node, 0)
                 addresses[node] = (host, (tls_port or port) if has_tls else (port or tls_port))
         return addresses
+
+    def zone_of(self, node: NodeId) -> str:
+        """As that node has announced it, or else as this node's file says; empty for none."""
+        announced = None if self.transport is None else self.transport.callers.zones.get(node)
+        return self.settings.zones.get(node, "") if announced is None else announced
 
     def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
         """The same for cluster clients: a member's port for them, where it has one."""

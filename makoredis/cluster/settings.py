@@ -43,6 +43,7 @@ class NodeSettings:
     """The same for those who speak TLS."""
     cluster_client_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
     """The same for cluster clients, without and with TLS; 0: they use the ordinary port."""
+    zones: dict[NodeId, str] = field(default_factory=dict)
     announced: Announced = field(default_factory=Announced)
     """Of this node, as far as the file says."""
     tls: Tls | None = None

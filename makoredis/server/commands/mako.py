@@ -112,6 +112,7 @@ def _node_status(
             (b"lag", member.lag),
             (b"clock_offset_us", clocks.offsets_us.get(node)),
             (b"clock_refused", int(node in clocks.ahead)),
+            (b"zone", server.node.zone_of(node).encode() or None),
         ]
     )
 

@@ -18,6 +18,7 @@ from makoredis.cluster.messages import Submit
 from makoredis.cluster.shard_set import METADATA
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
 from makoredis.server.batching.request import Request
+from makoredis.server.latencies import no_latencies, record_latency
 from makoredis.server.outage import UNKNOWN_OUTCOME, timeout_error
 from makoredis.server.session import Session
 from makoredis.server.shards.accounts import Accounts
@@ -59,6 +60,8 @@ class Outstanding:
         self.sequence = session.sequence
         self.since = since
         """When a leader was last there for it, monotonic seconds."""
+        self.began = since
+        """When the client began to wait, over all steps of its request."""
         self.is_silent = is_silent
         """CLIENT REPLY OFF or SKIP: the reply is not shown."""
         self.shard = SEVERAL
@@ -110,6 +113,8 @@ class Requests:
         self.accounts = Accounts(server)
         self.waiting: dict[int, Outstanding] = {}
         """By session."""
+        self.latencies = no_latencies()
+        """From a request's start to its reply; without those that waited for keys."""
         self._leaderships: list[tuple[int, int]] = []
         self._redirections: dict[int, int] = {}
         """By session, how often its request was sent on."""
@@ -170,6 +175,8 @@ class Requests:
     def hold_up(self, session: Session) -> Outstanding:
         """Has a session wait until it gets its `reply`."""
         outstanding = Outstanding(session, self.server.node.now(), _is_silent(session))
+        if type(session.blocked) is Outstanding:
+            outstanding.began = session.blocked.began
         session.blocked = outstanding
         session.is_special = True
         if session.tracking is not None and session.late_pushes is None:
@@ -366,6 +373,8 @@ class Requests:
     def reply(self, session: Session, data: bytes) -> None:
         """Ends a client's wait with replies, and goes on with what it has sent meanwhile."""
         is_silent = _is_silent(session)
+        if type(session.blocked) is Outstanding and data:
+            record_latency(self.latencies, self.server.node.now() - session.blocked.began)
         session.blocked = None
         session.refresh_special()
         if self._expected:
