@@ -9,6 +9,7 @@ import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -51,7 +52,7 @@ from makoredis.server.admission import room_for_clients
 from makoredis.server.config import Config
 from makoredis.server.config_file import understood
 from makoredis.server.info_cluster import warnings
-from makoredis.server.listeners import Listeners
+from makoredis.server.listeners import Listeners, Places
 from makoredis.server.memory import MemoryMeter
 from makoredis.server.parameters import BadValue, ParameterTable
 from makoredis.server.redis_conf import RedisConf, is_redis_conf, split_command_line
@@ -389,32 +390,52 @@ def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
         raise ConfigError(f"cannot listen for other nodes on {host} port {port}: {error.strerror}") from None
 
 
-def _start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[], None] | None
+def start(
+    config: Config, settings: NodeSettings, before_clients: Callable[[], None] | None = None
 ) -> tuple[Server, "Web | None"]:
-    """Listens, then loads the data while `Loading` answers. Raises: ConfigError, Fatal."""
-    directory = Path(config.directory)
-    DataDirectory(directory).close()  # a second process is refused before it can replace the first one's Unix socket
-    if address_file := os.environ.get(ADDRESS_FILE):
-        tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
-    loading = Loading(config)
+    """Listens, then loads the data while `Loading` answers. It changes no setting of the process, and after an error
+    it holds no port and no directory, because the library calls it too.
+
+    Raises: ConfigError, Fatal.
+    """
+    directory, loading = Path(config.directory), Loading(config)
     listeners = _listen(config, loading)
-    try:
+    with ExitStack() as undo:
+        undo.callback(listeners.move, Places((), 0))
+        undo.callback(listeners.close_unix)
         web = _listen_for_web(config, loading)
+        if web is not None:
+            undo.callback(web.close)
         with loading:
             first_start.load_redis_files(config, settings, loading.report)
             memory = MemoryMeter()
             node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings)
+            undo.callback(node.close, saves=False)
             server = Server(config, node, memory)
             _listen_for_peers(server, loading.report)
             if before_clients is not None:
                 before_clients()
-            _tame_collector()
-    except BaseException:
-        listeners.close_unix()
-        raise
+        undo.pop_all()
     server.listeners.take_over(listeners)
     loading.hand_over(server.reactor.doors)
+    return server, web
+
+
+def _start(
+    config: Config, settings: NodeSettings, before_clients: Callable[[], None] | None
+) -> tuple[Server, "Web | None"]:
+    """`start`, for a node that has the process to itself."""
+
+    def loaded() -> None:
+        if before_clients is not None:
+            before_clients()
+        _tame_collector()
+
+    # A second process is refused before it can replace the first one's Unix socket.
+    DataDirectory(Path(config.directory)).close()
+    if address_file := os.environ.get(ADDRESS_FILE):
+        tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
+    server, web = start(config, settings, loaded)
     if address_file:
         host, port, has_tls = server.listeners.bound_address()
         tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")

@@ -506,5 +506,9 @@ def open_node(
     )
     migrate(store, config, progress, has_peers=settings.is_replicated)
     node = Node(store, Durability(durability), databases, config, settings)
-    node.load(progress)
+    try:
+        node.load(progress)
+    except BaseException:  # a program that embeds the node goes on, and may open the directory again
+        node.close(saves=False)
+        raise
     return node

@@ -24,7 +24,7 @@ PROTECTED_MODE_TEXT = (
 )
 
 
-def room_for_clients(wanted: int) -> int:
+def room_for_clients(wanted: int, *, may_raise_limit: bool = True) -> int:
     """Has the system allow as many open files as so many clients take. Returns how many there may be.
 
     Without files to spare the store could not go on, and the node would end.
@@ -33,8 +33,10 @@ def room_for_clients(wanted: int) -> int:
     files = wanted + OTHER_FILES
     if soft == resource.RLIM_INFINITY or soft >= files:
         return wanted
-    allowed = files if hard == resource.RLIM_INFINITY else min(files, hard)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+    allowed = soft
+    if may_raise_limit:
+        allowed = files if hard == resource.RLIM_INFINITY else min(files, hard)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
     return min(wanted, max(1, allowed - min(OTHER_FILES, allowed // 2)))  # where there are few files, half of them
 
 
