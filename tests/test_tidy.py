@@ -27,6 +27,8 @@ LAYERS = {
     "admin": 7,
     "command_line": 8,
     "__main__": 9,
+    "library": 9,
+    "pytest_plugin": 10,
 }
 """Imports point to lower numbers, or stay within the package. Packages of one number never import each other."""
 

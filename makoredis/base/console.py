@@ -13,6 +13,8 @@ need not tell anybody.
 import os
 import sys
 import time
+from collections.abc import Callable
+from typing import ClassVar
 
 STDOUT = 1
 """The file descriptor."""
@@ -27,11 +29,15 @@ class Console:
     """Whether what is only for information is left out."""
     is_silent = False
     """Whether everything is."""
+    loggers: ClassVar[list[Callable[[str, str], None]]] = []
+    """Where nodes run in another program: the last of these gets every level and text, in place of all the above."""
 
 
 def log(level: str, text: str) -> None:
     """One line."""
-    if not Console.is_silent and (level != "info" or not Console.is_quiet):
+    if loggers := Console.loggers[-1:]:
+        loggers[0](level, text)
+    elif not Console.is_silent and (level != "info" or not Console.is_quiet):
         say(line(level, text))
 
 

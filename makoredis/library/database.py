@@ -1,0 +1,202 @@
+"""`open` and `connect`, and the database that they return."""
+
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping
+from itertools import count
+from random import Random
+from typing import Any, Final, Literal, Self, TypeVar
+
+from redis import Redis
+from redis.connection import parse_url
+
+from makoredis.library.errors import Conflict, DatabaseError, Unavailable, UnknownOutcome
+from makoredis.library.snapshot import Snapshot
+from makoredis.library.transaction import Changes, Transaction, WriteBatch
+from makoredis.library.transport import CommandTransport
+from makoredis.library.views import (
+    TABLES,
+    TABLES_END,
+    Data,
+    ReadView,
+    Row,
+    Span,
+    Stored,
+    WriteView,
+    as_bytes,
+    table_prefix,
+)
+
+T = TypeVar("T")
+
+DEFAULT_PORT: Final = 6380
+CONNECT_SECONDS: Final = 5.0
+BACKOFF_SECONDS_FIRST: Final = 0.001
+BACKOFF_SECONDS_MAX: Final = 0.1
+"""After a conflict `run` pauses for a random time, whose bound doubles from the first value to this one."""
+_JITTER: Final = Random()
+"""The program's own random sequence is left alone."""
+
+
+class Table(ReadView, WriteView):
+    """An ordered table of a database. Each call is a transaction, and so is each page of a scan. Thread-safe."""
+
+    def __init__(self, transport: CommandTransport, prefix: bytes = b"") -> None:
+        super().__init__(prefix)
+        self._transport = transport
+
+    @property
+    def name(self) -> str:
+        """Empty for the default table."""
+        return self._prefix[len(TABLES) : -1].decode()
+
+    def insert(self, key: Data, value: Data) -> bool:
+        """Sets a key's value unless the key exists. Returns whether it did."""
+        return bool(self._transport.call("SETNX", self._stored(key), as_bytes(value, "value"), is_write=True))
+
+    def transaction(self) -> Transaction:
+        """Begins a transaction. Its `table` method leads to other tables."""
+        self._transport.check_open()
+        return Transaction(self._transport, self._prefix)
+
+    def run(self, function: Callable[[Transaction], T], *, attempts: int | None = None) -> T:
+        """Calls a function with a transaction and commits it, until there is no conflict. Returns the last result.
+
+        If the function raises after reading something that has changed since, it is retried too: it may have seen a
+        state that never existed.
+
+        Args:
+            attempts: after so many, `Conflict` is raised; None: no limit.
+        """
+        if attempts is not None and attempts < 1:
+            raise ValueError("attempts must be at least 1")
+        pause_max = BACKOFF_SECONDS_FIRST
+        for attempt in count(1):
+            try:
+                with self.transaction() as txn:
+                    return _attempt(function, txn)
+            except Conflict:
+                if attempt == attempts:
+                    raise
+            time.sleep(_JITTER.uniform(0, pause_max))
+            pause_max = min(2 * pause_max, BACKOFF_SECONDS_MAX)
+        raise AssertionError("count() has no end")
+
+    def write_batch(self) -> WriteBatch:
+        """An empty batch of writes."""
+        self._transport.check_open()
+        return WriteBatch(self._transport, self._prefix)
+
+    def snapshot(self, start: Data | None = None, end: Data | None = None) -> Snapshot:
+        """Copies a range into this process's memory, as of one moment. Without bounds a database copies all tables."""
+        return Snapshot(self._transport, self._prefix, self._hull(start, end))
+
+    def _read(self, key: bytes) -> Stored:
+        return self._transport.get(key)
+
+    def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]:
+        return self._transport.scan(span, reverse=reverse)
+
+    def _write(self, key: bytes, value: bytes | None) -> None:
+        self._transport.call(*(("DEL", key) if value is None else ("SET", key, value)), is_write=True)
+
+    def _clear(self, spans: list[Span]) -> None:
+        changes = Changes(self._transport)
+        changes.clear(spans)
+        changes.commit()
+
+
+def _attempt(function: Callable[[Transaction], T], txn: Transaction) -> T:
+    try:
+        return function(txn)
+    except Exception as error:
+        if txn.is_open and not isinstance(error, Conflict | Unavailable | UnknownOutcome) and txn.has_conflict():
+            raise Conflict("something that the transaction read has changed") from error
+        raise
+
+
+class Database(Table):
+    """A database, in this process or on a server. It is also its own default table. Thread-safe."""
+
+    @property
+    def url(self) -> str | None:
+        """Where other processes can `connect` to a database of this process; None if it has no port or is remote."""
+        return self._transport.url
+
+    def table(self, name: str) -> Table:
+        """A named table. It needs no creation, and exists for as long as it has keys."""
+        return Table(self._transport, table_prefix(name))
+
+    def tables(self) -> list[str]:
+        """The names of the tables that have keys."""
+        names, start = [], TABLES
+        while rows := self._transport.range(Span(start, TABLES_END), "LIMIT", 1):
+            name, colon, _ = rows[0][0][len(TABLES) :].partition(b":")
+            start = TABLES + name + (b";" if colon else b"\0")
+            if name and colon:
+                names.append(name.decode(errors="replace"))
+        return sorted(names)
+
+    def redis(self, **options: Any) -> Redis:
+        """A redis-py client for the same data, with options for its connections, such as `decode_responses`."""
+        return self._transport.client(options)
+
+    def close(self) -> None:
+        """Closes the connections. A database of this process writes what is left and releases its directory."""
+        self._transport.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+
+def connect(*urls: str, timeout: float | None = 60.0, **options: Any) -> Database:
+    """Connects to a server, or to any node of a cluster.
+
+    Args:
+        urls: `redis://`, `rediss://` or `unix://`, as in redis-py. The others are used when the first node fails.
+        timeout: seconds to wait for a reply.
+        options: for redis-py's connections, such as `password` or `ssl_ca_certs`.
+
+    Raises: Unavailable, DatabaseError (a wrong password, for example), ValueError for a bad URL.
+    """
+    nodes = []
+    for url in urls or ("redis://127.0.0.1",):
+        node = {"socket_timeout": timeout, "socket_connect_timeout": CONNECT_SECONDS, **options}
+        node |= parse_url(url)  # type: ignore[no-untyped-call]
+        nodes.append(node if "path" in node else {"port": DEFAULT_PORT, **node})
+    transport = CommandTransport(nodes)
+    try:
+        transport.call("HELLO", 2, is_write=False)  # unlike PING, every user may send it
+    except DatabaseError:
+        transport.close()
+        raise
+    return Database(transport)
+
+
+def open(
+    path: str | os.PathLike[str] | None = None,
+    *,
+    config: str | os.PathLike[str] | None = None,
+    node: str | None = None,
+    port: int | None = None,
+    durability: Literal["sync", "interval", "memory"] | None = None,
+    parameters: Mapping[str, str | int] | None = None,
+) -> Database:
+    """Runs a node in a thread of this process, and returns when it has loaded its data.
+
+    Args:
+        path: the data directory, created if necessary. Default: the one that `config` names.
+        config: a YAML configuration file of the server. A node that it lists listens on its ports.
+        node: which node of the file to run, if it has several.
+        port: also serve Redis clients there; 0: on any free port (`Database.url`).
+        durability: in place of the file's; `sync` by default.
+        parameters: Redis parameters, as for CONFIG SET.
+
+    Raises: DatabaseError if the directory is in use or damaged, or the configuration is invalid.
+    """
+    from makoredis.library.engine import Engine, configured  # `connect` need not load the server
+
+    return Database(Engine(*configured(path, config, node, port, durability, parameters or {})))

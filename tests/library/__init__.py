@@ -1,0 +1,1 @@
+"""The Python library, in this process and over the network."""
