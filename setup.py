@@ -37,9 +37,10 @@ HOT = {
     "makoredis/storage": "layout log disk engine synced store",
     "makoredis/cluster": "host log_size node inbox outbox transport callers gathering replica shards announcer "
     "joint_disk slots moving leaders",
-    "makoredis/server": "server timer reactor session dispatch routes scripting latencies oversize",
+    "makoredis/server": "server timer reactor session dispatch routes scripting latencies oversize clock clients "
+    "conditions handlers stats",
     "makoredis/server/batching": "request batcher leader execute waiters multi_shard",
-    "makoredis/server/shards": "router requests scratch parts waiting accounts keys performing job combining "
+    "makoredis/server/shards": "router jobs requests scratch parts waiting accounts keys performing job combining "
     "borrowing bundles solo exec pipelines scripts snapshot_reads",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""

@@ -53,6 +53,7 @@ IMPURE_MODULES = {
 }
 """What a pure package does not import: clocks, disks, sockets, threads, chance."""
 
+CYCLE_FILES_MAX = 5
 FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LONG_FUNCTIONS = {
@@ -114,6 +115,39 @@ def test_imports_point_down() -> None:
             if own != "__init__" and other is not None and other != own and LAYERS[other] >= LAYERS[own]:
                 wrong.append(f"{_name(path)}:{line}: {own} imports {other}")
     assert not wrong, "\n".join(wrong)
+
+
+def _import_graph(package: str) -> dict[str, set[str]]:
+    """By module of a package, the modules of the same package that it imports."""
+    paths = {_name(path)[:-3].replace("/", ".").removesuffix(".__init__"): path for path in _files(package)}
+    return {
+        own: {f"{module}.{name}" if f"{module}.{name}" in paths else module for _, module, name in _imports(path)}
+        & paths.keys()
+        for own, path in paths.items()
+    }
+
+
+def _cycles(graph: dict[str, set[str]]) -> set[frozenset[str]]:
+    """The strongly connected components that have a cycle."""
+    reached: dict[str, set[str]] = {}
+    for start in graph:
+        reached[start], frontier = set(), graph[start]
+        while frontier:
+            reached[start] |= frontier
+            frontier = {other for module in frontier for other in graph[module]} - reached[start]
+    return {frozenset(other for other in reached[start] if start in reached[other]) for start in graph} - {frozenset()}
+
+
+def test_cycles_are_found() -> None:
+    graph = {"a": {"b"}, "b": {"c"}, "c": {"a", "d"}, "d": {"e"}, "e": {"d"}, "f": {"a"}}
+    assert _cycles(graph) == {frozenset("abc"), frozenset("de")}
+
+
+@pytest.mark.parametrize("package", ["server", "cluster", "txn"])
+def test_import_cycles_stay_small(package: str) -> None:
+    """Imports for the type checker count too."""
+    large = [sorted(each) for each in _cycles(_import_graph(f"makoredis/{package}")) if len(each) > CYCLE_FILES_MAX]
+    assert not large
 
 
 @pytest.mark.parametrize("package", ["resp", "makobench"])

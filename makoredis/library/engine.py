@@ -258,7 +258,7 @@ def _read_in_place(server: Server, key: bytes) -> object:
     """
     node, names = server.node, ((0, key),)
     shards = node.shards
-    if server.is_special or node.now() >= shards.tick_due:
+    if server.conditions.is_special or node.now() >= shards.tick_due:
         return _NOT_NOW
     replica = shards.replicas.get(ShardId(shards.slots.shard_of(key)))
     leader = None if replica is None else replica.serving

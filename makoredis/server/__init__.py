@@ -19,5 +19,8 @@ about:
 * what is measured: `info`, `info_cluster`, `info_shards`, `client_info`, `stats`, `rates`, `latencies`, `latency`,
   `slowlog`, `redaction`
 
+* what the stages share: `clock`, `clients`, `conditions`, `handlers`, `reach`, `caching`, `topology`, `config_hooks`,
+  `announcement`
+
 `server` ties them together.
 """

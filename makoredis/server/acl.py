@@ -6,26 +6,23 @@ whose user is gone, or that listen to channels which their user has lost, are cl
 has lost is refused.
 """
 
+from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, Fatal, printable
 from makoredis.base.files import replace_file
 from makoredis.base.yaml_text import as_utf8
+from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.server import acl_unnamed
 from makoredis.server.acl_log import AclLog
 from makoredis.server.acl_selector import BadRule, has_spaces
 from makoredis.server.acl_user import Denied, User, join_selectors
+from makoredis.server.clients import ClientTable
+from makoredis.server.config import Config
 from makoredis.server.session import Session
-from makoredis.server.unblocking import refuse_waiting
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 DEFAULT = b"default"
-USERS_ELSEWHERE_MAX = 1024
-"""Users of other nodes that are remembered in parsed form."""
 
 REFUSALS = {
     Denied.COMMAND: "User {user} has no permissions to run the '{command}' command",
@@ -42,21 +39,29 @@ EXEC_REASONS = {
 class AccessControl:
     """All users of this node."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(
+        self, node: Node, config: Config, clients: ClientTable, log: AclLog, on_change: Callable[[User], None]
+    ) -> None:
+        """
+        Args:
+            on_change: is called when a user's permissions have changed.
+        """
+        self.node = node
+        self.config = config
+        self.clients = clients
+        self.log = log
+        self.on_change = on_change
         self.default = _default_user()
         self.users: dict[bytes, User] = {DEFAULT: self.default}
-        self.log = AclLog(server)
-        self._elsewhere: dict[bytes, User] = {}
 
     def allows_all_channels(self) -> bool:
         """What users begin with."""
-        return self.server.config.table["acl-pubsub-default"] == "allchannels"
+        return self.config.table["acl-pubsub-default"] == "allchannels"
 
     def file(self) -> Path | None:
         """The file of users, relative to the configuration file. None without one."""
-        name = self.server.config.table["aclfile"]
-        return Path(self.server.config.file or "").parent / name if name else None
+        name = self.config.table["aclfile"]
+        return Path(self.config.file or "").parent / name if name else None
 
     def is_open(self) -> bool:
         """Whether a new connection needs no password."""
@@ -67,13 +72,13 @@ class AccessControl:
 
         Raises: Fatal.
         """
-        password = self.server.config.requirepass
+        password = self.config.requirepass
         if password:
             self.set_default_password(password)
         try:
             if self.file() is not None:
                 self.load(None)
-            for name, *rules in self.server.config.users:
+            for name, *rules in self.config.users:
                 self.set_user(name, rules)
         except ClientError as error:
             raise Fatal(error.text.removeprefix("ERR ")) from None
@@ -121,15 +126,15 @@ class AccessControl:
         return True
 
     def _refresh_sessions(self, user: User) -> None:
-        for session in self.server.by_id.values():
+        for session in self.clients.by_id.values():
             if session.user is user:
                 if user is self.default and self.is_open():
                     session.authenticated = session.parser.authenticated = True
                 session.refresh_special()
-        refuse_waiting(self.server, user)
+        self.on_change(user)
 
     def _close_connections(self, present: Session | None, user: User) -> None:
-        for session in list(self.server.by_id.values()):
+        for session in list(self.clients.by_id.values()):
             if session.user is user:
                 session.user = self.default
                 session.authenticated = session.parser.authenticated = False
@@ -137,36 +142,15 @@ class AccessControl:
                     session.close_after_reply = True
                     session.refresh_special()
                 else:
-                    self.server.reactor.close(session, "its user was deleted")
+                    self.clients.close(session, "its user was deleted")
 
     def _close_listeners(self, user: User, changed: User) -> None:
         """Closes connections that listen to what their user may not hear any more."""
         if any(selector.allows_all_channels for selector in changed.selectors):
             return
-        for session in list(self.server.by_id.values()):
+        for session in list(self.clients.by_id.values()):
             if session.user is user and not _may_listen(changed, session):
-                self.server.reactor.close(session, "its user lost a channel")
-
-    # -- users of other nodes
-
-    def user_elsewhere(self, permissions: bytes) -> User:
-        """A user as another node has it (`User.permissions`). Whoever has it is logged in there, not here.
-
-        Raises: ClientError for rules that this node does not know, because it is of an older version.
-        """
-        user = self._elsewhere.get(permissions)
-        if user is None:
-            name, *rules = permissions.split(b" ")
-            user = User(name)
-            try:
-                for word in join_selectors(rules):
-                    user.apply(word, allows_all_channels=False)
-            except BadRule as error:
-                raise ClientError(f"NOPERM the leader does not know a rule of this user: {error}") from None
-            if len(self._elsewhere) >= USERS_ELSEWHERE_MAX:
-                self._elsewhere.clear()
-            self._elsewhere[permissions] = user
-        return user
+                self.clients.close(session, "its user lost a channel")
 
     # -- files
 
@@ -174,7 +158,7 @@ class AccessControl:
         """ACL LOAD: replaces all users by those of the file, or none. Raises: ClientError with all that is wrong."""
         path = self.file()
         assert path is not None
-        name = self.server.config.table["aclfile"]
+        name = self.config.table["aclfile"]
         try:
             text = as_utf8(path.read_bytes())
         except OSError as error:
@@ -244,10 +228,24 @@ class AccessControl:
 
     def refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
         """Why a client may not run this request; it is noted in the log."""
+        if not session.is_restricted():
+            return None
         denied = self.check(session, row, argv, "toplevel" if session.multi is None else "multi")
         if denied is not None:
             return ClientError("NOPERM " + self.text_of(session, row, denied))
         return self.unnamed_refusal(session, row, argv) if session.multi is None else None
+
+    def queued_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+        """The same at EXEC for a queued command: permissions may have changed since."""
+        if not session.is_restricted():
+            return None
+        denied = self.check(session, row, argv, "multi")
+        if denied is None:
+            return self.unnamed_refusal(session, row, argv)
+        return ClientError(
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This "
+            f"command is no longer allowed for the following reason: {EXEC_REASONS[denied]}"
+        )
 
     def permits(self, session: Session, row: CommandRow, argv: list[bytes]) -> bool:
         """Whether a client may run this request; nothing is noted."""
@@ -256,11 +254,11 @@ class AccessControl:
 
     def unnamed_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
         """Why a client may not run a request that names no forbidden key. It is looked at when the command runs."""
-        return acl_unnamed.refusal(session.user, row, argv, self.server.node.definitions().catalog)
+        return acl_unnamed.refusal(session.user, row, argv, self.node.definitions().catalog)
 
     def text_of(self, session: Session, row: CommandRow, denied: Denied) -> str:
         """What a client is told of why it may not."""
-        return REFUSALS[denied].format(user=printable(self.server.user_name(session)), command=row.name.lower())
+        return REFUSALS[denied].format(user=printable(user_name(session)), command=row.name.lower())
 
     def check(self, session: Session, row: CommandRow, argv: list[bytes], context: str) -> Denied | None:
         """The same as a reason. `context`: toplevel, multi or lua."""
@@ -272,17 +270,33 @@ class AccessControl:
         self.log.add(session, reason.name.lower(), context, shown, user.name)
         return reason
 
-    def log_in(self, session: Session, name: bytes, password: bytes) -> bool:
-        """Makes a session that user's. False, and noted in the log, if name or password are wrong."""
+    def log_in(self, session: Session, name: bytes, password: bytes) -> None:
+        """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
         user = self.users.get(name)
         if user is None or not user.accepts(password):
             if session.sock is not None:  # else it is foreseen, not tried
                 context = "toplevel" if session.multi is None else "multi"
                 word = session.last_command[0] if session.last_command else b"AUTH"
                 self.log.add(session, "auth", context, word, name)
-            return False
+            raise ClientError("WRONGPASS invalid username-password pair or user is disabled.")
         session.user = user
-        return True
+        session.authenticated = session.parser.authenticated = True
+        session.refresh_special()
+
+    def log_out(self, session: Session) -> None:
+        """Back to the state of a new connection."""
+        session.user = self.default
+        session.authenticated = session.parser.authenticated = self.is_open()
+        session.refresh_special()
+
+    def has_passwords(self) -> bool:
+        """Whether the default user needs one."""
+        return not self.default.needs_no_password
+
+
+def user_name(session: Session) -> bytes:
+    """The user that a session is logged in as."""
+    return DEFAULT if session.user is None else session.user.name
 
 
 def _default_user() -> User:

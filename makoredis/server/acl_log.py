@@ -1,14 +1,13 @@
 """ACL LOG: who was refused what. Repetitions within a minute are counted in one entry."""
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-from makoredis.server.client_info import client_line
+from makoredis.server.clock import TurnClock
+from makoredis.server.config import Config
 from makoredis.server.session import Session
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
+from makoredis.server.stats import Stats
 
 SAME_SECONDS = 60.0
 COMPARED = 10
@@ -33,29 +32,35 @@ class LogEntry:
 class AclLog:
     """The latest refusals, newest first, up to `acllog-max-len`."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, config: Config, clock: TurnClock, stats: Stats, describe: Callable[[Session], str]) -> None:
+        """
+        Args:
+            describe: gives the line that CLIENT LIST has for a session.
+        """
+        self.config = config
+        self.clock = clock
+        self.stats = stats
+        self.describe = describe
         self.entries: deque[LogEntry] = deque()
         self._next_id = 0
         """Counts entries, also past ACL LOG RESET, so that no two that a client sees have the same id."""
 
     def add(self, session: Session, reason: str, context: str, object: bytes, user: bytes) -> None:
-        server = self.server
-        denied = server.stats.denied
+        denied = self.stats.denied
         denied[reason] = denied.get(reason, 0) + 1
-        client = client_line(server, session).encode("utf-8", "surrogateescape")
-        entry = LogEntry(reason, context, object, user, client, server.now, server.now, self._next_id)
+        client = self.describe(session).encode("utf-8", "surrogateescape")
+        entry = LogEntry(reason, context, object, user, client, self.clock.now, self.clock.now, self._next_id)
         entries = self.entries
         for number in range(min(COMPARED, len(entries))):
             old = entries[number]
             is_same = (old.reason, old.context, old.object, old.user) == (reason, context, object, user)
-            if is_same and server.now - old.at <= SAME_SECONDS:
+            if is_same and self.clock.now - old.at <= SAME_SECONDS:
                 del entries[number]
                 entry.count, entry.created_at, entry.id = old.count + 1, old.created_at, old.id
                 break
         else:
             self._next_id += 1
         entries.appendleft(entry)
-        limit = server.config.table.integer("acllog-max-len")
+        limit = self.config.table.integer("acllog-max-len")
         while len(entries) > limit:
             entries.pop()

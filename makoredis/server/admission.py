@@ -2,10 +2,11 @@
 
 import resource
 import socket
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
+from makoredis.server.acl import AccessControl
+from makoredis.server.config import Config
+from makoredis.server.stats import Stats
 
 OTHER_FILES = 512
 """Open files beside clients' connections: the store's, peers', and some to spare."""
@@ -40,17 +41,19 @@ def room_for_clients(wanted: int, *, may_raise_limit: bool = True) -> int:
     return min(wanted, max(1, allowed - min(OTHER_FILES, allowed // 2)))  # where there are few files, half of them
 
 
-def refuse_connection(server: "Server", sock: socket.socket, connected: int) -> bytes | None:
+def refuse_connection(
+    config: Config, stats: Stats, acl: AccessControl, sock: socket.socket, connected: int
+) -> bytes | None:
     """The error for a connection that is not taken, None if it is.
 
     Args:
         connected: how many clients there are already.
     """
-    if connected >= server.config.maxclients:
-        server.stats.rejected_connections += 1
+    if connected >= config.maxclients:
+        stats.rejected_connections += 1
         return b"-ERR max number of clients reached\r\n"
-    if server.config.is_protected_mode and not server.has_passwords() and not is_local(sock):
-        server.stats.rejected_connections += 1
+    if config.is_protected_mode and not acl.has_passwords() and not is_local(sock):
+        stats.rejected_connections += 1
         return PROTECTED_MODE_TEXT
     return None
 

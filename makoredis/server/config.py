@@ -1,35 +1,22 @@
 """What the parameters with a meaning here do when they are set."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import replace
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from makoredis.base import console
 from makoredis.base.console import Console
-from makoredis.base.tls import BadTls, Tls, TlsSettings
+from makoredis.base.tls import Tls, TlsSettings
 from makoredis.commands.time_series.options import POLICIES, parse_compactions
 from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
-from makoredis.server.admission import room_for_clients
 from makoredis.server.listeners import Places
 from makoredis.server.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
-from makoredis.server.persistence import Persistence
 from resp.parser import RequestLimits
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 OutputLimits = dict[str, tuple[int, int, int]]
 """Per class of client: hard limit and soft limit in bytes, seconds that the soft one may be exceeded; 0 = none."""
 
 _CLIENT_CLASSES = {"normal": "normal", "slave": "replica", "replica": "replica", "pubsub": "pubsub"}
-
-HZ_MAX = 500
-"""As Redis has it, whatever is asked for."""
-_BIND_REFUSED = "Failed to bind to specified addresses."
-_PORT_REFUSED = "Unable to listen on this port. Check server logs."
 
 
 class Config:
@@ -80,11 +67,12 @@ class Config:
         self.request_timeout_seconds = table.integer("request-timeout-ms") / 1000
         self.keepalive_seconds = table.integer("tcp-keepalive")
         self.maxmemory_bytes = table.integer("maxmemory")
+        self.replicas_min = table.integer("min-replicas-to-write")
         self.redis_version = table["redis-version"]
         self.request_limits.query_buffer_bytes_max = table.integer("client-query-buffer-limit")
         self.request_limits.bulk_bytes_max = table.integer("proto-max-bulk-len")
         self._refresh_data()
-        table.values["client-output-buffer-limit"] = self._output_limits(table["client-output-buffer-limit"])
+        table.values["client-output-buffer-limit"] = self.set_output_limits(table["client-output-buffer-limit"])
 
     def _refresh_data(self) -> None:
         table, data = self.table, self.data
@@ -131,29 +119,7 @@ class Config:
         self._notify_elsewhere = wanted
         self.data.notify_events = self.notify_events | wanted
 
-    def attach(self, server: "Server") -> None:
-        """Installs the hooks that need the server."""
-        table = self.table
-        self.on_change = server.config_changed
-        table.hooks["client-output-buffer-limit"] = self._output_limits
-        table.hooks["notify-keyspace-events"] = self._notify
-        table.hooks["requirepass"] = lambda value: server.acl.set_default_password(
-            value.encode("utf-8", "surrogateescape")
-        )
-        table.hooks["bind"] = lambda value: _listen(server, replace(server.listeners.places, hosts=value.split()))
-        table.hooks["port"] = lambda value: _listen(server, replace(server.listeners.places, port=int(value)))
-        refresh_tls = partial(self._refresh_tls, server)
-        table.joint_hooks.update((name, refresh_tls) for name in table.values if name.startswith("tls-"))
-        table.hooks["maxclients"] = _make_room
-        table.hooks["loglevel"] = set_log_level
-        table.hooks["masterauth"] = lambda value: server.node.set_secret(value.encode("utf-8", "surrogateescape"))
-        table.hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
-        table.hooks["latency-tracking-info-percentiles"] = _percentiles
-        table.hooks["slowlog-max-len"] = lambda value: server.slowlog_resize(int(value))
-        Persistence(server).attach()
-        self._name_unused(self.stated)
-
-    def _name_unused(self, names: Iterable[str]) -> None:
+    def name_unused(self, names: Iterable[str]) -> None:
         """Logs which of them have no effect, each once in the life of the process."""
         canonical = {ALIASES.get(name.lower(), name.lower()) for name in names} - self._named_unused
         unused = sorted(name for name in canonical if name not in PARAMETERS or PARAMETERS[name].is_unused)
@@ -164,7 +130,7 @@ class Config:
     def set_many(self, pairs: list[tuple[str, str]]) -> None:
         """CONFIG SET. Raises: ClientError."""
         self.table.set_many(pairs)
-        self._name_unused(name for name, _ in pairs)
+        self.name_unused(name for name, _ in pairs)
         self._refresh()
         self.on_change()
 
@@ -195,55 +161,19 @@ class Config:
         )
         self.tls.load(settings, has_peers=self.has_tls_peers)
 
-    def _refresh_tls(self, server: "Server") -> None:
-        """Raises: BadValue, and everything is as before."""
-        before = self.tls.contexts
-        try:
-            self.load_tls()
-        except BadTls as error:
-            server.log("warning", f"the TLS configuration is unchanged: {error}")
-            raise BadValue("Unable to update TLS configuration. Check server logs.") from None
-        port = self.table.integer("tls-port")
-        if port != server.listeners.places.tls_port:
-            try:
-                _listen(server, replace(server.listeners.places, tls_port=port))
-            except BadValue:
-                self.tls.contexts = before
-                raise
-
-    def _output_limits(self, value: str) -> str:
+    def set_output_limits(self, value: str) -> str:
+        """Returns the value as CONFIG GET shows it. Raises: BadValue."""
         self.output_limits = parse_output_limits(value, self.output_limits)
         hard_limits = [hard for kind, (hard, _, _) in self.output_limits.items() if hard and kind != "replica"]
         self.output_bytes_free = min(hard_limits, default=1 << 62)
         names = {"normal": "normal", "replica": "slave", "pubsub": "pubsub"}
         return " ".join(f"{names[kind]} {a} {b} {c}" for kind, (a, b, c) in self.output_limits.items())
 
-    def _notify(self, value: str) -> str:
-        return format_notify(parse_notify(value))
-
 
 def set_log_level(level: str) -> None:
     """What Redis calls a notice is for information here, and there is nothing below it."""
     Console.is_quiet = level in ("warning", "nothing")
     Console.is_silent = level == "nothing"
-
-
-def _make_room(maxclients: str) -> None:
-    """Raises: BadValue."""
-    possible = room_for_clients(int(maxclients))
-    if possible < int(maxclients):
-        raise BadValue(
-            f"The operating system is not able to handle the specified number of clients, try with {possible}"
-        )
-
-
-def _listen(server: "Server", places: Places) -> None:
-    """Raises: BadValue, and listens where it did before."""
-    has_new_hosts = places.hosts != server.listeners.places.hosts
-    try:
-        server.listeners.move(places)
-    except OSError:
-        raise BadValue(_BIND_REFUSED if has_new_hosts else _PORT_REFUSED) from None
 
 
 def parse_output_limits(value: str, present: OutputLimits) -> OutputLimits:
@@ -280,16 +210,3 @@ def format_notify(mask: int) -> str:
     else:
         text = "".join(letter for letter in "g$lshzxetd" if mask & events.LETTERS[letter])
     return text + "".join(letter for letter in "KEmn" if mask & events.LETTERS[letter])
-
-
-def _percentiles(value: str) -> str:
-    words = []
-    for word in value.split():
-        try:
-            percent = float(word)
-        except ValueError:
-            raise BadValue("Invalid latency-tracking-info-percentiles parameters") from None
-        if not 0 <= percent <= 100:
-            raise BadValue("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]")
-        words.append(f"{percent:.15g}")
-    return " ".join(words)

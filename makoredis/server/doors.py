@@ -7,9 +7,13 @@ import socket
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from makoredis.base import console
 from makoredis.base.addresses import address_text
 from makoredis.base.tls import Greetings
+from makoredis.server.acl import AccessControl
 from makoredis.server.admission import refuse_connection
+from makoredis.server.config import Config
+from makoredis.server.stats import Stats
 
 if TYPE_CHECKING:
     from makoredis.server.reactor import Reactor
@@ -24,13 +28,15 @@ LINE_SECONDS = 1.0
 class Doors:
     """The listeners of a reactor."""
 
-    def __init__(self, reactor: "Reactor") -> None:
+    def __init__(self, reactor: "Reactor", config: Config, stats: Stats, acl: AccessControl) -> None:
         self._reactor = reactor
-        self._server = reactor.server
+        self.config = config
+        self.stats = stats
+        self.acl = acl
         self._listeners: dict[int, socket.socket] = {}
         """By file descriptor."""
         self._with_tls: set[int] = set()
-        self.greetings = Greetings(reactor, self._server.node.now)
+        self.greetings = Greetings(reactor, self._reactor.node.now)
         self._said_at = 0.0
 
     def add(self, listener: socket.socket, *, has_tls: bool) -> None:
@@ -71,7 +77,7 @@ class Doors:
                     self._say("warning", "cannot accept a connection: too many open files")
                 return
             sock.setblocking(False)
-            tune(sock, self._server.config.keepalive_seconds)
+            tune(sock, self.config.keepalive_seconds)
             if listener.fileno() in self._with_tls:
                 self._greet(sock, address)
             else:
@@ -79,12 +85,12 @@ class Doors:
 
     def _greet(self, sock: socket.socket, address: object) -> None:
         """A client begins to speak TLS. Until it has done so it can't be told why it is refused."""
-        if len(self._reactor.sessions) + len(self.greetings) >= self._server.config.maxclients:
-            self._server.stats.rejected_connections += 1
+        if len(self._reactor.sessions) + len(self.greetings) >= self.config.maxclients:
+            self.stats.rejected_connections += 1
             sock.close()
             return
         try:
-            client = self._server.config.tls.of_client(sock)
+            client = self.config.tls.of_client(sock)
         except OSError:
             sock.close()  # it has gone
             return
@@ -97,17 +103,16 @@ class Doors:
         self.greetings.begin(client, lambda: self.admit(client, address), failed)
 
     def _say(self, level: str, text: str) -> None:
-        now = self._server.node.now()
+        now = self._reactor.node.now()
         if now - self._said_at >= LINE_SECONDS:
             self._said_at = now
-            self._server.log(level, text)
+            console.log(level, text)
 
     def admit(self, sock: socket.socket, address: object) -> None:
         """Makes a client of whoever has got so far, or says why not."""
-        server = self._server
         try:
             own = _address_text(sock.family, sock.getsockname())
-            refusal = refuse_connection(server, sock, len(self._reactor.sessions))
+            refusal = refuse_connection(self.config, self.stats, self.acl, sock, len(self._reactor.sessions))
         except OSError:
             sock.close()  # it has gone
             return
@@ -116,7 +121,9 @@ class Doors:
                 sock.send(refusal)
             sock.close()
             return
-        self._reactor.begin(server.new_session(sock, _address_text(sock.family, address) if address else own, own))
+        self._reactor.begin(
+            self._reactor.stages.new_session(sock, _address_text(sock.family, address) if address else own, own)
+        )
 
 
 def tune(sock: socket.socket, keepalive_seconds: int) -> None:

@@ -13,19 +13,20 @@ The events of a Sentinel (`+switch-master`) come from this node itself, so they 
 
 import re
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import chain, takewhile
-from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.barrier import Barrier
+from makoredis.cluster.node import Node
 from makoredis.server.announcement import Announcement
-from makoredis.server.routes import Route
-from makoredis.server.session import Session
+from makoredis.server.clients import ClientTable
+from makoredis.server.config import Config
+from makoredis.server.pubsub import PubSub
+from makoredis.server.routes import Route, Routes
+from makoredis.server.session import Session, Wait
+from makoredis.server.tracking import TrackingTable
 from resp.replies import Error
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 LOOK_SECONDS = 0.1
 """How often membership and staleness are checked while anybody listens."""
@@ -33,15 +34,20 @@ NO_FEED = Error(b"CLUSTERDOWN this node does not receive the cluster's messages;
 
 _SUBSCRIBES = frozenset(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))
 _SENTINEL_EVENT = re.compile(rb"[+-][a-z][a-z-]*")
-_LITERAL_START = re.compile(rb"[^*?[\\]*")
-_KEYSPACE_PREFIX = b"__key"
 
 
 class Feed:
     """Delivers final transactions, and decides who may begin to listen and who has to stop."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(
+        self, node: Node, config: Config, routes: Routes, clients: ClientTable, pubsub: PubSub, tracking: TrackingTable
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.routes = routes
+        self.clients = clients
+        self.pubsub = pubsub
+        self.tracking = tracking
         self._waiting: dict[Session, float] = {}
         """Sessions that wait to subscribe, and since when."""
         self._barrier: Barrier | None = None
@@ -59,22 +65,21 @@ class Feed:
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a request subscribes and has to wait for a barrier. If so, it is kept in the session's backlog."""
-        if not (route.name in _SUBSCRIBES or route.name == "EXEC") or not self.server.node.is_replicated:
+        if not (route.name in _SUBSCRIBES or route.name == "EXEC") or not self.node.is_replicated:
             return False
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
         if all(_SENTINEL_EVENT.fullmatch(name) for name in self._names(session, argv)):
             return False
-        session.blocked = self
+        session.block(Wait.BARRIER)
         session.backlog.appendleft(argv)
-        session.refresh_special()
-        self._waiting[session] = self.server.node.now()
+        self._waiting[session] = self.node.now()
         return True
 
     def _command(self, argv: list[bytes]) -> str:
         """The name of a request's command, which the configuration may have renamed; empty if it is not valid."""
         try:
-            return self.server.routes.find(argv).name
+            return self.routes.find(argv).name
         except ClientError:
             return ""
 
@@ -104,27 +109,26 @@ class Feed:
         for session in self._waiting:
             first, *rest = session.backlog
             self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SUBSCRIBES, rest)]
-        self.server.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
+        self.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
         self._barrier_count += 1
-        self._barrier = Barrier(self.server.node, self._barrier_count)
+        self._barrier = Barrier(self.node, self._barrier_count)
 
     def _admit(self) -> None:
         covered, self._covered, self._barrier = self._covered, {}, None
         for session, requests in covered.items():
             self._admitted[session] = {id(argv): argv for argv in requests}
             self._release(session)
-            self.server.reactor.resume(session)
+            self.clients.resume(session)
 
     def _release(self, session: Session) -> None:
         del self._waiting[session]
         self._covered.pop(session, None)
-        session.blocked = None
-        session.refresh_special()
+        session.unblock()
 
     def _give_up(self, now: float, *, is_member: bool) -> None:
         """Closes those that wait in vain. Client libraries subscribe again after a lost connection, not an error."""
         for session, since in list(self._waiting.items()):
-            if not is_member or now - since > self.server.config.request_timeout_seconds:
+            if not is_member or now - since > self.config.request_timeout_seconds:
                 session.close_after_reply = True
                 self._release(session)
                 session.send_reply(NO_FEED)
@@ -138,7 +142,7 @@ class Feed:
 
     def _deliver(self, announcements: Iterable[Announcement]) -> None:
         self._check_gaps()
-        pubsub, tracking = self.server.pubsub, self.server.tracking
+        pubsub, tracking = self.pubsub, self.tracking
         for announcement in announcements:
             pubsub.announce(announcement)
             if tracking.sessions:
@@ -153,7 +157,7 @@ class Feed:
         """
         if not announcements and not self._unordered:
             return
-        unordered, has_caches = self._unordered, bool(self.server.tracking.sessions)
+        unordered, has_caches = self._unordered, bool(self.tracking.sessions)
         unordered += [each for each in announcements if has_caches or each.notices]
         unordered.sort(key=_version)
         count = bisect_right(unordered, complete_ts, key=_version)
@@ -164,7 +168,7 @@ class Feed:
 
     def end_turn(self) -> None:
         """After a turn's deliveries."""
-        node = self.server.node
+        node = self.node
         self._check_gaps()
         if self._barrier is not None and self._barrier.is_reached() and node.has_replica():
             self._admit()
@@ -174,10 +178,10 @@ class Feed:
             self._look(now)
 
     def _look(self, now: float) -> None:
-        node, pubsub = self.server.node, self.server.pubsub
+        node, pubsub = self.node, self.pubsub
         if self._waiting:
             self._give_up(now, is_member=node.has_replica())
-        if not (pubsub.channels or pubsub.patterns or pubsub.shard_channels or self.server.tracking.sessions):
+        if not (pubsub.channels or pubsub.patterns or pubsub.shard_channels or self.tracking.sessions):
             self._listening_since = now
         elif not node.has_replica():
             self.close_all("this node has no replica")
@@ -188,43 +192,26 @@ class Feed:
 
     def _complete_at(self, now: float) -> float:
         """Everything that was final at this time has been delivered; monotonic seconds."""
-        shards = self.server.node.shards
+        shards = self.node.shards
         return now if all(each.is_leader for each in shards.replicas.values()) else shards.freshness.at()
 
     def _check_gaps(self) -> None:
         """Before anything is delivered, so that nobody gets what follows a gap."""
-        for log in self.server.node.shards.replicas.values():
+        for log in self.node.shards.replicas.values():
             if log.has_skipped:
                 log.has_skipped = False
                 self.close_all("a snapshot has replaced part of the log")
-        self.server.pubsub.interests.check_leaders()
+        self.pubsub.interests.check_leaders()
 
     def close_all(self, reason: str) -> None:
         """The feed has a gap: closes subscribers and caching clients."""
-        self._close(reason, lambda session: session.tracking is not None or _subscribes(session))
-
-    def close_notified(self, reason: str) -> None:
-        """Keyspace notifications may be missing."""
-        self._close(reason, lambda session: any(map(_may_be_of_keys, chain(session.channels, session.patterns))))
-
-    def _close(self, reason: str, is_concerned: Callable[[Session], bool]) -> None:
-        sessions = list(filter(is_concerned, self.server.by_id.values()))
-        for session in sessions:
-            self.server.reactor.close(session, reason)
-        if sessions:
-            self.server.log("warning", f"closed {len(sessions)} subscribed or caching connections: {reason}")
+        self.clients.close_listeners(reason, lambda session: session.tracking is not None or _subscribes(session))
 
 
 def _subscribes(session: Session) -> bool:
     """Whether a session listens to anything that comes from a log."""
     names = chain(session.channels, session.patterns, session.shard_channels)
     return not all(map(_SENTINEL_EVENT.fullmatch, names))
-
-
-def _may_be_of_keys(name: bytes) -> bool:
-    """Whether a channel or a pattern may get keyspace notifications."""
-    literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIX)])[0]
-    return literal == _KEYSPACE_PREFIX or (literal != name and _KEYSPACE_PREFIX.startswith(literal))
 
 
 def _version(announcement: Announcement) -> int:

@@ -63,7 +63,7 @@ class FullCopies:
 
 @dataclass(slots=True, eq=False)
 class FullCopy:
-    """One copy being made. `Session.blocked` of its client meanwhile."""
+    """One copy being made."""
 
     session: Session
     local: socket.socket

@@ -6,15 +6,14 @@ would begin with none.
 """
 
 from time import perf_counter
-from typing import TYPE_CHECKING
 
+from makoredis.cluster.node import Node
 from makoredis.commands.search.engine import engine_of
 from makoredis.data.access import Access
 from makoredis.search.catalog import definitions
 from makoredis.search.definition import Definition
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
+from makoredis.server.clock import TurnClock
+from makoredis.server.stats import Stats
 
 SECONDS_AT_ONCE = 0.003
 PAUSE_MS = 6
@@ -25,8 +24,10 @@ _DOCUMENTS_BETWEEN_LOOKS = 16
 class Indexing:
     """What one node does for the indexes of all its keyspaces."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, node: Node, clock: TurnClock, stats: Stats) -> None:
+        self.node = node
+        self.clock = clock
+        self.stats = stats
         self._catalog: dict[bytes, bytes] = {}
         """As it was when `_definitions` were read from it."""
         self._definitions: list[Definition] = []
@@ -37,13 +38,13 @@ class Indexing:
 
     def next_deadline_ms(self) -> int | None:
         """When to go on, Unix milliseconds; None: with the next tick, if there is anything."""
-        return self.server.now_ms + PAUSE_MS * (not self._is_alone) if self.has_more else None
+        return self.clock.now_ms + PAUSE_MS * (not self._is_alone) if self.has_more else None
 
     def run(self) -> None:
         """Goes on for some milliseconds, if there is an index."""
-        turn = self.server.stats.turns
+        turn = self.stats.turns
         self._last_turn, self._is_alone = turn, turn == self._last_turn + 1
-        catalog, spaces = self.server.node.definitions().catalog, self.server.node.spaces()
+        catalog, spaces = self.node.definitions().catalog, self.node.spaces()
         if not catalog and all(space.changes is None for space in spaces):
             return
         if catalog != self._catalog:
@@ -55,7 +56,7 @@ class Indexing:
             engine.retain(self._definitions)
             if not self._definitions:
                 continue  # to work would be to have changes noted, which nobody would ever take
-            access = Access(space, self.server.node.rng, now_ms=self.server.now_ms)
+            access = Access(space, self.node.rng, now_ms=self.clock.now_ms)
             access.is_replica = True
             while engine.work(access, self._definitions, _DOCUMENTS_BETWEEN_LOOKS):
                 if perf_counter() > until:

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING
 
 from makoredis.data.keyspace import Database
 from makoredis.search.catalog import definitions
-from makoredis.server.info_cluster import mako, raft, replication, shows_cluster
+from makoredis.server.info_cluster import mako, raft, replication
 from makoredis.server.latencies import percentile
 from makoredis.server.memory import STARTUP_BYTES, resident_bytes
+from makoredis.server.topology import shows_cluster
 from makoredis.version import MODULES, VERSION, build_kind
 
 if TYPE_CHECKING:
@@ -37,13 +38,13 @@ def human_bytes(size: float) -> str:
 
 
 def _server(server: "Server") -> Lines:
-    uptime = int(server.now - server.started)
+    uptime = int(server.clock.now - server.clock.started)
     return {
         "redis_version": server.config.redis_version,
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
         "redis_build_id": "0",
-        "redis_mode": "cluster" if shows_cluster(server) else "standalone",
+        "redis_mode": "cluster" if shows_cluster(server.node) else "standalone",
         "makoredis_version": VERSION,
         "makoredis_build": build_kind(),
         "os": f"{platform.system()} {platform.release()} {platform.machine()}",
@@ -57,12 +58,12 @@ def _server(server: "Server") -> Lines:
         "process_supervised": "systemd" if os.environ.get("NOTIFY_SOCKET") else "no",
         "run_id": server.run_id,
         "tcp_port": server.listeners.bound_port() or server.listeners.bound_port(has_tls=True),
-        "server_time_usec": server.wall_us,
+        "server_time_usec": server.clock.wall_us,
         "uptime_in_seconds": uptime,
         "uptime_in_days": uptime // 86400,
         "hz": server.config.table["hz"],
         "configured_hz": server.config.table["hz"],
-        "lru_clock": int(server.now) & 0xFFFFFF,
+        "lru_clock": int(server.clock.now) & 0xFFFFFF,
         "executable": sys.executable,
         "config_file": os.path.abspath(server.config.file) if server.config.file else "",
         "io_threads_active": 0,
@@ -176,7 +177,7 @@ def _persistence(server: "Server") -> Lines:
         "current_save_keys_total": 0,
         "rdb_changes_since_last_save": node.keepers.changes(),
         "rdb_bgsave_in_progress": is_running,
-        "rdb_last_save_time": int(node.keepers.finished_at() or server.started),
+        "rdb_last_save_time": int(node.keepers.finished_at() or server.clock.started),
         "rdb_last_bgsave_status": "ok",
         "rdb_last_bgsave_time_sec": int(max(last_seconds, default=-1)),
         "rdb_current_bgsave_time_sec": -1,
@@ -219,7 +220,7 @@ def _stats(server: "Server") -> Lines:
     ops, input_kbps, output_kbps = server.rates.per_second()
     return {
         "total_connections_received": stats.connections_received,
-        "total_commands_processed": server.commands_processed(),
+        "total_commands_processed": server.routes.call_count(),
         "instantaneous_ops_per_sec": int(ops),
         "total_net_input_bytes": stats.input_bytes,
         "total_net_output_bytes": stats.output_bytes,
@@ -338,7 +339,7 @@ def _latencystats(server: "Server") -> Lines:
 
 
 def _cluster(server: "Server") -> Lines:
-    return {"cluster_enabled": int(shows_cluster(server))}
+    return {"cluster_enabled": int(shows_cluster(server.node))}
 
 
 def _keyspace(server: "Server") -> Lines:

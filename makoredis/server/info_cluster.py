@@ -12,6 +12,7 @@ from makoredis.cluster.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.server.info_shards import shards
+from makoredis.server.topology import shown_group, shown_leader, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
 
@@ -26,7 +27,7 @@ _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send
 
 def replication(server: "Server", *, has_tls: bool = False) -> Lines:
     """Roles as Redis shows them; offsets are log indexes. `has_tls`: the client is told the ports for TLS."""
-    group, leader = _group(server)
+    group, leader = shown_group(server.node)
     lines = _follower(server, group, leader, has_tls) if is_slave(server) else _leader(server, group, has_tls)
     return {
         **lines,
@@ -42,39 +43,10 @@ def replication(server: "Server", *, has_tls: bool = False) -> Lines:
     }
 
 
-def shows_cluster(server: "Server") -> bool:
-    """Whether clients are told of other nodes."""
-    return server.node.is_replicated and server.node.settings.shows_cluster
-
-
-def _group(server: "Server") -> tuple[ShardReplica, NodeId | None]:
-    """What this node's role is about, and who leads it. Of several shards the first that this node leads, else the
-    first that has a leader: CLUSTER NODES calls the same nodes masters, and some clients compare the two."""
-    node = server.node
-    leaders = {shard: node.shards.leaders.of(shard)[0] for shard in node.shards.replicas}
-    shard = min(leaders, key=lambda shard: (leaders[shard] != node.settings.id, leaders[shard] == 0))
-    return node.shards.replicas[shard], NodeId(leaders[shard]) if leaders[shard] else None
-
-
-def shown_leader(server: "Server") -> NodeId | None:
-    """Whom clients are told to take for the master."""
-    return _group(server)[1]
-
-
 def leads_any(server: "Server", node: NodeId) -> bool:
     """Whether a node calls itself a master."""
     shards = server.node.shards
     return any(shards.leaders.of(shard)[0] == node for shard in shards.replicas)
-
-
-def alive_nodes(server: "Server") -> set[NodeId]:
-    """The nodes that clients may be sent to. A leader misses a hung follower sooner than the transport does."""
-    node, transport = server.node, server.node.transport
-    if transport is None:
-        return {node.settings.id}
-    followers = [each for core in node.cores().values() for each in core.status().peers.items()]
-    missed = {peer for peer, _ in followers} - {peer for peer, status in followers if status.is_live}
-    return {node.settings.id, *(peer for peer in transport.links if transport.is_alive(peer) and peer not in missed)}
 
 
 def warnings(server: "Server") -> list[str]:
@@ -91,7 +63,7 @@ def warnings(server: "Server") -> list[str]:
 
 def is_slave(server: "Server") -> bool:
     """Whether this node calls itself one."""
-    return shows_cluster(server) and shown_leader(server) != server.node.settings.id
+    return shows_cluster(server.node) and shown_leader(server.node) != server.node.settings.id
 
 
 def _leader(server: "Server", group: ShardReplica, has_tls: bool) -> Lines:
@@ -107,7 +79,7 @@ def _leader(server: "Server", group: ShardReplica, has_tls: bool) -> Lines:
 
 
 def _shown_peers(server: "Server", group: ShardReplica) -> dict[NodeId, PeerStatus]:
-    return group.core.status().peers if shows_cluster(server) else {}
+    return group.core.status().peers if shows_cluster(server.node) else {}
 
 
 def _follower(server: "Server", group: ShardReplica, leader: NodeId | None, has_tls: bool) -> Lines:
@@ -237,7 +209,7 @@ def _may_serve(core: Raft) -> bool:
 
 def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     """ROLE's reply."""
-    group, leader = _group(server)
+    group, leader = shown_group(server.node)
     if is_slave(server):
         host, port = _address(server, leader, has_tls)
         state = b"connected" if _reaches(server, leader) else b"connect"
@@ -250,11 +222,6 @@ def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
             host, port = _address(server, peer, has_tls)
             slaves.append([host.encode(), b"%d" % port, b"%d" % status.match_index])
     return [b"master", group.applied_index, slaves]
-
-
-def live_peers(group: ShardReplica) -> int:
-    """How many other nodes answer a group's leader, which this is."""
-    return _live(group.core.status().peers)
 
 
 def _live(peers: dict[NodeId, PeerStatus]) -> int:

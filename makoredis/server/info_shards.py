@@ -51,7 +51,7 @@ def _lag_us(server: "Server", watermark: int, replicas: Iterable[ShardReplica]) 
         or (status := replica.core.status()).last_index > status.commit_index
         for replica in replicas
     )
-    return max(0, server.wall_us - watermark) if is_behind else 0
+    return max(0, server.clock.wall_us - watermark) if is_behind else 0
 
 
 def watermark_lags_us(server: "Server") -> dict[ShardId, int]:

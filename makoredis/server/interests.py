@@ -7,19 +7,29 @@ notifications there are. It may be out of date: a subscription counts elsewhere 
 confirmed, and so does `notify-keyspace-events`, which every node has for its own clients.
 
 Another node notes the classes of notifications that this node wants, beyond those of its own
-`notify-keyspace-events`. That ends with the connection to it, so `feed` closes the subscribers then.
+`notify-keyspace-events`. That ends with the connection to it, so the subscribers are closed then.
 """
 
+import re
 from collections.abc import Iterable
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.messages import Listeners
+from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
+from makoredis.server.clients import ClientTable
+from makoredis.server.conditions import Conditions
+from makoredis.server.config import Config
+from makoredis.server.session import Session
 
 if TYPE_CHECKING:
-    from makoredis.server.server import Server
+    from makoredis.server.pubsub import PubSub
+
+_LITERAL_START = re.compile(rb"[^*?[\\]*")
+_KEYSPACE_PREFIX = b"__key"
 
 CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS = range(4)
 
@@ -32,8 +42,14 @@ OWN_EVENTS: Interest = (EVENTS, b"")
 class Interests:
     """The other nodes' subscribers, and what they have to be told of this one's."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(
+        self, pubsub: "PubSub", node: Node, config: Config, clients: ClientTable, conditions: Conditions
+    ) -> None:
+        self.pubsub = pubsub
+        self.node = node
+        self.config = config
+        self.clients = clients
+        self.conditions = conditions
         self.changed: set[Interest] = set()
         """Of this node, since it told the others last."""
         self._elsewhere: dict[NodeId, dict[Interest, int]] = {}
@@ -57,7 +73,7 @@ class Interests:
 
     def names(self, kind: int) -> list[bytes]:
         """All channels or patterns that somebody listens to."""
-        pubsub = self.server.pubsub
+        pubsub = self.pubsub
         names: dict[bytes, None] = dict.fromkeys((pubsub.channels, pubsub.patterns, pubsub.shard_channels)[kind])
         for known in self._spoken_for():
             names.update(dict.fromkeys(name for each, name in known if each == kind))
@@ -69,13 +85,13 @@ class Interests:
 
     def _spoken_for(self) -> Iterable[dict[Interest, int]]:
         """The other nodes' clients, unless whoever asks takes the nodes for a Redis Cluster, and sums up over them."""
-        return () if self.server.node.settings.redirects else self._elsewhere.values()
+        return () if self.node.settings.redirects else self._elsewhere.values()
 
     # -- telling the others
 
     def end_turn(self) -> None:
         """Tells everybody what has changed."""
-        transport = self.server.node.transport
+        transport = self.node.transport
         changed, self.changed = self.changed, set()
         if transport is not None and changed:
             message = Listeners(False, [(*each, self._own(each)) for each in sorted(changed)])
@@ -84,7 +100,7 @@ class Interests:
 
     def peer_connected(self, node: NodeId) -> None:
         """A connection is new: tells everything."""
-        pubsub, transport = self.server.pubsub, self.server.node.transport
+        pubsub, transport = self.pubsub, self.node.transport
         own = [
             *((CHANNEL, name) for name in pubsub.channels),
             *((PATTERN, name) for name in pubsub.patterns),
@@ -97,8 +113,8 @@ class Interests:
     def _own(self, interest: Interest) -> int:
         kind, name = interest
         if kind == EVENTS:
-            return self.server.config.notify_events
-        pubsub = self.server.pubsub
+            return self.config.notify_events
+        pubsub = self.pubsub
         if kind == PATTERN:
             return len(pubsub.patterns[name].subscribers) if name in pubsub.patterns else 0
         return len((pubsub.channels if kind == CHANNEL else pubsub.shard_channels).get(name, ()))
@@ -129,8 +145,8 @@ class Interests:
 
     def check_leaders(self) -> None:
         """A node that has become unreachable may still lead, and one that is unreachable may have been elected."""
-        node = self.server.node
-        if not self.server.config.notify_events or node.transport is None:
+        node = self.node
+        if not self.config.notify_events or node.transport is None:
             self._situation = None
             return
         unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
@@ -141,19 +157,29 @@ class Interests:
 
     def _check_notes(self, peers: Iterable[NodeId]) -> None:
         """These nodes may have executed transactions without knowing which notifications this one wants."""
-        wanted = self.server.config.notify_events & ~(events.KEYSPACE | events.KEYEVENT)
+        wanted = self.config.notify_events & ~(events.KEYSPACE | events.KEYEVENT)
         for peer in peers:
             if wanted & ~self._configured.get(peer, 0):
-                self.server.feed.close_notified(f"node {peer} was away and has a different notify-keyspace-events")
+                reason = f"node {peer} was away and has a different notify-keyspace-events"
+                self.clients.close_listeners(reason, _gets_notifications)
 
     def _find_events(self) -> None:
         wanted = 0
         for known in self._elsewhere.values():
             wanted |= known.get(OWN_EVENTS, 0)
-        self.server.config.notify_others(wanted)
-        self.server.refresh_notifications()
-        self.server.refresh_special()
+        self.config.notify_others(wanted)
+        self.conditions.refresh()
 
     def _find_patterns(self) -> None:
         patterns = {name for known in self._elsewhere.values() for kind, name in known if kind == PATTERN}
         self._matchers = {name: self._matchers.get(name) or matcher(name) for name in patterns}
+
+
+def _gets_notifications(session: Session) -> bool:
+    return any(map(_may_be_of_keys, chain(session.channels, session.patterns)))
+
+
+def _may_be_of_keys(name: bytes) -> bool:
+    """Whether a channel or a pattern may get keyspace notifications."""
+    literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIX)])[0]
+    return literal == _KEYSPACE_PREFIX or (literal != name and _KEYSPACE_PREFIX.startswith(literal))

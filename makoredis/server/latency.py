@@ -2,17 +2,25 @@
 
 from collections import deque
 
+from makoredis.server.clock import TurnClock
+
 SAMPLES_PER_EVENT = 160
 
 
 class LatencyMonitor:
     """Events and their latest spikes: (Unix seconds, milliseconds)."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: TurnClock) -> None:
+        self._clock = clock
         self.threshold_ms = 0
         """0 = off."""
         self._events: dict[str, deque[tuple[int, int]]] = {}
         self._highest: dict[str, int] = {}
+
+    def note(self, event: str, milliseconds: int) -> None:
+        """Records something that has held up all clients, if it reaches the threshold."""
+        if milliseconds >= self.threshold_ms > 0:
+            self.add(event, int(self._clock.now), milliseconds)
 
     def add(self, event: str, at: int, milliseconds: int) -> None:
         """Takes note of a spike. Several in one second count as their highest."""

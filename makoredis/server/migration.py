@@ -39,9 +39,7 @@ NOT_WRITTEN = Error(b"IOERR error or timeout writing to target instance")
 NOT_READ = Error(b"IOERR error or timeout reading to target instance")
 NO_KEY = Simple(b"NOKEY")
 NO_ANSWER_HERE = Error(b"ERR this server did not answer in time; the keys may be at both servers")
-CHANGED = Error(
-    b"ERR a key changed during every attempt to send it; it stays here, and the target has an older value"
-)
+CHANGED = Error(b"ERR a key changed during every attempt to send it; it stays here, and the target has an older value")
 
 Words = tuple[bytes, ...]
 
@@ -72,7 +70,7 @@ class Order:
 
 @dataclass(slots=True, eq=False)
 class Migration:
-    """One MIGRATE. `Session.blocked` of its client while it is under way."""
+    """One MIGRATE."""
 
     order: Order
     local: socket.socket

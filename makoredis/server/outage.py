@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.settings import NodeSettings
 from makoredis.commands.table import CommandRow
 from resp.numbers import parse_double, parse_integer
 from resp.replies import Error
@@ -23,6 +24,11 @@ UNKNOWN_OUTCOME: Final = Error(b"UNKNOWN no leader answered in time; the command
 FAILOVER_ELECTIONS: Final = 4
 """A blocking command outlasts its own timeout until its leader has been missing for this many election timeouts, so
 that an ordinary failover causes no error."""
+
+
+def failover_seconds(settings: NodeSettings) -> float:
+    """See `FAILOVER_ELECTIONS`."""
+    return FAILOVER_ELECTIONS * settings.election_ticks * settings.tick_seconds
 
 
 def timeout_error(*, may_have_effect: bool) -> Error:

@@ -5,15 +5,13 @@ ends, which rolls the entry back. For a while each transaction is measured befor
 and the one that wrote too much gets an error. Transactions over several shards are always measured.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import is_encoded_within
+from makoredis.cluster.node import Node
 from makoredis.data.access import Access
 from resp.encode import encode
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 MEASURED_SECONDS = 60.0
 """So long after the last one everything is measured."""
@@ -25,21 +23,23 @@ TOO_LARGE = ClientError("ERR this transaction is too large for one log entry; no
 class Oversize:
     """Sees to it that the log takes what is executed."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, node: Node) -> None:
+        self.node = node
         self._measured_until = 0.0
 
     def is_measured(self) -> bool:
         """Whether transactions are measured now."""
-        return self._measured_until > 0 and self.server.node.now() < self._measured_until
+        return self._measured_until > 0 and self.node.now() < self._measured_until
 
-    def look(self) -> None:
-        """Something was taken back, perhaps for this reason."""
-        for group in self.server.node.shards.groups.values():
+    def look(self) -> bool:
+        """Begins to measure if a log has refused an entry. Returns whether one has."""
+        is_found = False
+        for group in self.node.shards.groups.values():
             if group.is_overfull:
                 group.is_overfull = False
-                self._measured_until = self.server.node.now() + MEASURED_SECONDS
-                self.server.refresh_special()
+                self._measured_until = self.node.now() + MEASURED_SECONDS
+                is_found = True
+        return is_found
 
     def check(self, access: Access, reply: Any) -> None:
         """To be called before a transaction counts, with what its client is to hear.
@@ -57,5 +57,5 @@ class Oversize:
 
     def takes(self, logged: object) -> bool:
         """The same for what is logged of one."""
-        size_max = self.server.node.metadata.core.entry_bytes_max * (OTHER_SHARE - 1) // OTHER_SHARE
+        size_max = self.node.metadata.core.entry_bytes_max * (OTHER_SHARE - 1) // OTHER_SHARE
         return is_encoded_within(size_max, logged)

@@ -5,17 +5,17 @@ them in the same order.
 """
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
+from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
 from makoredis.server.announcement import Announcement, Notices
+from makoredis.server.clients import ClientTable
+from makoredis.server.conditions import Conditions
+from makoredis.server.config import Config
 from makoredis.server.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests
 from makoredis.server.session import Session
 from resp.encode import encode
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 Subscribers = dict[int, Session]
 """By session id, in order of subscription."""
@@ -36,12 +36,12 @@ class Pattern:
 class PubSub:
     """Who listens to what on this node."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, node: Node, config: Config, clients: ClientTable, conditions: Conditions) -> None:
+        self.config = config
         self.channels: dict[bytes, Subscribers] = {}
         self.patterns: dict[bytes, Pattern] = {}
         self.shard_channels: dict[bytes, Subscribers] = {}
-        self.interests = Interests(server)
+        self.interests = Interests(self, node, config, clients, conditions)
 
     # -- subscribing
 
@@ -105,7 +105,7 @@ class PubSub:
     def announce(self, announcement: Announcement) -> None:
         """Delivers the messages and notifications of a final transaction."""
         if announcement.notices and (self.channels or self.patterns or self.shard_channels):
-            for message in _as_messages(announcement.notices, self.server.config.notify_events):
+            for message in _as_messages(announcement.notices, self.config.notify_events):
                 self._deliver(message)
 
     def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:

@@ -12,20 +12,27 @@ import socket
 import time
 import traceback
 from collections.abc import Callable, Collection, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 import trio
 
+from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.cluster.lanes import AHEAD_BYTES
 from makoredis.cluster.messages import LONG_BYTES
+from makoredis.cluster.node import Node
 from makoredis.server.batching.request import COMMANDS_MAX
+from makoredis.server.clients import ClientTable
+from makoredis.server.clock import TurnClock
+from makoredis.server.config import Config
+from makoredis.server.dispatch import Dispatcher
 from makoredis.server.doors import Doors
+from makoredis.server.long_requests import LongRequests
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.session import INTERNAL, Session, Work
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
+from makoredis.server.stats import Stats
+from makoredis.server.timer import Timer
+from makoredis.server.waits import Waits
 
 READ_BYTES: Final = 64 * 1024
 """Read from one connection per turn; more waits for the next turn, so that no client starves the others."""
@@ -48,24 +55,52 @@ REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
 
 
+class Stages(Protocol):
+    """The events that concern all stages, which the server hands to each in order."""
+
+    def begin_turn(self) -> None: ...
+
+    def end_turn(self) -> None: ...
+
+    def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session: ...
+
+    def session_closed(self, session: Session) -> None: ...
+
+
 class Reactor:
     """Sockets in, replies out."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(
+        self,
+        stages: Stages,
+        node: Node,
+        config: Config,
+        clock: TurnClock,
+        timer: Timer,
+        stats: Stats,
+        clients: ClientTable,
+        dispatcher: Dispatcher,
+        long_requests: LongRequests,
+        waits: Waits,
+    ) -> None:
+        self.stages = stages
+        self.node = node
+        self.config = config
+        self.clock = clock
+        self.timer = timer
+        self.stats = stats
+        self.clients = clients
+        self.dispatcher = dispatcher
+        self.long_requests = long_requests
+        self.waits = waits
         self.epoll = select.epoll()
         self.sessions: dict[int, Session] = {}
         """By file descriptor."""
         self.flush_queue: list[Session] = []
-        self._resumed: list[Session] = []
-        self._deferred: list[Callable[[], None]] = []
-        """What goes on in the next turn."""
         self.visit_seconds: float = VISIT_SECONDS
         """0: every wait goes through trio."""
-        self._sleep: trio.CancelScope | None = None
-        """Of the last wait for a descriptor."""
         self._watched: dict[int, Callable[[int], None]] = {}
-        self.doors = Doors(self)
+        self.doors = Doors(self, config, stats, dispatcher.acl)
         self._work: Iterator[Work] = iter(())
         """What is still to be run of what this turn has read."""
         self._gathered: list[Work] = []
@@ -86,57 +121,57 @@ class Reactor:
 
     async def run(self) -> None:
         """Serves until cancelled."""
-        disk_fd = self.server.node.disk_fd
+        disk_fd = self.node.disk_fd
         if disk_fd is not None:
             self.epoll.register(disk_fd, select.EPOLLIN)
         while True:
-            if self._resumed or self._deferred or self.server.node.is_gathering():
+            if self.clients.resumed or self.clients.deferred or self.node.is_gathering():
                 await trio.lowlevel.checkpoint()
             else:
                 with trio.CancelScope() as scope:
-                    self._sleep = scope
+                    self.clients.sleep = scope
                     await trio.lowlevel.wait_readable(self.epoll.fileno())
-                self._sleep = None
-            if self.server.node.is_congested():
+                self.clients.sleep = None
+            if self.node.is_congested():
                 # Requests are left in the sockets, which stay readable: this must not become a busy loop.
                 await trio.sleep(CONGESTION_SLEEP_SECONDS)
             until = time.monotonic() + self.visit_seconds
             is_active = self.turn()
-            timer = self.server.timer
+            timer = self.timer
             due = due_at = 0.0
-            while is_active and (now := time.monotonic()) < until and not self.server.node.is_congested():
+            while is_active and (now := time.monotonic()) < until and not self.node.is_congested():
                 if due != timer.due:  # to ask trio's clock in each turn would be slow
                     due, due_at = timer.due, now + timer.seconds_left()
                 seconds_left = max(0.0, due_at - now)
                 is_active = self.turn(self._linger_seconds(seconds_left))
                 if not (is_active and seconds_left):
                     is_active = timer.run_if_due() or is_active
-                if not is_active and self.server.node.outbox.is_sparing():
-                    self.server.node.outbox.hurry()
+                if not is_active and self.node.outbox.is_sparing():
+                    self.node.outbox.hurry()
                     is_active = True
-            if self.server.node.outbox.is_sparing():
-                self.server.node.outbox.hurry()
+            if self.node.outbox.is_sparing():
+                self.node.outbox.hurry()
 
     def _linger_seconds(self, seconds_left: float) -> float:
-        node = self.server.node
+        node = self.node
         is_short = node.is_gathering() or node.settings.peer_delay_seconds
         longest = node.outbox.slow_seconds() if node.outbox.is_sparing() else LINGER_SECONDS
         return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
 
     def turn(self, linger_seconds: float = 0) -> bool:
         """One turn, waiting at most so long for something to do. Returns whether anything was."""
-        has_work = bool(self._resumed or self._deferred)
+        has_work = bool(self.clients.resumed or self.clients.deferred)
         events = self.epoll.poll(0 if has_work else linger_seconds)
-        if not events and not has_work and not self.server.node.is_gathering():
+        if not events and not has_work and not self.node.is_gathering():
             return False
         self._turn(events)
         return True
 
     def _turn(self, events: list[tuple[int, int]]) -> None:
         """Reads and runs what is there, proposes and sends what comes of it."""
-        server, sessions = self.server, self.sessions
-        server.begin_turn()
-        is_congested = server.node.is_congested()
+        sessions = self.sessions
+        self.stages.begin_turn()
+        is_congested = self.node.is_congested()
         work = self._gathered
         for fd, event in events:
             session = sessions.get(fd)
@@ -151,22 +186,22 @@ class Reactor:
             self._gathered = []
             self._execute(work)
         self.run_resumed()
-        if self._deferred:
-            deferred, self._deferred = self._deferred, []
+        if self.clients.deferred:
+            deferred, self.clients.deferred = self.clients.deferred, []
             for go_on in deferred:
                 go_on()
-        server.end_turn()
+        self.stages.end_turn()
         self.flush()
-        if server.timer.is_idle:
-            server.timer.look_again()
+        if self.timer.is_idle:
+            self.timer.look_again()
 
     def _execute(self, work: Collection[Work]) -> None:
         """Runs requests. A session whose request goes wrong ends: what it ran into must not end the others'."""
         outer, self._work = self._work, iter(work)
-        dispatcher = self.server.dispatcher
+        dispatcher = self.dispatcher
         while True:
             try:
-                self.server.router.batcher.run(self._work)
+                dispatcher.run(self._work)
                 break
             except Fatal:
                 raise
@@ -192,9 +227,9 @@ class Reactor:
                     self._readable(session, work)
                 if event & select.EPOLLOUT:
                     session.want_flush()
-        caller = self.server.dispatcher.running
+        caller = self.dispatcher.running
         self._execute(work)
-        self.server.dispatcher.running = caller
+        self.dispatcher.running = caller
         queue = [session for session in self.flush_queue if session is not running]
         self.flush_queue[:] = [session for session in self.flush_queue if session is running]
         self._flush_sessions(queue)
@@ -202,8 +237,8 @@ class Reactor:
     def _other_event(self, fd: int, event: int) -> None:
         on_event = self._watched.get(fd)
         if on_event is None:
-            if fd == self.server.node.disk_fd:
-                self.server.node.disk_written()
+            if fd == self.node.disk_fd:
+                self.node.disk_written()
         elif fd not in self.doors:
             on_event(event)
         else:
@@ -212,7 +247,7 @@ class Reactor:
             except Fatal:
                 raise
             except Exception:  # noqa: BLE001 - the connection has no session yet, and is closed with its last reference
-                self.server.log("error", f"accepting a client failed:\n{traceback.format_exc()}")
+                console.log("error", f"accepting a client failed:\n{traceback.format_exc()}")
                 self.doors.greetings.forget(fd)
 
     # -- reading
@@ -239,11 +274,11 @@ class Reactor:
         if not data:
             self._input_ended(session)
             return
-        session.last_active = self.server.now
-        self.server.stats.input_bytes += len(data)
+        session.last_active = self.clock.now
+        self.stats.input_bytes += len(data)
         if session.is_special and session.blocked is not None:
             session.backlog_bytes += len(data)
-            if session.backlog_bytes > self.server.config.request_limits.query_buffer_bytes_max:
+            if session.backlog_bytes > self.config.request_limits.query_buffer_bytes_max:
                 self.close(session, "query buffer limit")
                 return
         self._parse(session, data, work)
@@ -256,11 +291,11 @@ class Reactor:
         held_bytes = 0 if parser.at_boundary else parser.held_bytes
         requests = parser.parse(data)
         if requests:
-            long_requests = self.server.long_requests
+            long_requests = self.long_requests
             if held_bytes > AHEAD_BYTES:
                 long_requests.expect(session)
                 if held_bytes > LONG_BYTES:
-                    self.server.node.outbox.begin_long_value(held_bytes)
+                    self.node.outbox.begin_long_value(held_bytes)
             is_held = session.backlog or session.blocked is not None or session in long_requests.sessions
             if is_held or parser.broken or len(requests) > REQUESTS_PER_LOOK:
                 self._run_parsed(session, requests)
@@ -290,7 +325,7 @@ class Reactor:
         if session.parser.broken and not session.close_after_reply:
             self._protocol_error(session)
             return
-        if not session.close_after_reply and self._has_more(session):
+        if not session.close_after_reply and session.has_more():
             session.has_ended = True
             self._update_events(session)
             return
@@ -302,12 +337,6 @@ class Reactor:
         session.want_flush()
         self._update_events(session)
 
-    def _has_more(self, session: Session) -> bool:
-        """Whether requests of a client that has shut down its side will go on by themselves."""
-        if session.blocked is self.server.long_requests or session.blocked is self.server.feed:
-            return True
-        return self.server.router.has_more(session)
-
     def _run_parsed(self, session: Session, requests: list[list[bytes]]) -> None:
         if session.backlog or session.blocked is not None:
             session.backlog.extend(requests)
@@ -317,8 +346,8 @@ class Reactor:
     def _run(self, session: Session, requests: list[list[bytes]]) -> None:
         """Runs requests as long as nothing keeps the session from it; the rest waits in its backlog."""
         session.want_flush()
-        if session in self.server.long_requests.sessions:
-            requests = self.server.long_requests.hold_back(session, requests)
+        if session in self.long_requests.sessions:
+            requests = self.long_requests.hold_back(session, requests)
         # Each portion may be a transaction that waits for the disks of its shards.
         step = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
         for at in range(0, len(requests), step):
@@ -338,7 +367,7 @@ class Reactor:
 
     def _broken(self, session: Session) -> None:
         """A command failed in a way that it should not: says so, and ends the session."""
-        self.server.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
+        console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
         session.send_reply(INTERNAL_ERROR)
         session.close_after_reply = True
         session.refresh_special()
@@ -346,7 +375,7 @@ class Reactor:
 
     def _protocol_error(self, session: Session) -> None:
         """Answers what came before the error, then says what is wrong, then closes."""
-        if self._has_more(session):
+        if session.has_more():
             session.has_ended = True  # `_input_ended` comes back here
         else:
             if session.parser.error is not None:
@@ -356,19 +385,9 @@ class Reactor:
             session.want_flush()
         self._update_events(session)
 
-    def defer(self, go_on: Callable[[], None]) -> None:
-        """Has something go on in the next turn, so that others come in between."""
-        self._deferred.append(go_on)
-        if self._sleep is not None:  # this is a turn of the timer, and no event may follow
-            self._sleep.cancel()
-
-    def resume(self, session: Session) -> None:
-        """Goes on with a session's backlog in this turn or the next."""
-        self._resumed.append(session)
-
     def run_resumed(self) -> None:
-        while self._resumed:
-            resumed, self._resumed = self._resumed, []
+        while self.clients.resumed:
+            resumed, self.clients.resumed = self.clients.resumed, []
             for session in resumed:
                 if session.closed_reason is not None or session.is_full:
                     continue  # it goes on, if at all, when that is over
@@ -395,13 +414,13 @@ class Reactor:
         queue = self.flush_queue[:]
         self.flush_queue.clear()
         self._flush_sessions(queue)
-        if self.server.waits.waiting:
-            self.server.node.outbox.hurry()  # they count all replicas
+        if self.waits.waiting:
+            self.node.outbox.hurry()  # they count all replicas
         else:
-            self.server.node.outbox.flush()
+            self.node.outbox.flush()
 
     def _flush_sessions(self, queue: list[Session]) -> None:
-        bytes_free = self.server.config.output_bytes_free
+        bytes_free = self.config.output_bytes_free
         sent_bytes = 0
         for session in queue:
             session.flush_queue = self.flush_queue
@@ -415,7 +434,7 @@ class Reactor:
                 self.abort(session)
             sent_bytes += session.sent_bytes
             session.sent_bytes = 0
-        self.server.stats.output_bytes += sent_bytes
+        self.stats.output_bytes += sent_bytes
 
     def _send(self, session: Session, bytes_free: int) -> None:
         """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
@@ -430,16 +449,42 @@ class Reactor:
         if session.writable_wanted == done:
             self._want_writable(session, not done)
         if not done:
-            self.server.check_output_limit(session)
+            self.check_output_limit(session)
         if session.is_full and session.closed_reason is None:
             self._go_on(session)
+
+    def check_output_limit(self, session: Session) -> None:
+        """Closes a client that does not read what it is sent."""
+        kind = "pubsub" if session.subscription_count() else "normal"
+        hard, soft, soft_seconds = self.config.output_limits[kind]
+        size = session.output_bytes()
+        if hard and size > hard:
+            self.close(session, "output buffer limit")
+        elif soft and size > soft:
+            if not session.soft_limit_since:
+                session.soft_limit_since = self.node.now()
+            elif self.node.now() - session.soft_limit_since > soft_seconds:
+                self.close(session, "output buffer limit")
+        else:
+            session.soft_limit_since = 0.0
+
+    def check_clients(self) -> None:
+        """Once a second: closes the clients that are idle for too long, or do not read."""
+        timeout = self.config.timeout_seconds
+        for session in list(self.clients.by_id.values()):
+            session.last_command = session.last_command[:2]  # its name: values are long
+            waits = session.blocked is not None or session.subscription_count() or session.is_monitor
+            if timeout and not waits and self.clock.now - session.last_active > timeout:
+                self.close(session, "idle")
+            elif session.unsent_bytes:
+                self.check_output_limit(session)
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""
         if session.output_bytes() <= OUTPUT_BYTES_PAUSE // 2:
             session.is_full = False
             self._update_events(session)
-            self.resume(session)
+            self.clients.resume(session)
 
     def _want_writable(self, session: Session, wanted: bool) -> None:
         session.writable_wanted = wanted
@@ -457,7 +502,7 @@ class Reactor:
     def adopt(self, sock: socket.socket, database: int) -> None:
         """Begins a session of this server's own, which may do everything; somebody else has the other end."""
         sock.setblocking(False)
-        session = self.server.new_session(sock, INTERNAL, INTERNAL)
+        session = self.stages.new_session(sock, INTERNAL, INTERNAL)
         session.user = None
         session.authenticated = session.parser.authenticated = True
         session.database = database
@@ -483,12 +528,12 @@ class Reactor:
                 raise
         if session.sock is not None:
             session.sock.close()
-        self.server.session_closed(session)
-        session.let_go()
+        self.stages.session_closed(session)
+        session.blocked = None
 
     def abort(self, session: Session) -> None:
         """Logs the exception being handled and closes the connection at once, because its output may be incomplete."""
-        self.server.log("error", f"serving client {session.address} failed:\n{traceback.format_exc()}")
+        console.log("error", f"serving client {session.address} failed:\n{traceback.format_exc()}")
         self.close(session, "internal error")
 
     def close_all(self) -> None:

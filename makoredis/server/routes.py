@@ -5,9 +5,10 @@ A *data* route runs a handler of `makoredis.commands` on the keyspace; a *sessio
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
@@ -17,10 +18,9 @@ from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
 from makoredis.server import commands
 from makoredis.server.latencies import no_latencies, record_latency
+from makoredis.server.reach import Reach, reach_of
+from makoredis.server.stats import Stats
 from resp.replies import Raw, Reply
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 NO_REPLY: Final = Raw(b"")
 """Of a session command that has answered by itself, or whose answer comes later. Nothing is sent for it."""
@@ -38,6 +38,7 @@ class Route(Counters):
         "latencies",
         "missed",
         "name",
+        "reach",
         "reads",
         "row",
         "runs_scripts",
@@ -54,6 +55,7 @@ class Route(Counters):
         self.handler = handler
         self.summary = summary
         self.is_data = is_data
+        self.reach = reach_of(row, is_data=is_data)
         self.arity = row.arity
         self.is_write = row.is_write
         self.reads = row.name in _WRITES_THAT_READ or ("readonly" in row.flags and row.name not in _SILENT)
@@ -70,14 +72,14 @@ class Route(Counters):
         self.missed = 0
         """How often its reply was null."""
 
-    def answer(self, server: "Server", access: Access, argv: list[bytes]) -> Any:
+    def answer(self, stats: Stats, access: Access, argv: list[bytes]) -> Any:
         """`call`, and counts a miss."""
-        reply = self.call(server, access, argv)
+        reply = self.call(stats, access, argv)
         if reply is None:
             self.missed += 1
         return reply
 
-    def call(self, server: "Server", access: Access, argv: list[bytes]) -> Any:
+    def call(self, stats: Stats, access: Access, argv: list[bytes]) -> Any:
         """Runs a plain request. An error is its reply, and does not undo what was done."""
         handler, count = self.handler, len(argv)
         reply: Any
@@ -92,8 +94,11 @@ class Route(Counters):
                 reply = handler(access, *argv[1:])
         except ClientError as error:
             self.failed += 1
-            reply = server.error_reply(error)
+            reply = stats.error_reply(error)
         return reply
+
+    def is_on_keys(self) -> bool:
+        return self.reach not in (Reach.ELSEWHERE, Reach.MESSAGE, Reach.DEFINITIONS)
 
     def ran(self, seconds: float, count: int = 1) -> None:
         """It was executed, or several times together."""
@@ -164,6 +169,12 @@ class Routes:
             self.direct.pop(name.encode(), None)
             self.direct.pop(name.lower().encode(), None)
 
+    def bind(self, server: object) -> None:
+        """Gives the handlers of session routes their first argument."""
+        for route in self.by_name.values():
+            if not route.is_data:
+                route.handler = partial(route.handler, server)
+
     def find(self, argv: Sequence[bytes]) -> Route:
         """The route of a request.
 
@@ -197,6 +208,17 @@ class Routes:
         if name in self.containers and len(argv) > 1:
             name += "|" + argv[1].decode("latin-1").upper()
         return name.lower() if name in self.by_name else "NULL"
+
+    def reset_statistics(self) -> None:
+        """CONFIG RESETSTAT."""
+        for route in self.by_name.values():
+            route.calls = route.rejected = route.failed = route.missed = 0
+            route.seconds = 0.0
+            route.latencies = no_latencies()
+
+    def call_count(self) -> int:
+        """Since start or CONFIG RESETSTAT."""
+        return sum(route.calls for route in self.by_name.values())
 
     def _subcommand(self, name: str, argv: Sequence[bytes]) -> Route:
         if len(argv) == 1:

@@ -10,22 +10,27 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+import trio
+
+from makoredis.base import console
 from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surroundings
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
-from makoredis.server.routes import NO_REPLY
+from makoredis.server.acl import AccessControl
+from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
+from makoredis.server.config import Config
+from makoredis.server.routes import NO_REPLY, Routes
 from makoredis.server.session import INTERNAL, Session
+from makoredis.server.stats import Stats
 from resp.replies import OK, Error, Reply
 
 if TYPE_CHECKING:
-    from makoredis.server.server import Server
     from makoredis.server.shards.scripts import Bounds
-
-OUT_OF_MEMORY: Final = ClientError("OOM command not allowed when used memory > 'maxmemory'.")
-NO_REPLICAS: Final = ClientError("NOREPLICAS Not enough good replicas to write.")
 
 _VOID_SECONDS_MAX: Final = 0.05
 """After this long a script ends that has touched keys which it did not name, and comes upon no others: it saw what is
@@ -54,8 +59,31 @@ class ServerStops(Exception):
 class Scripting(Surroundings):
     """The surroundings of scripts on one node."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        clock: TurnClock,
+        stats: Stats,
+        routes: Routes,
+        acl: AccessControl,
+        conditions: Conditions,
+        stop_event: trio.Event,
+        serve_others: Callable[[Session | None], None],
+    ) -> None:
+        """
+        Args:
+            serve_others: answers all clients but one from within a script (`Reactor.serve_while_busy`).
+        """
+        self.node = node
+        self.config = config
+        self.clock = clock
+        self.stats = stats
+        self.routes = routes
+        self.acl = acl
+        self.conditions = conditions
+        self.stop_event = stop_event
+        self.serve_others = serve_others
         self.run_of_now: ScriptRun | None = None
         self.kind = RunKind.SCRIPT
         self.name = b""
@@ -63,8 +91,8 @@ class Scripting(Surroundings):
         """Whose request it is."""
         self.command: list[bytes] = []
         """That request, if the script may take long."""
-        self.is_busy = False
-        """Whether other clients are being told that a script runs."""
+        self.session: Session | None = None
+        """The caller of the handler that runs now, or ran last."""
         self._started = 0.0
         self._is_killed = False
         self.kill_count = 0
@@ -80,19 +108,28 @@ class Scripting(Surroundings):
         """Of the commands that were counted meanwhile: calls, failed and rejected ones before that."""
         self._lacking = 0
         """How many keys the run lacked when it was looked at last."""
-        self.engine = ScriptEngine(self, server.routes.by_name, redis_version=server.config.redis_version)
-        self.engine.rename(server.config.renamed)
+        self.engine = ScriptEngine(self, self.routes.by_name, redis_version=self.config.redis_version)
+        self.engine.rename(self.config.renamed)
 
     def definitions_access(self) -> Access:
         """An access to this node's replica of the libraries and index definitions."""
-        node = self.server.node
+        node = self.node
         space = node.definitions()
         space.scripting = self.engine
-        return Access(space, node.rng, now_ms=self.server.now_ms)
+        return Access(space, node.rng, now_ms=self.clock.now_ms)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether other clients are being told that a script runs."""
+        return self.conditions.is_busy
+
+    def answers_within(self, session: Session) -> bool:
+        """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
+        return bool(session.in_exec) or self.run_of_now is not None
 
     def refusal_here(self) -> str | None:
         """Why this node's disk takes no writes."""
-        return self.server.node.full_disk.refusal
+        return self.node.full_disk.refusal
 
     # -- a run
 
@@ -101,15 +138,15 @@ class Scripting(Surroundings):
         self.kind, self.name, self.run_of_now = kind, name, run
         self._started = time.monotonic()
         self._lacking = 0
-        self.caller = self.server.dispatcher.session
+        self.caller = self.session
 
     def end(self) -> None:
         """Lets other clients go on."""
         self.run_of_now, self.command = None, []
         self._is_killed = False
-        if self.is_busy:
-            self.is_busy = False
-            self.server.refresh_special()
+        if self.conditions.is_busy:
+            self.conditions.is_busy = False
+            self.conditions.refresh()
 
     def running_seconds(self) -> float:
         """How long the present run takes."""
@@ -119,7 +156,7 @@ class Scripting(Surroundings):
         """Raises: RunEnded when the run took too long or is to be killed."""
         if self.run_of_now is None:
             return
-        self.server.node.keep_alive()
+        self.node.keep_alive()
         elapsed = self.running_seconds()
         if self.kind is RunKind.LIBRARY:
             if elapsed > _LOAD_SECONDS_MAX:
@@ -127,49 +164,48 @@ class Scripting(Surroundings):
             return
         if self.bounds is not None and self.bounds.is_shared:
             self.bounds.check_time()
-            return  # nobody is served in the middle of a series
+            return  # nobody is served in the middle of a batch
         earlier, self._lacking = self._lacking, self.run_of_now.lacking()
         if elapsed > _VOID_SECONDS_MAX and 0 < self._lacking == earlier:
             raise RunEnded("ERR the keys that it has touched come first")  # nobody gets to see this
-        threshold_ms = self.server.config.table.integer("busy-reply-threshold")
+        threshold_ms = self.config.table.integer("busy-reply-threshold")
         if threshold_ms <= 0 or elapsed * 1000 < threshold_ms:
             return
-        if not self.is_busy:
+        if not self.conditions.is_busy:
             self._become_busy(elapsed)
         self._serve_others()
-        if self.server.stop_event.is_set():
+        if self.stop_event.is_set():
             raise ServerStops
         if self._is_killed:
             self.kill_count += 1
             raise RunEnded("ERR Script killed by user with SCRIPT KILL...")
 
     def _become_busy(self, elapsed: float) -> None:
-        self.is_busy = True
-        self.server.refresh_special()
+        self.conditions.is_busy = True
+        self.conditions.refresh()
         command = "SCRIPT KILL" if self.kind is RunKind.SCRIPT else "FUNCTION KILL"
         name, duration_ms = self.name.decode("latin-1"), int(elapsed * 1000)
-        self.server.log("warning", f"slow script {name}: still running after {duration_ms} ms; {command} ends it")
+        console.log("warning", f"slow script {name}: still running after {duration_ms} ms; {command} ends it")
 
     def _serve_others(self) -> None:
-        dispatcher = self.server.dispatcher
-        session = dispatcher.session
-        self.server.reactor.serve_while_busy(session)
-        dispatcher.session = session
+        session = self.session
+        self.serve_others(session)
+        self.session = session
 
     # -- what scripts may do
 
     def is_plain(self) -> bool:
-        session = self.server.dispatcher.session
-        is_watched = self._held is not None or self.server.is_special
+        session = self.session
+        is_watched = self._held is not None or self.conditions.is_special
         return session is not None and not (session.is_special or is_watched)
 
     def is_restricted(self) -> bool:
-        session = self.server.dispatcher.session
+        session = self.session
         is_user = session is not None and session.is_restricted()
         return is_user or self.bounds is not None
 
     def permission_refusal(self, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:
-        session, acl = self.caller, self.server.acl
+        session, acl = self.caller, self.acl
         if self.bounds is not None:
             self.bounds.check(row, argv)
         if session is None or session is self.nobody:
@@ -184,29 +220,27 @@ class Scripting(Surroundings):
         return user is None or user.check(row, list(argv)) is None
 
     def write_refusal(self, *, is_write: bool, denies_oom: bool) -> ClientError | None:
-        server = self.server
         full = self.disk_refusal() if is_write else None
         if full is not None:
             return ClientError(full)
-        if is_write and server.lacks_replicas():
+        if is_write and self.conditions.lacks_replicas():
             return NO_REPLICAS
-        if denies_oom and server.eviction.is_refusing:
+        if denies_oom and self.conditions.is_out_of_memory:
             return OUT_OF_MEMORY
         return None
 
     def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:
-        server = self.server
-        session, route = server.dispatcher.session, server.routes.by_name.get(row.name)
+        session, route = self.session, self.routes.by_name.get(row.name)
         if session is None or route is None:
             raise ClientError("ERR Unknown Redis command called from script")
-        reply: Reply = route.handler(server, session, *argv[route.skip :])
+        reply: Reply = route.handler(session, *argv[route.skip :])
         return None if reply is NO_REPLY else reply
 
     def has_monitors(self) -> bool:
-        return bool(self.server.monitors.sessions)
+        return bool(self.conditions.monitors.sessions)
 
     def notes_misses(self, row: CommandRow) -> bool:
-        return self.server.notes_misses and self.server.routes.by_name[row.name].reads
+        return self.conditions.notes_misses and self.routes.by_name[row.name].reads
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if self._held is not None:
@@ -216,13 +250,13 @@ class Scripting(Surroundings):
 
     def _monitor(self, caller: Session | None, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if caller is not None:
-            self.server.monitors.feed(caller, row, argv, script_db=number)
+            self.conditions.monitors.feed(caller, row, argv, script_db=number)
 
     def error_reply(self, error: ClientError) -> Error:
-        return self.server.error_reply(error)
+        return self.stats.error_reply(error)
 
     def log(self, level: int, message: bytes) -> None:
-        show = partial(self.server.log, _LOG_LEVELS[level], message.decode("utf-8", "replace"))
+        show = partial(console.log, _LOG_LEVELS[level], message.decode("utf-8", "replace"))
         if self._held is not None:
             self._held.append(show)
         else:

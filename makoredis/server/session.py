@@ -7,17 +7,16 @@ does not take stays in `unsent` until it is writable again, bounded by the outpu
 import socket
 from collections import deque
 from collections.abc import Sequence
+from enum import Enum, auto
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from makoredis.base.tls import TlsSocket
+from makoredis.server.acl_user import User
+from makoredis.server.caching import Tracking
+from makoredis.server.routes import Route
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
-
-if TYPE_CHECKING:
-    from makoredis.server.acl_user import User
-    from makoredis.server.routes import Route
-    from makoredis.server.tracking import Tracking
 
 SEND_CHUNKS_MAX: Final = 64
 """Replies handed to one `sendmsg`."""
@@ -29,6 +28,25 @@ REMOTE_BYTES_AT_FIRST: Final = 128 * 1024
 
 INTERNAL = "internal"
 """The address of a session of the server's own."""
+
+
+class Wait(Enum):
+    """What keeps a session from running its next command."""
+
+    REPLY = auto()
+    """A request is in flight."""
+    KEYS = auto()
+    """A blocking command has found nothing."""
+    REPLICAS = auto()
+    """WAIT or WAITAOF."""
+    PAUSE = auto()
+    BARRIER = auto()
+    """A subscription begins behind a read barrier (`feed`)."""
+    LONG_VALUE = auto()
+    """A value is sent to the followers first (`long_requests`)."""
+    SAVE = auto()
+    TRANSFER = auto()
+    """MIGRATE, or a full copy."""
 
 
 class Session:
@@ -57,6 +75,7 @@ class Session:
         "is_cluster_client",
         "is_full",
         "is_monitor",
+        "is_silent",
         "is_special",
         "laddress",
         "last_active",
@@ -88,6 +107,7 @@ class Session:
         "unsent",
         "unsent_bytes",
         "user",
+        "waits_since",
         "watch_marks",
         "writable_wanted",
     )
@@ -161,8 +181,11 @@ class Session:
         """What goes behind a reply that is not known yet; None: it need not."""
         self.shard_channels: dict[bytes, None] = {}
         self.tracking: Tracking | None = None
-        self.blocked: object = None
-        """What it waits for, which has put itself here; None: nothing."""
+        self.blocked: Wait | None = None
+        self.is_silent = False
+        """Whether CLIENT REPLY hides the reply that `Wait.REPLY` is for."""
+        self.waits_since = 0.0
+        """When that wait began, over all steps of the request; monotonic seconds."""
         self.backlog: deque[list[bytes]] = deque()
         self.backlog_bytes = 0
         """About how large that is; counted while the session is blocked."""
@@ -179,6 +202,32 @@ class Session:
     def refresh_special(self) -> None:
         """To be called after any change of what decides about the fast path."""
         self.is_special = self.is_occupied() or self.has_modes() or self.is_restricted()
+
+    def block(self, wait: Wait) -> None:
+        """Its further commands go to the backlog."""
+        self.blocked = wait
+        self.is_special = True
+
+    def unblock(self) -> None:
+        self.blocked = None
+        self.refresh_special()
+
+    def has_more(self) -> bool:
+        """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
+        if self.blocked is None:
+            return bool(self.backlog)
+        return self.blocked in (Wait.REPLY, Wait.BARRIER, Wait.LONG_VALUE)
+
+    def leave_transaction(self) -> None:
+        """Leaves MULTI and forgets watched keys."""
+        self.multi = None
+        self.multi_failed = False
+        self.watch_marks.clear()
+        self.refresh_special()
+
+    def redirect(self) -> int:
+        """The client that gets its invalidations; -1: it does not track, 0: itself."""
+        return -1 if self.tracking is None else self.tracking.redirect
 
     def note_timeout(self) -> None:
         """A request has waited too long for a leader; so have the commands that were sent behind it."""
@@ -220,6 +269,17 @@ class Session:
         """Puts a reply behind all earlier ones."""
         self.out.append(encode(reply, self.protocol))
 
+    def answer(self, reply: Any) -> None:
+        """Sends a reply, unless CLIENT REPLY says not to."""
+        if self.reply_mode not in ("off", "skip"):
+            self.send_reply(reply)
+
+    def answer_late(self, reply: Any) -> None:
+        """The same for a command that had to wait, under the CLIENT REPLY mode that it arrived in."""
+        if self.reply_mode_waiting not in ("off", "skip"):
+            self.send_reply(reply)
+        self.want_flush()
+
     def push(self, data: bytes) -> None:
         """Sends something that belongs to no request (a message, an invalidation), behind the replies so far.
 
@@ -230,11 +290,6 @@ class Session:
         else:
             self.out.append(data)
             self.want_flush()
-
-    def let_go(self) -> None:
-        """Forgets what it waits for, when it is closed. That may hold on to the session, so neither would be freed: the
-        collector, which finds such circles, hardly ever looks at what is old."""
-        self.blocked = None
 
     def want_flush(self) -> None:
         """Makes sure that this turn's end sends what is in `out`."""

@@ -2,6 +2,9 @@
 
 from dataclasses import dataclass, field
 
+from makoredis.base.errors import ClientError, CountedError
+from resp.replies import Error
+
 ERROR_CODES_MAX = 128
 """Scripts can make up any number of codes; what comes after these is counted as one."""
 _CODE_LETTERS_MAX = 31
@@ -23,7 +26,21 @@ class Stats:
     """Refusals by what was lacking: command, key, channel, auth."""
     turns: int = 0
 
-    def count_error(self, text: str) -> None:
+    def reset(self) -> None:
+        """CONFIG RESETSTAT."""
+        self.connections_received = self.rejected_connections = self.input_bytes = self.output_bytes = self.turns = 0
+        self.expiry_seconds = 0.0
+        self.errors, self.denied = {}, {}
+
+    def error_reply(self, error: ClientError) -> Error:
+        """The reply for an error, counted by its code."""
+        error.__traceback__ = None  # constants are raised again and again, and would gather tracebacks for ever
+        text = error.text
+        if type(error) is not CountedError:
+            self._count_error(text)
+        return Error(text)
+
+    def _count_error(self, text: str) -> None:
         """Counts an error reply by its code, which is its first word, or ERR if there is but one."""
         code, blank, _ = text[: _CODE_LETTERS_MAX + 1].partition(" ")
         if not blank:

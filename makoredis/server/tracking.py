@@ -12,16 +12,16 @@ first and the last of them are remembered: a change between the two is told, and
 
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
+from makoredis.cluster.node import Node
 from makoredis.server.announcement import Announcement
+from makoredis.server.caching import Tracking
+from makoredis.server.clients import ClientTable
+from makoredis.server.config import Config
 from makoredis.server.routes import Route
 from makoredis.server.session import Session
 from resp.encode import encode
 from resp.replies import Push
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 _TOLD_ALL_MAX = 64
 """Remembered so that the parts of one transaction in several shards are told once."""
@@ -31,68 +31,6 @@ CHANNEL = b"__redis__:invalidate"
 
 Readers = dict[int, tuple[int, int]]
 """By session, the numbers of the last transactions before its first and its last read of a key."""
-
-
-class Tracking:
-    """One client's wishes. `redirect`: the client that is told instead; 0 = itself."""
-
-    __slots__ = (
-        "is_broadcast",
-        "is_broken",
-        "is_caching",
-        "may_change",
-        "meanwhile",
-        "no_loop",
-        "opts_in",
-        "opts_out",
-        "prefixes",
-        "provisional",
-        "reading",
-        "redirect",
-        "reread",
-        "reread_ts",
-        "script_reads",
-        "stale",
-    )
-
-    def __init__(self) -> None:
-        self.redirect = 0
-        self.is_broadcast = False
-        self.opts_in = False
-        self.opts_out = False
-        self.no_loop = False
-        self.is_caching = False
-        """CLIENT CACHING was said: in OPTIN mode the next command's keys are tracked, in OPTOUT mode they are not."""
-        self.is_broken = False
-        """The client to be told instead is gone."""
-        self.prefixes: dict[bytes, None] = {}
-        self.reading: dict[bytes, None] = {}
-        """Keys of the request that is being asked."""
-        self.meanwhile: dict[bytes, int] = {}
-        """Those of them of which a change was announced since, with its timestamp: whether the answer shows it is not
-        known yet."""
-        self.may_change = False
-        """Whether that request may change something, and the client wants to hear of that."""
-        self.stale: set[bytes] = set()
-        """Those of its keys that the client may hold from before, or that are read ahead of being changed."""
-        self.reread: set[bytes] = set()
-        """Those that are read behind all changes of the same request: they stay remembered."""
-        self.reread_ts = 0
-        """Of which request `reread` are; 0 while it is being asked."""
-        self.provisional: list[bytes] = []
-        """Those of the script or blocking command that is being run there that were not remembered before."""
-        self.script_reads = True
-        """Whether that script has called a command that reads."""
-
-    def caches(self) -> bool:
-        """Whether the client may keep what the present request reads."""
-        if self.is_broadcast or (self.opts_in and not self.is_caching):
-            return False
-        return not (self.opts_out and self.is_caching)
-
-    def rereads(self, key: bytes, ts: int) -> bool:
-        """Whether the request with this timestamp has read a key behind all its changes of that."""
-        return ts == self.reread_ts and key in self.reread
 
 
 class Prefix:
@@ -108,8 +46,10 @@ class Prefix:
 class TrackingTable:
     """Who has read what since it last changed. Clients are forgotten lazily, as in Redis."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, node: Node, config: Config, clients: ClientTable) -> None:
+        self.node = node
+        self.config = config
+        self.clients = clients
         self.keys: OrderedDict[bytes, Readers] = OrderedDict()
         """By key, the sessions that have read it."""
         self.item_count = 0
@@ -161,11 +101,13 @@ class TrackingTable:
         self.item_count += id not in readers
         readers[id] = (readers[id][0] if id in readers else version, version)
 
-    def asks(self, session: Session, commands: Iterable[tuple[Route, Sequence[bytes]]]) -> None:
+    def asks(
+        self, session: Session, commands: Iterable[tuple[Route, Sequence[bytes]]], *, is_retry: bool = False
+    ) -> None:
         """Notes what a client is about to be answered. The commands take effect together, so the change of a key that
         they also read has the timestamp of that read."""
         tracking = _wishes(session)
-        if self.server.waits_for_keys(session):  # its last attempt gave it nothing to keep
+        if is_retry:  # a blocking command's last attempt gave the client nothing to keep
             self._forget_keys(session, tracking.provisional)
         tracking.provisional = []
         tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
@@ -232,7 +174,7 @@ class TrackingTable:
         """Tells those who have read what a final transaction has changed."""
         author = announcement.origin
         request = announcement.request
-        if request is not None and request.incarnation == self.server.node.incarnation:
+        if request is not None and request.incarnation == self.node.incarnation:
             author = request.session
         has_told_all = False
         for effect in announcement.effects:
@@ -298,7 +240,7 @@ class TrackingTable:
     def _invalidate_all(self, version: int) -> None:
         """A whole database has changed. Keys are remembered without theirs.
 
-        Where there are several shards, each of them says so. A client is told once, and again if it has read meanwhile
+        Each shard says so. A client is told once, and again if it has read meanwhile
         what another shard showed before.
         """
         is_told = version in self._told_all
@@ -329,7 +271,7 @@ class TrackingTable:
             if entry.changed:
                 changed, entry.changed = entry.changed, {}
                 self._broadcast(entry, changed)
-        limit = self.server.config.tracking_keys_max
+        limit = self.config.tracking_keys_max
         while limit and len(self.keys) > limit:
             key, readers = self.keys.popitem(last=False)
             self.item_count -= len(readers)
@@ -357,7 +299,7 @@ class TrackingTable:
             if session.protocol >= 3:
                 session.push(_invalidate(keys))
             return
-        target = self.server.by_id.get(tracking.redirect)
+        target = self.clients.by_id.get(tracking.redirect)
         if target is None:
             tracking.is_broken = True
             if session.protocol >= 3:

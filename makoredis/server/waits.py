@@ -5,15 +5,17 @@ than a majority in mind; more than that is what WAIT tells.
 """
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.server.session import Session
+from makoredis.cluster.node import Node
+from makoredis.server.clients import ClientTable
+from makoredis.server.clock import TurnClock
+from makoredis.server.session import Session, Wait
+from makoredis.server.stats import Stats
+from makoredis.server.timer import Timer
 from makoredis.storage.disk import Durability
 from resp.replies import Reply
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 UNBLOCKED = ClientError("UNBLOCKED client unblocked via CLIENT UNBLOCK")
 """What CLIENT UNBLOCK with ERROR has anybody answered who waits."""
@@ -40,22 +42,26 @@ class Waiting:
 class Waits:
     """All clients of this node that wait for replicas."""
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(self, node: Node, clock: TurnClock, timer: Timer, stats: Stats, clients: ClientTable) -> None:
+        self.node = node
+        self.clock = clock
+        self.timer = timer
+        self.stats = stats
+        self.clients = clients
         self.waiting: list[Waiting] = []
-        self.replicated = server.node.shards.replicated
+        self.replicated = self.node.shards.replicated
 
     def needs_sync(self, disks: int | None) -> bool:
         """See `Waiting`."""
-        return disks is not None and self.server.node.durability is Durability.INTERVAL
+        return disks is not None and self.node.durability is Durability.INTERVAL
 
     def majority(self, *, needs_sync: bool) -> int:
         """How many other replicas have whatever a client was told."""
-        return 0 if needs_sync else len(self.server.node.metadata.core.status().configuration.voters) // 2
+        return 0 if needs_sync else len(self.node.metadata.core.status().configuration.voters) // 2
 
     def is_on_disk(self, waiting: Waiting) -> bool:
         """Whether this node's disk has what the client has written."""
-        node = self.server.node
+        node = self.node
         if node.durability is not Durability.INTERVAL:
             return node.durability is not Durability.MEMORY
         if waiting.question:
@@ -69,45 +75,42 @@ class Waits:
 
     def park(self, session: Session, waiting: Waiting) -> None:
         """Makes a session wait; its further requests go to its backlog."""
-        session.blocked = waiting
-        session.refresh_special()
+        session.block(Wait.REPLICAS)
         self.waiting.append(waiting)
         waiting.question = self.replicated.begin(waiting.replicas, are_synced=waiting.needs_sync)
         if waiting.deadline_ms:
-            self.server.timer.wake_at(waiting.deadline_ms)
+            self.timer.wake_at(waiting.deadline_ms)
 
     def end_turn(self) -> None:
         """Answers those who have waited enough: for replicas, or for their time."""
-        now_ms = self.server.now_ms
+        now_ms = self.clock.now_ms
         for waiting in self.waiting[:]:
             session = waiting.session
             count = self._count(waiting)
             is_over = bool(waiting.deadline_ms) and waiting.deadline_ms <= now_ms
-            if session.closed_reason is not None or session.blocked is not waiting:
+            if session.closed_reason is not None:
                 self._forget(waiting)
             elif is_over or (count >= waiting.replicas and (not waiting.disks or self.is_on_disk(waiting))):
                 self._finish(waiting, self.reply(waiting, count))
 
     def unblock(self, session: Session, *, with_error: bool) -> bool:
         """CLIENT UNBLOCK. False: the session does not wait for replicas."""
-        waiting = session.blocked
-        if not isinstance(waiting, Waiting):
+        waiting = next((each for each in self.waiting if each.session is session), None)
+        if waiting is None:
             return False
-        reply = self.server.error_reply(UNBLOCKED) if with_error else self.reply(waiting, self._count(waiting))
+        reply = self.stats.error_reply(UNBLOCKED) if with_error else self.reply(waiting, self._count(waiting))
         self._finish(waiting, reply)
         return True
 
     def _finish(self, waiting: Waiting, reply: Any) -> None:
         session = waiting.session
         self._forget(waiting)
-        session.blocked = None
-        session.refresh_special()
-        self.server.dispatcher.answer_late(session, reply)
-        self.server.reactor.resume(session)
+        session.answer_late(reply)
+        self.clients.release(session)
 
     def _count(self, waiting: Waiting) -> int:
         if waiting.needs_sync:
-            self.server.node.wake()  # followers that are silent do not say what they have synced
+            self.node.wake()  # followers that are silent do not say what they have synced
         return max(waiting.known, self.replicated.count(waiting.question))
 
     def _forget(self, waiting: Waiting) -> None:

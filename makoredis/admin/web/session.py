@@ -109,7 +109,7 @@ def _admit(server: Server, client: socket.socket) -> socket.socket:
     """On the node's loop: begins a session for an HTTP client. Returns the client's end of it."""
     try:
         addresses = [address_text(*name[:2]) for name in (client.getpeername(), client.getsockname())]
-        refusal = refuse_connection(server, client, len(server.reactor.sessions))
+        refusal = refuse_connection(server.config, server.stats, server.acl, client, len(server.reactor.sessions))
     except OSError as error:
         raise trio.BrokenResourceError from error
     if refusal is not None:

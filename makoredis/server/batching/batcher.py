@@ -5,12 +5,12 @@ meanwhile waits in its backlog. A command that cannot be in a request goes to th
 router as a job.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from math import inf
-from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.batch_messages import Result, Stop
+from makoredis.cluster.node import Node
 from makoredis.server.batching import request as limits
 from makoredis.server.batching.leader import Batch, Leader, message_of
 from makoredis.server.batching.multi_shard import MultiShard
@@ -26,16 +26,15 @@ from makoredis.server.batching.request import (
     Batchable,
     Request,
 )
-from makoredis.server.request import ARGUMENTS_MANY
-from makoredis.server.session import Session, Work
+from makoredis.server.conditions import Conditions
+from makoredis.server.config import Config
+from makoredis.server.scripting import Scripting
+from makoredis.server.session import Session
 from makoredis.server.shards.keys import MESSAGE_KEY
 from makoredis.server.shards.pipelines import Pipelines
 from makoredis.server.shards.requests import SEVERAL, Outstanding, Requests
 from makoredis.server.shards.scripts import is_unknown, text_of
 from makoredis.txn.messages import WatchedKey
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 CAUTION_SECONDS = 1.0
 """For this long after a step was declined, the client's scripts are jobs; after a pipeline was split, its requests keep
@@ -45,14 +44,26 @@ to one shard. The next ones would most likely fare the same."""
 class Batcher:
     """The requests of this node's clients."""
 
-    def __init__(self, server: "Server", leader: Leader, requests: Requests, pipelines: Pipelines) -> None:
-        self.server = server
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        conditions: Conditions,
+        scripting: Scripting,
+        leader: Leader,
+        requests: Requests,
+        pipelines: Pipelines,
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.conditions = conditions
+        self.scripting = scripting
         self.shards = leader.shards
         self.batchable = leader.batchable
         self.leader = leader
         self.requests = requests
         self.pipelines = pipelines
-        self.multi_shard = MultiShard(server, self.shards, requests)
+        self.multi_shard = MultiShard(node, requests)
         self.batches: dict[int, list[Outstanding]] = {}
         """This turn's requests by shard."""
         self._on_result: Callable[[Outstanding, Result, int], None] = self._finish
@@ -63,40 +74,7 @@ class Batcher:
 
     # -- cutting
 
-    def run(self, work: Iterable[Work]) -> None:
-        """Takes commands, those of one session in order. What it raises concerns the dispatcher's `running`."""
-        dispatcher = self.server.dispatcher
-        for session, commands in work:
-            if session.closed_reason is not None:
-                continue
-            dispatcher.running = session
-            session.last_command = commands[-1]
-            if len(commands[-1]) > ARGUMENTS_MANY:
-                self.server.node.outbox.begin_long_command(len(commands[-1]))
-            self._take(session, commands)
-
-    def _take(self, session: Session, commands: Sequence[list[bytes]]) -> None:
-        """Takes a session's commands, up to one that has to wait."""
-        server = self.server
-        permitted: Sequence[list[bytes]] = ()
-        at = 0
-        while at < len(commands):
-            count = 0
-            if not server.is_special and not (session.is_special and session.is_occupied()):
-                if at >= len(permitted):
-                    permitted = self.pipelines.permitted(session, commands, at)
-                count = self._begin(session, permitted, at) if at < len(permitted) else 0
-            if not count:
-                server.dispatcher.process(session, commands[at])
-                if commands[at][0] not in self.batchable:
-                    permitted = ()  # it may have been AUTH
-            at += count or 1
-            if session.blocked is not None or session.close_after_reply:
-                if at < len(commands):
-                    session.backlog.extend(commands[at:])
-                return
-
-    def _begin(self, session: Session, commands: Sequence[list[bytes]], at: int) -> int:
+    def begin(self, session: Session, commands: Sequence[list[bytes]], at: int) -> int:
         """Begins commands that nothing refuses. Returns how many; 0: the first is for the dispatcher."""
         shards: list[int] = []
         step_count, caution = 0, self._caution_of(session) if self._cautions else 0
@@ -104,7 +82,7 @@ class Batcher:
             self._declined.remove(session.id)
         elif not (session.is_special and session.has_modes()):
             step_count = self._measure(session, commands, at, caution, shards)
-        redirects = self.server.redirects(session)
+        redirects = self.conditions.redirects(session)
         if at + max(len(shards), 1) < len(commands) and not redirects and caution != Stop.SPLIT:
             count = self.pipelines.begin(session, commands, at, step_count)
             if count:
@@ -128,9 +106,9 @@ class Batcher:
         Args:
             shards: gets the shard of each command.
         """
-        server, table = self.server, self.shards.slots.table
+        table = self.shards.slots.table
         # The notifications of one transaction over several shards would be announced shard by shard.
-        may_spread = not (caution == Stop.SPLIT or server.redirects(session) or server.config.data.notify_events)
+        may_spread = not (caution == Stop.SPLIT or self.conditions.redirects(session) or self.config.data.notify_events)
         is_spread = is_in_multi = is_watch = False
         shard = size = step_count = whole = 0
         for place in range(at, min(at + limits.COMMANDS_MAX, len(commands))):
@@ -175,7 +153,7 @@ class Batcher:
         kind = each.kind
         if kind == SCRIPT:
             is_job = caution == Stop.DECLINED or session.is_restricted()
-            return not is_job and not is_unknown(self.server, each.route, argv)
+            return not is_job and not is_unknown(self.scripting, each.route, argv)
         if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
             return place > 0
         if kind in (MULTI, EXEC):
@@ -189,7 +167,7 @@ class Batcher:
     def _caution_of(self, session: Session) -> int:
         """The `Stop` that a session has met lately; 0 if none."""
         stop, until = self._cautions.get(session.id, (0, inf))
-        if until <= self.server.node.now():
+        if until <= self.node.now():
             del self._cautions[session.id]
             return 0
         return stop
@@ -200,7 +178,7 @@ class Batcher:
             each = self.batchable[argv[0]]
             request.add(each, argv, each.keys(argv))
             if each.kind == SCRIPT:
-                text = text_of(self.server, each.route, argv)
+                text = text_of(self.scripting, each.route, argv)
                 if text is not None and argv[1] not in request.scripts:
                     request.scripts = {**request.scripts, argv[1]: text}
             elif each.kind == EXEC and session.watch_marks and not request.watches:
@@ -248,7 +226,7 @@ class Batcher:
 
     def _send(self, shard: ShardId, members: list[Outstanding]) -> None:
         """Without a leader the requests wait, and `Requests` sends each when there is one."""
-        shards, server = self.shards, self.server
+        shards = self.shards
         asked = self.requests.reachable_leader(shard)
         if asked is None:
             return
@@ -270,7 +248,7 @@ class Batcher:
                 size = own
             portions[-1].append(outstanding)
         for portion in filter(None, portions):
-            shards.send(NodeId(leader), message_of(server, self._batch_of(shard, portion, asked), term))
+            shards.send(NodeId(leader), message_of(self.node, self._batch_of(shard, portion, asked), term))
             self.requests.forwarded_count += 1
 
     def _batch_of(self, shard: ShardId, members: list[Outstanding], asked: tuple[int, int]) -> Batch:
@@ -299,7 +277,7 @@ class Batcher:
             if result.stop == Stop.DECLINED:
                 self._declined.add(session.id)
             if result.stop != Stop.NONE:
-                self._cautions[session.id] = (result.stop, self.server.node.now() + CAUTION_SECONDS)
+                self._cautions[session.id] = (result.stop, self.node.now() + CAUTION_SECONDS)
         if count:
             session.judge_answers(len(result.replies), count)
         self.requests.reply(session, result.replies)

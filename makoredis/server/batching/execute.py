@@ -6,10 +6,12 @@ Invariants:
 * Nothing is counted or sent here: a request counts on its client's node, when its result arrives.
 """
 
+import traceback
 from collections.abc import Sequence
 from time import perf_counter_ns
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.cluster.batch_messages import Blocked, Result, Stop
 from makoredis.commands.registry import WouldBlock
@@ -17,6 +19,7 @@ from makoredis.data.access import Access
 from makoredis.server.batching import request as limits
 from makoredis.server.batching.request import BLOCKING, EXEC, MULTI, SCRIPT, TIED, WATCH, Batchable, Request
 from makoredis.server.batching.waiters import Waiter, Waiters
+from makoredis.server.handlers import Handlers
 from makoredis.server.request import ARGUMENTS_MANY
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.scripts import Bounds, with_text
@@ -25,13 +28,8 @@ from makoredis.txn.participant import Participant
 from resp.encode import encode, encode_runs, encoder_table
 from resp.replies import NULL_ARRAY, OK, QUEUED
 
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
-
 VECTOR_MIN: Final = 3
 """Fewer equal commands are as cheap one by one."""
-VECTOR_SLOW_SECONDS_MIN: Final = 0.001
-"""Equal commands are timed together, so a lower threshold of the slow log needs them one by one."""
 
 _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
@@ -46,13 +44,13 @@ class Execution:
     """One transaction. The caller has checked that the requests' keys are this shard's and not locked."""
 
     def __init__(
-        self, server: "Server", participant: Participant, access: Access, waiters: Waiters | None, *, is_write: bool
+        self, handlers: Handlers, participant: Participant, access: Access, waiters: Waiters | None, *, is_write: bool
     ) -> None:
         """
         Args:
             waiters: the clients to serve; None if this transaction cannot answer others.
         """
-        self.server = server
+        self.handlers = handlers
         self.participant = participant
         self.access = access
         self.waiters = waiters
@@ -134,7 +132,7 @@ class Execution:
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - the command is tried again as a job, which fails alone
-            self.server.log_failed_together(request.kinds[at].route.name)
+            _log_failure(request.kinds[at].route.name)
             return None
         finally:
             self.access.may_block = False
@@ -166,7 +164,7 @@ class Execution:
         """Runs commands that may touch keys which they do not name. None: they went beyond this shard's free keys."""
         access, bounds = self.access, self._bounds
         if bounds is None:
-            bounds = self._bounds = Bounds(self.server, self.participant, access, set(), is_shared=True)
+            bounds = self._bounds = Bounds(self.handlers.scripting, self.participant, access, set(), is_shared=True)
         bounds.names.update(self.names[self._bounded_count :])
         was_replica, access.is_replica = access.is_replica, not self.is_write
         found: list[bytes] | None = None
@@ -189,10 +187,10 @@ class Execution:
         access, route = self.access, kind.route
         if kind.kind == SCRIPT and argv[1] in request.scripts:
             argv = with_text(argv, request.scripts[argv[1]])
-            route = self.server.routes.by_name[argv[0].decode().upper()]
+            route = self.handlers.routes.by_name[argv[0].decode().upper()]
         if len(argv) > ARGUMENTS_MANY:
             access.space.begins_long(len(argv))
-        reply = route.call(self.server, access, argv)
+        reply = route.call(self.handlers.stats, access, argv)
         if type(reply) is WouldBlock:
             self._block = reply
             return None
@@ -277,7 +275,7 @@ class Execution:
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - they run one by one then
-            self.server.log_failed_together(first.kinds[0].route.name)
+            _log_failure(first.kinds[0].route.name)
         bytes_max = limits.LOGGED_BYTES_MAX if self.is_write else limits.REPLY_BYTES_MAX
         if replies is None or not answers or sum(map(len, answers)) > bytes_max:
             access.rollback()
@@ -296,7 +294,7 @@ class Execution:
         """Vectorised handlers neither notify, nor count uses for LFU, nor stop for waiting clients."""
         config = self.access.space.config
         is_observed = config.notify_events or config.counts_uses or (self.is_write and self.participant.awaited.names)
-        return not is_observed and self.server.slow_seconds >= VECTOR_SLOW_SECONDS_MIN
+        return not is_observed
 
 
 def _equal_commands(requests: Sequence[Request]) -> list[list[bytes]] | None:
@@ -314,3 +312,8 @@ def _equal_commands(requests: Sequence[Request]) -> list[list[bytes]] | None:
                 return None
         commands += request.commands
     return commands if len(commands) >= VECTOR_MIN else None
+
+
+def _log_failure(name: str) -> None:
+    """Logs the exception being handled. The commands then run one by one, so no client would notice the defect."""
+    console.log("error", f"{name}: a batch failed; its requests run one by one:\n{traceback.format_exc()}")

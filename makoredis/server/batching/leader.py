@@ -8,7 +8,7 @@ A batch falls into transactions so that no request waits on another's account:
 """
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed, wire_encode
@@ -22,11 +22,17 @@ from makoredis.cluster.batch_messages import (
     SubmitBatch,
     WakeWaiter,
 )
+from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
 from makoredis.server.batching.execute import Execution
-from makoredis.server.batching.request import SCRIPT, Batchable, Request
+from makoredis.server.batching.request import SCRIPT, Request, batchable_commands
 from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
+from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import Conditions
+from makoredis.server.handlers import Handlers
+from makoredis.server.pubsub import PubSub
+from makoredis.server.shards.accounts import Accounts
 from makoredis.server.shards.keys import locks_on
 from makoredis.server.shards.operations import RunRequest
 from makoredis.server.shards.scripts import library_digests
@@ -36,8 +42,8 @@ from makoredis.txn.participant import Participant
 from makoredis.txn.pending import NO_SHARDS
 from makoredis.txn.requests import JointAnswers, RequestRecord
 
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
+VECTOR_SLOW_SECONDS_MIN: Final = 0.001
+"""Equal commands are timed together, so a lower threshold of the slow log needs them one by one."""
 
 Send = Callable[[NodeId, BatchMessage], None]
 """To any node, this one included."""
@@ -54,7 +60,7 @@ class Batch:
         self.after_ts = after_ts
 
 
-def message_of(server: "Server", batch: Batch, term: int) -> SubmitBatch:
+def message_of(node: Node, batch: Batch, term: int) -> SubmitBatch:
     """A batch as it travels."""
     scripts: dict[bytes, bytes] = {}
     has_functions = False
@@ -64,13 +70,13 @@ def message_of(server: "Server", batch: Batch, term: int) -> SubmitBatch:
         for each in request.kinds:
             has_functions = has_functions or (each.kind == SCRIPT and each.route.name.startswith("FCALL"))
     requests = [request.to_message() for request in batch.requests]
-    libraries = library_digests(server) if has_functions and server.node.has_replica() else None
+    libraries = library_digests(node) if has_functions and node.has_replica() else None
     return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries)
 
 
-def part_of(server: "Server", request: Request, after_ts: int) -> Part:
+def part_of(node: Node, request: Request, after_ts: int) -> Part:
     """A request as a transaction of its own."""
-    operation = RunRequest(message_of(server, Batch(NodeId(0), 0, ShardId(0), [request], 0), 0))
+    operation = RunRequest(message_of(node, Batch(NodeId(0), 0, ShardId(0), [request], 0), 0))
     return Part(wire_encode(operation), locks_on(request.names, is_exclusive=request.is_write), after_ts=after_ts)
 
 
@@ -101,17 +107,31 @@ class Answer:
 class Leader:
     """The shards that this node leads."""
 
-    def __init__(self, server: "Server", shards: Shards, batchable: Mapping[bytes, Batchable], send: Send) -> None:
-        self.server = server
-        self.shards = shards
-        self.batchable = batchable
+    def __init__(
+        self,
+        node: Node,
+        clock: TurnClock,
+        conditions: Conditions,
+        handlers: Handlers,
+        accounts: Accounts,
+        pubsub: PubSub,
+        send: Send,
+    ) -> None:
+        self.node = node
+        self.clock = clock
+        self.conditions = conditions
+        self.handlers = handlers
+        self.accounts = accounts
+        self.pubsub = pubsub
+        self.shards = node.shards
+        self.batchable = batchable_commands(handlers.routes)
         self.send = send
         self.waiters: dict[int, Waiters] = {}
         """By shard. The leadership of each may be over (`tick`)."""
 
     def serving(self, shard: int) -> Participant | None:
         """The shard's leader if it is on this node and has its lease."""
-        node = self.server.node
+        node = self.node
         if node.now() >= self.shards.tick_due:
             node.account_time()
         return self.shards.serving(ShardId(shard)) if shard in self.shards.replicas else None
@@ -131,7 +151,7 @@ class Leader:
 
     def _requests_in(self, message: SubmitBatch) -> list[Request]:
         requests = [Request.of_message(each, self.batchable) for each in message.requests]
-        is_outdated = message.libraries is not None and message.libraries != library_digests(self.server)
+        is_outdated = message.libraries is not None and message.libraries != library_digests(self.node)
         for request in requests if message.scripts or is_outdated else ():
             request.scripts = message.scripts
             if is_outdated and any(each.route.name.startswith("FCALL") for each in request.kinds):
@@ -168,13 +188,16 @@ class Leader:
 
     def _needs_jobs(self) -> bool:
         """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
-        server = self.server
-        return server.leader_refusal() is not None or server.notes_misses or server.oversize.is_measured()
+        return (
+            self.conditions.leader_refusal() is not None
+            or self.conditions.notes_misses
+            or self.conditions.oversize.is_measured()
+        )
 
     def _submit(self, batch: Batch, requests: list[Request]) -> None:
         for request in requests:
             ticket = _ticket(batch, request)
-            if not self.shards.submit(batch.shard, ticket, part_of(self.server, request, batch.after_ts)):
+            if not self.shards.submit(batch.shard, ticket, part_of(self.node, request, batch.after_ts)):
                 self.shards.turn_away(ticket)
 
     def run_alone(self, access: Access, operation: RunRequest) -> bytes:
@@ -184,7 +207,7 @@ class Leader:
             return wire_encode(Result(b"", 0, [], Stop.DECLINED))
         access.is_replica = not request.is_write
         participant = self.shards.leader_on(access.space)
-        execution = Execution(self.server, participant, access, None, is_write=request.is_write)
+        execution = Execution(self.handlers, participant, access, None, is_write=request.is_write)
         result = execution.run(request)
         access.unnamed = set(execution.names).difference(request.names)
         return wire_encode(result)
@@ -203,7 +226,7 @@ class Leader:
     def _run_some(self, participant: Participant, batch: Batch, requests: list[Request], *, is_write: bool) -> int:
         """Runs the first requests as one transaction. Returns how many."""
         execution = self._begin(participant, is_write=is_write)
-        results = execution.run_equal(requests)
+        results = execution.run_equal(requests) if self.accounts.slow_seconds >= VECTOR_SLOW_SECONDS_MIN else None
         tries: dict[int, list[Gate]] = {}
         if results is None:
             results = []
@@ -233,14 +256,14 @@ class Leader:
         return admitted
 
     def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
-        server, access = self.server, participant.in_place.access
-        access.now_ms, access.origin = server.now_ms, 0
-        access.notes_new = server.notes_new
-        access.count_receivers = server.pubsub.count_receivers
+        access = participant.in_place.access
+        access.now_ms, access.origin = self.clock.now_ms, 0
+        access.notes_new = self.conditions.notes_new
+        access.count_receivers = self.pubsub.count_receivers
         # A read deletes what has expired only if no other transaction can be reading it.
-        access.is_replica = not is_write and (bool(participant.locks) or not server.expiry.may_delete())
+        access.is_replica = not is_write and (bool(participant.locks) or not self.conditions.may_delete())
         waiters = self._waiters_of(participant) if participant.awaited.names else None
-        return Execution(server, participant, access, waiters, is_write=is_write)
+        return Execution(self.handlers, participant, access, waiters, is_write=is_write)
 
     def _commit(
         self,
@@ -261,7 +284,7 @@ class Leader:
         if execution.access.effects or execution.access.notices:
             participant.clock.observe(batch.after_ts)
             # On a standalone node a transaction that depends on no other shard is committed or not, and never retried.
-            may_retry = execution.is_write and (self.server.node.is_replicated or participant.pending.has_bound)
+            may_retry = execution.is_write and (self.node.is_replicated or participant.pending.has_bound)
             gate = in_place.commit(names, None, _logged(batch, requests, results) if may_retry else None, len(requests))
             ts = participant.clock.last
         else:

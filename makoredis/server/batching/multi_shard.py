@@ -10,11 +10,10 @@ Requests wait in *lanes*, and each lane of writes has one group in flight, since
 
 from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
 from makoredis.base.record import wire_encode
 from makoredis.cluster.batch_messages import Result, Stop
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.server.request import INTERNAL_ERROR
 from makoredis.server.shards.accounts import NULLS
@@ -24,9 +23,6 @@ from makoredis.server.shards.requests import Outstanding, Requests, SharedTicket
 from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.messages import Part
 from resp.encode import encode
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 GROUP_COMMANDS_MAX = 1024
 """Of one transaction; more clients go into the next one."""
@@ -55,9 +51,9 @@ class Group:
 class MultiShard:
     """The groups of this node's clients."""
 
-    def __init__(self, server: "Server", shards: Shards, requests: Requests) -> None:
-        self.server = server
-        self.shards = shards
+    def __init__(self, node: Node, requests: Requests) -> None:
+        self.node = node
+        self.shards = node.shards
         self.requests = requests
         self._queued: dict[_Lane, list[Outstanding]] = {}
         self._writing: dict[_Lane, Group] = {}
@@ -67,7 +63,7 @@ class MultiShard:
 
     def add(self, members: list[Outstanding]) -> None:
         """Takes a turn's requests."""
-        if self._contended and self.server.node.now() > self._contended_until:
+        if self._contended and self.node.now() > self._contended_until:
             self._contended.clear()
         for outstanding in members:
             self._queue(outstanding, must_wait=False)
@@ -81,7 +77,7 @@ class MultiShard:
 
     def begin_due(self) -> None:
         """Begins the groups that need not wait any longer."""
-        now = self.server.node.now()
+        now = self.node.now()
         for lane, queued in list(self._queued.items()):
             while queued and (lane not in self._writing or now - self._writing[lane].began > QUEUE_SECONDS_MAX):
                 count = _group_size(queued)
@@ -120,7 +116,7 @@ class MultiShard:
     def _divide(self, group: Group, locked: set[tuple[int, bytes | None]]) -> None:
         """Nothing was done. The requests that were in the way go on apart from the others."""
         if locked and not self._contended:
-            self._contended_until = self.server.node.now() + CONTENDED_SECONDS
+            self._contended_until = self.node.now() + CONTENDED_SECONDS
         self._contended |= locked
         is_explained = bool(group.awaited) or any(
             not locked.isdisjoint(each.own_request().names) for each in group.members

@@ -11,8 +11,9 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.cluster.batch_messages import BatchedRequest, Result
+from makoredis.server.reach import Reach
 from makoredis.server.routes import Route, Routes
-from makoredis.server.shards.keys import MESSAGE_KEY, OTHER_DATABASES, Name, Reach
+from makoredis.server.shards.keys import MESSAGE_KEY, OTHER_DATABASES, Name
 from makoredis.txn.messages import WatchedKey
 from resp.replies import OK, QUEUED
 
@@ -70,11 +71,11 @@ class Batchable:
         return [argv[self.only_key]] if self.only_key else self.route.row.keys(argv)
 
 
-def batchable_commands(routes: Routes, reaches: Mapping[str, Reach]) -> dict[bytes, Batchable]:
+def batchable_commands(routes: Routes) -> dict[bytes, Batchable]:
     """All of them, by the spellings that clients use."""
     found: dict[bytes, Batchable] = {}
     for name, route in routes.by_name.items():
-        kind = None if "|" in name or name in OTHER_DATABASES else _kind_of(route, reaches[name])
+        kind = None if "|" in name or name in OTHER_DATABASES else _kind_of(route)
         if kind is None:
             continue
         with suppress(ClientError):  # rename-command has taken the name away
@@ -83,7 +84,8 @@ def batchable_commands(routes: Routes, reaches: Mapping[str, Reach]) -> dict[byt
     return found
 
 
-def _kind_of(route: Route, reach: Reach) -> int | None:
+def _kind_of(route: Route) -> int | None:
+    reach = route.reach
     if route.runs_scripts:
         return SCRIPT
     if reach is Reach.MESSAGE:

@@ -3,11 +3,12 @@
 import secrets
 from typing import TYPE_CHECKING, Any
 
+from makoredis.base import console
 from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import int64, wrong_arity
 from makoredis.commands.help import help_reply
 from makoredis.commands.table import TABLE
-from makoredis.server.acl import DEFAULT
+from makoredis.server.acl import DEFAULT, user_name
 from makoredis.server.acl_categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
 from makoredis.server.acl_log import LogEntry
 from makoredis.server.acl_selector import CONTAINERS, Selector
@@ -29,7 +30,7 @@ _DRYRUN = {
 
 @session_command("ACL|WHOAMI", "Returns the authenticated username of the current connection.")
 def acl_whoami(server: "Server", session: Session) -> Reply:
-    return server.user_name(session)
+    return user_name(session)
 
 
 @session_command("ACL|USERS", "Lists all ACL users.")
@@ -124,7 +125,7 @@ def _log_entry(server: "Server", entry: LogEntry) -> Reply:
             (b"context", entry.context.encode()),
             (b"object", entry.object),
             (b"username", entry.user),
-            (b"age-seconds", Double(round(server.now - entry.at, 3))),
+            (b"age-seconds", Double(round(server.clock.now - entry.at, 3))),
             (b"client-info", entry.client),
             (b"entry-id", entry.id),
             (b"timestamp-created", int(1000 * entry.created_at)),
@@ -167,7 +168,7 @@ def acl_save(server: "Server", session: Session) -> Reply:
     try:
         server.acl.save()
     except OSError as error:
-        server.log("warning", f"ACL SAVE: {error.filename}: {error.strerror}")
+        console.log("warning", f"ACL SAVE: {error.filename}: {error.strerror}")
         raise ClientError(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information"
         ) from None

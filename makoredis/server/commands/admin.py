@@ -29,7 +29,7 @@ def info(server: "Server", session: Session, *sections: bytes) -> Reply:
 @session_command("TIME", "Returns the server time.")
 def time_(server: "Server", session: Session) -> Reply:
     # Within a transaction or a script time stands still, as it does for deadlines.
-    now_us = server.wall_us if server.answers_within(session) else time.time_ns() // 1000
+    now_us = server.clock.wall_us if server.scripting.answers_within(session) else time.time_ns() // 1000
     seconds, microseconds = divmod(now_us, 1_000_000)
     return [b"%d" % seconds, b"%d" % microseconds]
 
@@ -90,7 +90,7 @@ def monitor(server: "Server", session: Session) -> Reply:
     session.is_monitor = True
     server.monitors.sessions[session.id] = session
     session.refresh_special()
-    server.refresh_special()
+    server.conditions.refresh()
     return OK
 
 
@@ -103,7 +103,7 @@ def role(server: "Server", session: Session) -> Reply:
 def lolwut(server: "Server", session: Session, *options: bytes) -> Reply:
     if len(options) > 1 and options[0].upper() == b"VERSION":
         int64(options[1])
-    rng = random.Random(server.wall_us)
+    rng = random.Random(server.clock.wall_us)
     waves = "\n".join("".join(rng.choice("  .-~≈") for _ in range(60)) for _ in range(8))
     return Verbatim(b"txt", f"{waves}\nRedis ver. {server.config.redis_version} (makoredis {VERSION})\n".encode())
 

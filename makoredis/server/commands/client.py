@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, int64, timeout_in_ms
 from makoredis.commands.help import help_reply
-from makoredis.server.client_info import client_line, client_type
+from makoredis.server.acl import user_name
+from makoredis.server.client_info import client_type
 from makoredis.server.commands.connection import checked_name
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.session import Session
-from makoredis.server.unblocking import unblock
 from resp.numbers import parse_integer
 from resp.replies import OK, Reply, Verbatim
 
@@ -51,7 +51,7 @@ def client_setinfo(server: "Server", session: Session, attribute: bytes, value: 
 
 @session_command("CLIENT|INFO", "Returns information about the connection.")
 def client_info(server: "Server", session: Session) -> Reply:
-    return Verbatim(b"txt", client_line(server, session, session).encode() + b"\n")
+    return Verbatim(b"txt", server.client_info.line(session, session).encode() + b"\n")
 
 
 @session_command("CLIENT|LIST", "Lists open connections.")
@@ -67,7 +67,7 @@ def client_list(server: "Server", session: Session, *options: bytes) -> Reply:
             chosen = [each for each in chosen if each.id in ids]
         else:
             raise SYNTAX_ERROR
-    return Verbatim(b"txt", "".join(client_line(server, each, session) + "\n" for each in chosen).encode())
+    return Verbatim(b"txt", "".join(server.client_info.line(each, session) + "\n" for each in chosen).encode())
 
 
 def _type(raw: bytes) -> str:
@@ -120,14 +120,14 @@ def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
 
 
 def _is_wanted(server: "Server", each: Session, wanted: dict[str, Any]) -> bool:
-    if int(server.now - each.connected_at) < wanted.get("age", 0):
+    if int(server.clock.now - each.connected_at) < wanted.get("age", 0):
         return False
     facts = {
         "id": each.id,
         "type": client_type(each),
         "addr": each.address,
         "laddr": each.laddress,
-        "user": server.user_name(each),
+        "user": user_name(each),
     }
     return all(value == wanted.get(name, value) for name, value in facts.items())
 
@@ -203,7 +203,10 @@ def client_unblock(server: "Server", session: Session, number: bytes, *mode: byt
     if id is None:
         raise NOT_AN_INTEGER
     target = server.by_id.get(id)
-    return int(target is not None and unblock(server, target, with_error=how == b"ERROR"))
+    if target is None:
+        return 0
+    waits, waiting, with_error = server.waits, server.router.waiting, how == b"ERROR"
+    return int(waits.unblock(target, with_error=with_error) or waiting.unblock(target, with_error=with_error))
 
 
 @session_command("CLIENT|HELP", "Returns helpful text about the different subcommands.")

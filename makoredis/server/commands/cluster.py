@@ -1,7 +1,7 @@
 """CLUSTER and READONLY: the topology for clients that want to go straight to the leader, or read from followers."""
 
 from hashlib import sha1
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId
@@ -9,9 +9,9 @@ from makoredis.cluster.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.commands.help import help_reply
 from makoredis.data.slots import slot_of
-from makoredis.server.info_cluster import alive_nodes, shows_cluster
 from makoredis.server.routes import session_command
 from makoredis.server.session import Session
+from makoredis.server.topology import ShownShard, alive_nodes, shown_shards, shows_cluster
 from resp.replies import OK, Map, Reply, Verbatim
 
 if TYPE_CHECKING:
@@ -25,29 +25,6 @@ def node_name(server: "Server", node: int) -> bytes:
     return sha1(f"{server.node.settings.cluster}/{node}".encode(), usedforsecurity=False).hexdigest().encode()
 
 
-class _Shard(NamedTuple):
-    """Its runs of slots, and who leads it (None: nobody is known to)."""
-
-    slots: list[tuple[int, int]]
-    leader: NodeId | None
-    is_doubtful: bool
-    """Whether somebody has stood for election since, so there may be another one."""
-    term: int
-    applied_index: int
-
-
-def _shards(server: "Server") -> list[_Shard]:
-    """All shards as this node knows them."""
-    node = server.node
-    slots = node.shards.slots
-    found = []
-    for shard, replica in node.shards.replicas.items():
-        leader, term = node.shards.leaders.of(shard)
-        known, is_doubtful = NodeId(leader) if leader else None, term < replica.term
-        found.append(_Shard(slots.slots_of(shard), known, is_doubtful, term, replica.applied_index))
-    return found
-
-
 def _keys_of_slot(server: "Server", slot: int) -> list[bytes]:
     """The keys of a slot in database 0. While it moves they are in two shards, of which this node may see one at a
     later moment than the other."""
@@ -56,18 +33,8 @@ def _keys_of_slot(server: "Server", slot: int) -> list[bytes]:
     return parts[0] if len(parts) == 1 else list(dict.fromkeys(key for keys in parts for key in keys))
 
 
-def moved(server: "Server", session: Session, slot: int) -> ClientError | None:
-    """The redirection to the leader, None while there is none: during an election nodes that name earlier leaders might
-    send a client in circles. A slot that moves is shown where it comes from, and this node may be its leader there."""
-    shard = next(each for each in _shards(server) if any(first <= slot <= last for first, last in each.slots))
-    if shard.leader is None or shard.is_doubtful or shard.leader == server.node.settings.id:
-        return None
-    address = server.node.cluster_client_addresses(has_tls=session.has_tls).get(shard.leader)
-    return None if address is None else ClientError(f"MOVED {slot} {address[0]}:{address[1]}")
-
-
 def _need_cluster(server: "Server") -> None:
-    if not shows_cluster(server):
+    if not shows_cluster(server.node):
         raise _DISABLED
 
 
@@ -85,7 +52,7 @@ def _nodes(server: "Server", session: Session, leader: NodeId | None) -> list[tu
 
 
 def _nodes_of(
-    server: "Server", session: Session, shard: _Shard, shards: list[_Shard]
+    server: "Server", session: Session, shard: ShownShard, shards: list[ShownShard]
 ) -> list[tuple[NodeId, str, int]]:
     """A shard's leader, and those that lead no shard: in a Redis Cluster a node is a master or a replica, and redis-py
     takes one that is named as both for whatever it was called last."""
@@ -157,7 +124,7 @@ def _slot(raw: bytes) -> int:
 @session_command("CLUSTER|INFO", "Returns information about the state of a node.")
 def cluster_info(server: "Server", session: Session) -> Reply:
     _need_cluster(server)
-    shards = _shards(server)
+    shards = shown_shards(server.node)
     slots_ok = count_slots(run for shard in shards if shard.leader is not None for run in shard.slots)
     term = max(shard.term for shard in shards)
     lines = {
@@ -183,8 +150,8 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
     """Nodes that are down are left out. During an election a shard's first node stands for its leader, and holds
     requests until there is one: redis-py gives up when not all slots are covered."""
     _need_cluster(server)
-    alive = alive_nodes(server)
-    shards = [shard if shard.leader in alive else shard._replace(leader=None) for shard in _shards(server)]
+    alive = alive_nodes(server.node)
+    shards = [shard if shard.leader in alive else shard._replace(leader=None) for shard in shown_shards(server.node)]
     return [
         [
             first,
@@ -202,7 +169,7 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
 @session_command("CLUSTER|SHARDS", "Returns the mapping of cluster slots to shards.")
 def cluster_shards(server: "Server", session: Session) -> Reply:
     _need_cluster(server)
-    shards, alive = _shards(server), alive_nodes(server)
+    shards, alive = shown_shards(server.node), alive_nodes(server.node)
     replies: list[Reply] = []
     for shard in shards:
         nodes = [
@@ -213,7 +180,7 @@ def cluster_shards(server: "Server", session: Session) -> Reply:
     return replies
 
 
-def _shard_node(server: "Server", shard: _Shard, node: NodeId, host: str, port: int, *, is_up: bool) -> Map:
+def _shard_node(server: "Server", shard: ShownShard, node: NodeId, host: str, port: int, *, is_up: bool) -> Map:
     return Map(
         [
             (b"id", node_name(server, node)),
@@ -255,10 +222,10 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
 
     A node that leads some shard is shown as a master (None) with its slots, any other one as the first leader's slave.
     """
-    shards, me = _shards(server), server.node.settings.id
+    shards, me = shown_shards(server.node), server.node.settings.id
     first = next((shard.leader for shard in shards if shard.leader is not None), None)
     term = max(shard.term for shard in shards)
-    alive = alive_nodes(server)
+    alive = alive_nodes(server.node)
     peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)
     lines = []
     for node, host, port in _nodes(server, session, first):
@@ -275,7 +242,7 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
     return lines
 
 
-def _runs(shards: list[_Shard]) -> list[tuple[int, int]]:
+def _runs(shards: list[ShownShard]) -> list[tuple[int, int]]:
     return sorted(run for shard in shards for run in shard.slots)
 
 

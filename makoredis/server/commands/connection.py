@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number
 from makoredis.server.commands.modules import built_in
-from makoredis.server.info_cluster import is_slave, shows_cluster
+from makoredis.server.info_cluster import is_slave
 from makoredis.server.routes import session_command
 from makoredis.server.session import Session
+from makoredis.server.topology import shows_cluster
 from resp.numbers import parse_integer
 from resp.replies import OK, Map, Reply, Simple
 
@@ -32,19 +33,19 @@ def quit_(server: "Server", session: Session, *ignored: bytes) -> Reply:
 
 @session_command("RESET", "Resets the connection.")
 def reset(server: "Server", session: Session) -> Reply:
-    server.leave_transaction(session)
+    session.leave_transaction()
     server.pubsub.forget(session)
     if session.is_monitor:
         session.is_monitor = False
         server.monitors.sessions.pop(session.id, None)
-        server.refresh_special()
+        server.conditions.refresh()
     session.database = 0
     session.protocol = 2
     session.name = b""
     session.reply_mode = ""
     session.no_evict = session.no_touch = session.reads_here = False
     server.tracking.disable(session)
-    server.log_out(session)
+    server.acl.log_out(session)
     session.refresh_special()
     return Simple(b"RESET")
 
@@ -75,7 +76,7 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
         else:
             raise ClientError(f"ERR Syntax error in HELLO option '{printable(arguments[at])}'")
     if credentials is not None:
-        server.log_in(session, *credentials)
+        server.acl.log_in(session, *credentials)
     if not session.authenticated:
         raise ClientError(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH "
@@ -92,7 +93,7 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
             (b"version", server.config.redis_version.encode()),
             (b"proto", protocol),
             (b"id", session.id),
-            (b"mode", b"cluster" if shows_cluster(server) else b"standalone"),
+            (b"mode", b"cluster" if shows_cluster(server.node) else b"standalone"),
             (b"role", b"replica" if is_slave(server) else b"master"),
             (b"modules", built_in()),
         ]
@@ -110,11 +111,11 @@ def checked_name(name: bytes) -> bytes:
 def auth(server: "Server", session: Session, *arguments: bytes) -> Reply:
     if len(arguments) > 2:
         raise SYNTAX_ERROR
-    if len(arguments) == 1 and not server.has_passwords():
+    if len(arguments) == 1 and not server.acl.has_passwords():
         raise ClientError(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your "
             "configuration is correct?"
         )
     user, password = (b"default", arguments[0]) if len(arguments) == 1 else (arguments[0], arguments[1])
-    server.log_in(session, user, password)
+    server.acl.log_in(session, user, password)
     return OK

@@ -42,7 +42,7 @@ def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise ClientError("ERR syntax error")
     if not options and session is not server.scripting.nobody and is_link_up(server):
-        server.router.administer(session, METADATA, [b"MAKO", b"STATUS"], is_change=False)
+        server.router.jobs.administer(session, METADATA, [b"MAKO", b"STATUS"], is_change=False)
         return NO_REPLY
     return local_status(server)
 
@@ -208,7 +208,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
         return _change(server, session, argv, lambda current: _led_by(current, node, pins))
     main = server.node.main_group()
     if session is not server.scripting.nobody:
-        server.router.administer(session, main.shard, argv, is_change=True)
+        server.router.jobs.administer(session, main.shard, argv, is_change=True)
         return NO_REPLY
     status = main.core.status()
     need_member(status.configuration, node)
@@ -369,7 +369,7 @@ def _propose(
 ) -> Reply:
     """Has the metadata leader change the configuration. The handler runs again there, without a client."""
     if session is not server.scripting.nobody:
-        server.router.administer(session, METADATA, argv, is_change=True)
+        server.router.jobs.administer(session, METADATA, argv, is_change=True)
         return NO_REPLY
     target = target_of(server.node.metadata.core.status().configuration)
     _try(lambda: server.node.membership.change(target))

@@ -8,7 +8,7 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.server.migration import Bell, Migration, Order
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
+from makoredis.server.session import Session, Wait
 from resp.replies import Reply
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _NEEDS_EMPTY_KEY = ClientError("ERR When using MIGRATE KEYS option, the key argu
 @session_command("MIGRATE", "Atomically transfers a key from one Redis instance to another.")
 def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
     order = _order(words)
-    if session.multi is not None or server.answers_within(session):
+    if session.multi is not None or server.scripting.answers_within(session):
         raise ClientError("ERR MIGRATE cannot be part of a transaction")
     if server.migrations >= MIGRATIONS_MAX:
         raise ClientError(f"TRYAGAIN {MIGRATIONS_MAX} migrations are in progress")
@@ -36,18 +36,16 @@ def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
         server.reactor.unwatch(bell.fd)
         bell.close()
         server.migrations -= 1
-        if session.blocked is migration:
-            session.blocked = None
-            session.refresh_special()
+        if session.blocked is Wait.TRANSFER:
+            session.unblock()
         if session.closed_reason is None:
-            server.dispatcher.answer_late(session, migration.reply)
-            server.reactor.resume(session)
+            session.answer_late(migration.reply)
+            server.clients.resume(session)
 
     server.migrations += 1
     server.reactor.adopt(ours, session.database)
     server.reactor.watch(bell.fd, select.EPOLLIN, done)
-    session.blocked = migration
-    session.refresh_special()
+    session.block(Wait.TRANSFER)
     migration.start()
     return NO_REPLY
 

@@ -10,7 +10,7 @@ from makoredis.server.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.server.info_cluster import is_slave
 from makoredis.server.migration import Bell
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
+from makoredis.server.session import Session, Wait
 from makoredis.server.waits import Waiting
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Reply
@@ -38,7 +38,7 @@ def waitaof(server: "Server", session: Session, local: bytes, replicas: bytes, t
 
 def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, disks: int | None) -> Reply:
     milliseconds = timeout_in_ms(timeout)
-    is_within = server.answers_within(session)
+    is_within = server.scripting.answers_within(session)
     deadline = server.now_ms + milliseconds if milliseconds else 0
     needs_sync = server.waits.needs_sync(disks)
     waiting = Waiting(session, replicas, deadline, disks, needs_sync)
@@ -104,8 +104,7 @@ def sync(server: "Server", session: Session) -> Reply:
     copies.under_way += 1
     server.reactor.adopt(ours, 0)
     server.reactor.watch(bell.fd, select.EPOLLIN, on_pieces)
-    session.blocked = copy
-    session.refresh_special()
+    session.block(Wait.TRANSFER)
     copy.start()
     return NO_REPLY
 

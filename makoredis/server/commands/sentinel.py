@@ -13,9 +13,10 @@ from makoredis.cluster.own_address import announced
 from makoredis.commands.help import help_reply
 from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
-from makoredis.server.info_cluster import alive_nodes, leads_any, shown_leader, shows_cluster
+from makoredis.server.info_cluster import leads_any
 from makoredis.server.routes import session_command
 from makoredis.server.session import Session
+from makoredis.server.topology import alive_nodes, shown_leader, shows_cluster
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply
 def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     nodes = _nodes(server, session)[1]
-    there = len(nodes.keys() & alive_nodes(server))
+    there = len(nodes.keys() & alive_nodes(server.node))
     if 2 * there <= len(nodes):
         raise ClientError(f"NOQUORUM {there} usable Sentinels. Not enough available Sentinels to reach the majority")
     return Simple(f"OK {there} usable Sentinels. Quorum and failover authorization can be reached")
@@ -101,7 +102,9 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
     status = node.main_group().core.status()
     able = [
         each
-        for each in sorted(addresses.keys() & alive_nodes(server) - {leader, *notes_of(status.configuration).drained})
+        for each in sorted(
+            addresses.keys() & alive_nodes(server.node) - {leader, *notes_of(status.configuration).drained}
+        )
         if status.configuration.may_lead(each)
     ]
     if not able:
@@ -155,9 +158,9 @@ def _need_name(server: "Server", name: bytes) -> None:
 def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[NodeId, tuple[str, int]]]:
     """Who leads, if anybody is known to, and where clients like this one reach each node."""
     me = server.node.settings.id
-    if shows_cluster(server):
+    if shows_cluster(server.node):
         addresses = server.node.client_addresses(has_tls=session.has_tls)
-        leader = shown_leader(server)
+        leader = shown_leader(server.node)
         return leader if leader in addresses else None, addresses
     host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it, unless there is NAT
     local = (host.strip("[]"), int(port)) if port != "0" else server.listeners.bound_address()[:2]
@@ -180,7 +183,7 @@ def _master(server: "Server", session: Session) -> Map:
 
 def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[str, int], kind: bytes) -> Pairs:
     """What a Sentinel says of anybody. `node`: None where there should be one."""
-    is_up = node in alive_nodes(server)
+    is_up = node in alive_nodes(server.node)
     return [
         (b"name", name),
         (b"ip", address[0].encode()),

@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.server.caching import Tracking
 from makoredis.server.routes import session_command
 from makoredis.server.session import Session
-from makoredis.server.tracking import Tracking
 from resp.replies import OK, Map, Reply, SetReply
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ def client_caching(server: "Server", session: Session, mode: bytes) -> Reply:
 
 @session_command("CLIENT|GETREDIR", "Returns the client ID to which the connection redirects tracking notifications.")
 def client_getredir(server: "Server", session: Session) -> Reply:
-    return server.redirect_of(session)
+    return session.redirect()
 
 
 @session_command("CLIENT|TRACKINGINFO", "Returns information about the connection's client-side caching.")
@@ -135,7 +135,7 @@ def client_trackinginfo(server: "Server", session: Session) -> Reply:
     tracking: Tracking | None = session.tracking
     flags = [b"off"] if tracking is None else _flags(tracking)
     prefixes = [] if tracking is None else sorted(tracking.prefixes)
-    return Map([(b"flags", SetReply(flags)), (b"redirect", server.redirect_of(session)), (b"prefixes", prefixes)])
+    return Map([(b"flags", SetReply(flags)), (b"redirect", session.redirect()), (b"prefixes", prefixes)])
 
 
 def _flags(tracking: Tracking) -> list[bytes]:

@@ -28,7 +28,7 @@ def multi(server: "Server", session: Session) -> Reply:
 def discard(server: "Server", session: Session) -> Reply:
     if session.multi is None:
         raise ClientError("ERR DISCARD without MULTI")
-    server.leave_transaction(session)
+    session.leave_transaction()
     return OK
 
 
@@ -38,14 +38,14 @@ def exec_(server: "Server", session: Session) -> Reply:
     if queued is None:
         raise ClientError("ERR EXEC without MULTI")
     if session.multi_failed:
-        server.leave_transaction(session)
+        session.leave_transaction()
         raise ClientError("EXECABORT Transaction discarded because of previous errors.")
     for route, _ in queued:
-        refused = server.write_refusal(route) if route.is_write else None
+        refused = server.conditions.write_refusal(route) if route.is_write else None
         if refused is not None:
-            server.leave_transaction(session)
+            session.leave_transaction()
             raise ClientError(f"EXECABORT Transaction discarded because of: {refused.text}")
-    server.router.execute(session, queued)
+    server.router.transactions.execute(session, queued)
     return NO_REPLY
 
 
@@ -53,7 +53,7 @@ def exec_(server: "Server", session: Session) -> Reply:
 def watch(server: "Server", session: Session, *keys: bytes) -> Reply:
     if session.multi is not None:
         raise ClientError("ERR WATCH inside MULTI is not allowed")
-    server.router.watch(session, list(keys))
+    server.router.transactions.watch(session, list(keys))
     return NO_REPLY
 
 

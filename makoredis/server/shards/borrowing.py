@@ -9,10 +9,9 @@ Whatever is in the way, on either side, the value is sent whole instead.
 """
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
 from makoredis.base.record import is_encoded_within
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace
@@ -21,9 +20,6 @@ from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import REFUSAL, Difference, Fetched, Surveyed
 from makoredis.txn.participant import Participant
 from makoredis.txn.replica import Replica
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 WEIGHT_MIN = 129
 """Elements of a value that is borrowed. A smaller one is copied in no time, and Redis has another encoding for it,
@@ -70,9 +66,9 @@ class Values:
 class Borrowing:
     """The coordinator's side."""
 
-    def __init__(self, server: "Server", shards: Shards) -> None:
-        self.server = server
-        self.shards = shards
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.shards = node.shards
         self.borrowed = 0
         """Large values that did not travel."""
         self.copied = 0
@@ -80,7 +76,7 @@ class Borrowing:
 
     def known_ts(self, shard: int) -> int:
         """Up to which timestamp this node has a shard; 0: it has nothing to borrow."""
-        local, settings = self.shards.snapshot.local.get(shard), self.server.node.settings
+        local, settings = self.shards.snapshot.local.get(shard), self.node.settings
         if local is None:
             return 0
         if not isinstance(local, Replica):
@@ -104,7 +100,7 @@ class Borrowing:
                     self.copied += weight(value) >= WEIGHT_MIN
                     values.rows.append((row.database, row.key, value, row.deadline_ms))
         if len(values.changes) > CHANGES_MANY:
-            self.shards.freshness.hurry(self.server.node.now())
+            self.shards.freshness.hurry(self.node.now())
         return values
 
     def bases(self, surveys: Mapping[int, Surveyed]) -> dict[int, Keyspace] | None:

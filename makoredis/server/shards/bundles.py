@@ -28,6 +28,7 @@ from makoredis.server.shards.keys import Name, locks_on
 from makoredis.server.shards.operations import Fetch, decode_fetched
 from makoredis.server.shards.parts import Missing
 from makoredis.server.shards.performing import refusal_among
+from makoredis.server.shards.requests import SharedTicket
 from makoredis.server.shards.scratch import Scratch
 from makoredis.server.shards.solo import Member, Solo, is_abandoned
 from makoredis.txn.coordinator import Finished, Verdict
@@ -61,7 +62,7 @@ GROWTHS_MAX = 3
 
 
 class Bundle:
-    """One transaction; also its ticket at the coordinator."""
+    """One transaction."""
 
     def __init__(self, *, is_read_only: bool) -> None:
         self.is_read_only = is_read_only
@@ -100,8 +101,8 @@ class Bundles:
 
     def __init__(self, combining: "Combining") -> None:
         self.combining = combining
-        self.server = combining.server
-        self.shards = combining.router.shards
+        self.node = combining.node
+        self.shards = combining.shards
         self.committed = 0
         """Bundles."""
         self.committed_jobs = 0
@@ -130,7 +131,7 @@ class Bundles:
 
     def tick(self) -> None:
         """A heartbeat has passed."""
-        waited_us = 1e6 * (self.server.node.now() - self._wave_began)
+        waited_us = 1e6 * (self.node.now() - self._wave_began)
         if waited_us > WAVE_PATIENCE * self.shards.coordinator.prepare_timeout_us:
             self._wave.clear()
         for member in self.solo.take_overdue():
@@ -146,7 +147,7 @@ class Bundles:
         if self._next_wave and not self._wave:
             wave, self._next_wave = self._next_wave[: self._wave_jobs_max], self._next_wave[self._wave_jobs_max :]
             self._wave = set(self._begin(wave, is_ordered=True, are_apart=is_outage))
-            self._wave_began = self.server.node.now()
+            self._wave_began = self.node.now()
             if self._wave and self._next_wave:
                 self._wave_jobs_max *= 2
         ready, self._ready = self._ready, []
@@ -233,7 +234,7 @@ class Bundles:
             fetch = Fetch(names, to_write=writes, known_ts=known_ts)
             parts[shard] = Part(wire_encode(fetch), locks_on(names, is_exclusive=writes), after_ts=after_ts)
         self.shards.coordinator.begin(
-            bundle,
+            SharedTicket(partial(self._finished, bundle)),
             parts,
             is_read_only=not writes,
             combine=partial(self._combine, bundle),
@@ -265,14 +266,14 @@ class Bundles:
         if values is None:
             bundle.could_not_borrow = True
             return None
-        scratch = Scratch(self.server, bundle.owners, values, guess=self.combining.router.snapshot.guess)
+        scratch = self.combining.scratch(bundle.owners, values)
         commands = [command for member in bundle.members for command in member.job.run.commands]
         with closing(scratch), self.combining.requests.accounts.trying(commands, scratch.missing):
             self._run(bundle, scratch)
         if scratch.missing:
             self._grow(bundle, scratch.missing, is_in_wave=is_in_wave)
             return None
-        if not self.server.oversize.takes((scratch.effects, scratch.notices)):
+        if not self.combining.oversize.takes((scratch.effects, scratch.notices)):
             _dissolve(bundle)
             return None
         self.shards.coordinator.notify(scratch.notices)
@@ -292,7 +293,7 @@ class Bundles:
 
     def _run(self, bundle: Bundle, scratch: Scratch) -> None:
         """Runs the jobs that there is time for, and notes what each is the first to lack. The others leave."""
-        now, missing = self.server.node.now, scratch.missing
+        now, missing = self.node.now, scratch.missing
         latest = now() + SECONDS_MAX
         for count, member in enumerate(bundle.members, 1):
             before = len(missing.names)
@@ -329,7 +330,7 @@ class Bundles:
             self._wave.discard(bundle)
             self._count(bundle, -1)
 
-    def finished(self, bundle: Bundle, result: Finished) -> None:
+    def _finished(self, bundle: Bundle, result: Finished) -> None:
         """Its only attempt is over."""
         self._make_way(bundle)
         members, bundle.members, bundle.owners = bundle.members, [], {}  # the coordinator keeps tickets for a while

@@ -5,22 +5,26 @@ and the shards get their effects, all or none (`makoredis.txn.coordinator`).
 """
 
 import traceback
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import closing
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
+from makoredis.base import console
 from makoredis.base.errors import Fatal
 from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
-from makoredis.server.oversize import TOO_LARGE
-from makoredis.server.shards import pipelines
+from makoredis.server.clock import TurnClock
+from makoredis.server.handlers import Handlers
+from makoredis.server.oversize import TOO_LARGE, Oversize
+from makoredis.server.pubsub import PubSub
 from makoredis.server.shards.borrowing import Borrowing, Values
 from makoredis.server.shards.bundles import Bundles, may_join
 from makoredis.server.shards.escalation import LockedShards
-from makoredis.server.shards.job import Job
+from makoredis.server.shards.job import PIPELINE_SECONDS_MAX, Job
 from makoredis.server.shards.keys import Name, lock_on_all, locks_on
 from makoredis.server.shards.operations import Fetch, Survey, Surveyed, decode_fetched, decode_surveyed
 from makoredis.server.shards.performing import refusal_among
@@ -31,7 +35,7 @@ from makoredis.txn.coordinator import PATIENCE_MAX_US, Finished, Verdict
 from makoredis.txn.messages import Part
 
 if TYPE_CHECKING:
-    from makoredis.server.shards.router import Router
+    from makoredis.server.shards.jobs import Jobs
 
 NAME_US = 25
 """What it takes to list, send and take in the name of a key, on a busy machine."""
@@ -42,16 +46,24 @@ FEW_NAMES = 1000
 class Combining:
     """Runs jobs on values from anywhere."""
 
-    def __init__(self, router: "Router") -> None:
-        self.router = router
-        self.server = router.server
-        self.requests = router.requests
-        self.borrowing = Borrowing(router.server, router.shards)
+    def __init__(
+        self, jobs: "Jobs", node: Node, clock: TurnClock, handlers: Handlers, pubsub: PubSub, oversize: Oversize
+    ) -> None:
+        self.jobs = jobs
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        self.pubsub = pubsub
+        self.oversize = oversize
+        self.shards = node.shards
+        self.requests = jobs.requests
+        self.scripting = handlers.scripting
+        self.borrowing = Borrowing(node)
         self.bundles = Bundles(self)
 
     def begin(self, job: Job, divided: dict[int, list[Name]]) -> None:
         """Begins a job over the shards of these keys, with others if that may be."""
-        finished, again = partial(self._finished, job), partial(self.router.again, job)
+        finished, again = partial(self._finished, job), partial(self.jobs.again, job)
         ticket = self.requests.await_outcome(job.session, finished, again)
         member = Member(job, ticket, divided, may_join=may_join(job))
         if member.may_join:
@@ -68,7 +80,7 @@ class Combining:
         shards = {key: shard for shard, names in divided.items() for _, key in names}
         parts = {shard: self._part(job, shard, names) for shard, names in divided.items()}
         combine = None if is_read_only else partial(self._combine, job, shards=shards)
-        self.router.shards.coordinator.begin(
+        self.shards.coordinator.begin(
             member.ticket,
             parts,
             is_read_only=is_read_only,
@@ -82,7 +94,7 @@ class Combining:
         """About how long a job holds its locks."""
         if job.is_escalated:
             return PATIENCE_MAX_US
-        spaces = [local.space for local in self.router.shards.snapshot.local.values()]
+        spaces = [local.space for local in self.shards.snapshot.local.values()]
         walked = sum([space.databases[number].size for space in spaces for number in job.walks or ()])
         for number, wanted in job.ranges:
             sizes = [space.databases[number].size for space in spaces]
@@ -130,18 +142,30 @@ class Combining:
         scratch = self.run_alone(job, values, surveys.values())
         if job.missing:
             return None
-        if not self.server.oversize.takes((scratch.effects, scratch.notices)):  # each shard logs it whole
-            job.fail(self.server.error_reply(TOO_LARGE))
+        if not self.oversize.takes((scratch.effects, scratch.notices)):  # each shard logs it whole
+            job.fail(self.handlers.stats.error_reply(TOO_LARGE))
             return {}
         if not job.run.is_read_only:
-            self.router.shards.coordinator.notify(scratch.notices)
+            self.shards.coordinator.notify(scratch.notices)
         return scratch.effects_by_shard(owner, results)
+
+    def scratch(
+        self,
+        names: Iterable[Name],
+        values: Values,
+        surveys: Iterable[Surveyed] = (),
+        seed: int | None = None,
+        ranges: Ranges | None = None,
+    ) -> Scratch:
+        """A workspace that guesses from this node's snapshot."""
+        guess = self.jobs.snapshot.guess
+        return Scratch(self.node, self.clock, self.handlers, self.pubsub, names, values, surveys, seed, guess, ranges)
 
     def run_alone(self, job: Job, values: Values, surveys: Collection[Surveyed] = ()) -> Scratch:
         """Runs a job's commands on these values."""
         names, seed = job.locked_names(), None if job.walks is None else job.seed
         ranges = Ranges(job.ranges, [survey.ranges for survey in surveys])
-        scratch = Scratch(self.server, names, values, surveys, seed, self.router.snapshot.guess, ranges)
+        scratch = self.scratch(names, values, surveys, seed, ranges)
         with closing(scratch), self.requests.accounts.trying(job.run.commands, scratch.missing):
             self.run(job, scratch)
         job.missing = scratch.missing
@@ -153,19 +177,19 @@ class Combining:
         """Runs a job's commands, behind whatever has run there before."""
         if job.is_killed:
             return
-        self.server.dispatcher.session = job.session
-        began, kill_count = self.server.node.now(), self.server.scripting.kill_count
+        self.scripting.session = job.session
+        began, kill_count = self.node.now(), self.scripting.kill_count
         try:
-            job.ran = scratch.run(job.run, job.refusal, inf if job.together is None else pipelines.SECONDS_MAX)
+            job.ran = scratch.run(job.run, job.refusal, inf if job.run_apart is None else PIPELINE_SECONDS_MAX)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
-            self.server.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
+            console.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
             job.fail()
-        job.seconds = self.server.node.now() - began
-        if job.seconds > self.server.node.settings.tick_seconds:
-            self.server.node.keep_alive()
-        job.is_killed = self.server.scripting.kill_count > kill_count and len(job.run.commands) == 1
+        job.seconds = self.node.now() - began
+        if job.seconds > self.node.settings.tick_seconds:
+            self.node.keep_alive()
+        job.is_killed = self.scripting.kill_count > kill_count and len(job.run.commands) == 1
 
     def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
         """Says whose a key is: whom it was fetched from, or who says so of itself."""
@@ -178,7 +202,7 @@ class Combining:
             if not tables:
                 tables.update({shard: SlotTable.decode(each.table) for shard, each in surveys.items() if each.table})
             claims = (shard for shard, table in tables.items() if table.shard_of(key) == shard)
-            return next(claims, self.router.slots.shard_of(key))
+            return next(claims, self.shards.slots.shard_of(key))
 
         return owner
 
@@ -189,8 +213,8 @@ class Combining:
         if finished.verdict is Verdict.DECLINED and not job.missing:
             if job.refusal is not None:
                 job.run = changed(job.run, is_read_only=True, may_block=False)
-            self.router.begin(job)
+            self.jobs.begin(job)
             return
         if job.run.is_read_only and finished.results and not job.is_escalated:  # in a bundle it has run already
             self._combine(job, finished.results, {})
-        self.router.complete(job)
+        self.jobs.complete(job)

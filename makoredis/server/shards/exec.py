@@ -1,4 +1,4 @@
-"""EXEC: what the queued commands need, and the array of their replies.
+"""WATCH and EXEC: what the queued commands need, and the array of their replies.
 
 The commands on keys, messages and definitions are one job. Those on the connection and the server run on the client's
 node when that job has committed, so a transaction that was refused has left the connection as it was.
@@ -6,24 +6,30 @@ node when that job has committed, so a transaction that was refused has left the
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from makoredis.base.errors import ClientError
+from makoredis.base.record import wire_encode
 from makoredis.cluster.full_disk import DISK_FULL_TEXT
+from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
+from makoredis.server.acl import AccessControl
+from makoredis.server.conditions import NO_REPLICAS
+from makoredis.server.config import Config
+from makoredis.server.handlers import Handlers
+from makoredis.server.reach import Reach
 from makoredis.server.routes import FLUSHES, NO_REPLY, Route
-from makoredis.server.scripting import NO_REPLICAS
 from makoredis.server.session import Session
-from makoredis.server.shards.keys import Name, Reach, names_of, wants_names
-from makoredis.server.shards.operations import Ran
+from makoredis.server.shards.job import Job
+from makoredis.server.shards.jobs import Jobs
+from makoredis.server.shards.keys import Name, divide, is_routed, locks_on, names_of, wants_names
+from makoredis.server.shards.operations import Nothing, Ran, Run
 from makoredis.server.shards.ranges import Wanted, ranges_of
+from makoredis.server.shards.requests import Requests
+from makoredis.server.tracking import TrackingTable
+from makoredis.txn.messages import Part, WatchedKey
 from resp.encode import encode
-from resp.replies import NULL_ARRAY, Error
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
-    from makoredis.server.shards.router import Router
-
+from resp.replies import NULL_ARRAY, OK, Error
 
 _REFUSALS = (encode(Error(DISK_FULL_TEXT), 2), encode(Error(NO_REPLICAS.text.encode()), 2))
 """The replies of a command that a leader does not let write."""
@@ -40,21 +46,6 @@ def refusal_of_all(replies: list[bytes]) -> bytes:
     return b""
 
 
-def foreseen(
-    server: "Server", session: Session, queued: list[tuple[Route, list[bytes]]]
-) -> Iterator[tuple[Error | None, Session]]:
-    """Says of each command of a transaction, before any of them runs, why it will not be permitted, if so, and what the
-    connection will be like behind it: a session with its user, database and protocol."""
-    seen = session
-    for route, argv in queued:
-        refusal = server.permission_refusal(seen, route, argv)
-        if refusal is None and route.name in _CHANGES_SESSION:
-            seen = _copy(seen)
-            with suppress(ClientError):
-                route.handler(server, seen, *argv[route.skip :])
-        yield refusal, seen
-
-
 def _copy(session: Session) -> Session:
     copy = Session(session.id, None, session.address, session.laddress, session.connected_at)
     copy.user, copy.authenticated = session.user, session.authenticated
@@ -63,11 +54,101 @@ def _copy(session: Session) -> Session:
     return copy
 
 
+class Transactions:
+    """Those of this node's clients."""
+
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        acl: AccessControl,
+        handlers: Handlers,
+        tracking: TrackingTable,
+        requests: Requests,
+        jobs: Jobs,
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.acl = acl
+        self.handlers = handlers
+        self.tracking = tracking
+        self.requests = requests
+        self.jobs = jobs
+        self.shards = node.shards
+
+    def watch(self, session: Session, keys: list[bytes]) -> None:
+        """Remembers when the keys were last written, as far as their leaders know."""
+        names = [(session.database, key) for key in keys if (session.database, key) not in session.watch_marks]
+        self._watch(session, list(divide(self.shards.slots, names).items()))
+
+    def has_dirty_watch(self, session: Session) -> bool:
+        """Whether a watched key is known to have been written, in a shard that is led here."""
+        for (number, key), ts in session.watch_marks.items():
+            participant = self.shards.replicas[self.shards.slots.shard_of(key)].participant
+            if participant is not None and not participant.watches_hold([WatchedKey(number, key, ts)]):
+                return True
+        return False
+
+    def _watch(self, session: Session, left: list[tuple[int, list[Name]]]) -> None:
+        if not left:
+            self.requests.reply(session, OK.encoded)
+            return
+        (shard, names), *others = left
+
+        def answered(results: bytes, ts: int) -> None:
+            session.watch_marks.update(dict.fromkeys(names, ts))
+            self._watch(session, others)
+
+        def again() -> None:
+            left_names = [name for _, each in left for name in each]
+            self._watch(session, list(divide(self.shards.slots, left_names).items()))
+
+        part = Part(wire_encode(Nothing()), locks_on(names, is_exclusive=False))
+        self.requests.ask(session, shard, part, answered, again)
+
+    def execute(self, session: Session, queued: list[tuple[Route, list[bytes]]]) -> None:
+        """EXEC; the reply follows."""
+        watches = dict(session.watch_marks)
+        session.leave_transaction()
+        transaction = QueuedCommands(self, session, queued)
+        for route, argv in queued:
+            if self.handlers.conditions.monitors.sessions:
+                self.handlers.conditions.monitors.feed(session, route.row, argv)
+        if session.tracking is not None:
+            self.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
+        commands = transaction.commands
+        run = Run(session.protocol, commands, transaction.is_read_only, no_touch=session.no_touch)
+        job = Job(session, run, transaction.names, transaction.finish, transaction.is_open, watches)
+        if transaction.walks is not None:
+            job.walks, job.seed = transaction.walks, self.node.rng.getrandbits(32)
+            job.ranges = dict.fromkeys(transaction.ranges)
+        if watches or not transaction.is_on_definitions:
+            self.jobs.begin(job)
+        elif commands:
+            self.jobs.run_on_definitions(job)
+        else:
+            transaction.finish(Ran([]))
+
+    def foreseen(
+        self, session: Session, queued: list[tuple[Route, list[bytes]]]
+    ) -> Iterator[tuple[Error | None, Session]]:
+        """Says of each command of a transaction, before any of them runs, why it will not be permitted, if so, and what
+        the connection will be like behind it: a session with its user, database and protocol."""
+        seen = session
+        for route, argv in queued:
+            refusal = self.acl.queued_refusal(seen, route.row, argv)
+            if refusal is None and route.name in _CHANGES_SESSION:
+                seen = _copy(seen)
+                with suppress(ClientError):
+                    route.handler(seen, *argv[route.skip :])
+            yield None if refusal is None else self.handlers.stats.error_reply(refusal), seen
+
+
 class QueuedCommands:
     """The commands of MULTI … EXEC: those on keys, and what else is answered between them."""
 
-    def __init__(self, router: "Router", session: Session, queued: list[tuple[Route, list[bytes]]]) -> None:
-        self.router = router
+    def __init__(self, owner: "Transactions", session: Session, queued: list[tuple[Route, list[bytes]]]) -> None:
+        self.owner = owner
         self.session = session
         self.commands: list[tuple[int, list[bytes]]] = []
         self.names: list[Name] = []
@@ -78,54 +159,52 @@ class QueuedCommands:
         self.is_on_definitions = True
         """Whether all `commands` are."""
         self._queued = queued
-        reaches = router.reaches
-        has_definitions = any(router.is_routed(each) for each, _ in queued if reaches[each.name] is Reach.DEFINITIONS)
+        has_definitions = any(is_routed(each, owner.node) for each, _ in queued if each.reach is Reach.DEFINITIONS)
         self._is_on_keys: list[bool] = []
         self._refused: dict[int, Any] = {}
         """By position, the reply of a command that must not run."""
-        for at, (refusal, seen) in enumerate(foreseen(router.server, session, queued)):
+        for at, (refusal, seen) in enumerate(owner.foreseen(session, queued)):
             route, argv = queued[at]
             if refusal is not None:
                 self._refused[at] = refusal
-            is_definition = has_definitions and reaches[route.name] is Reach.DEFINITIONS
-            is_on_keys = refusal is None and (is_definition or router.is_routed(route))
+            is_definition = has_definitions and route.reach is Reach.DEFINITIONS
+            is_on_keys = refusal is None and (is_definition or is_routed(route, owner.node))
             self._is_on_keys.append(is_on_keys)
             if is_on_keys:
                 self._add(route, argv, seen.database)
             elif route.name == "SCRIPT|LOAD":
-                router.server.dispatcher.call_own(session, route, argv)  # for the EVALSHA behind it
+                owner.handlers.call_own(session, route, argv)  # for the EVALSHA behind it
 
     def _add(self, route: Route, argv: list[bytes], database: int) -> None:
         self.commands.append((database, argv))
-        reach = self.router.reaches[route.name]
+        reach = route.reach
         self.is_on_definitions = self.is_on_definitions and reach is Reach.DEFINITIONS
         if reach in (Reach.MESSAGE, Reach.DEFINITIONS):
             self.is_read_only = False
             self.is_open = self.is_open or reach is Reach.DEFINITIONS
             return
-        if self.router.reaches[route.name] is Reach.EVERYTHING:
+        if route.reach is Reach.EVERYTHING:
             self.walks = self.walks or set()
             self.ranges += ranges_of(route.row, argv, database)
             if wants_names(route):
                 self.walks.add(0 if route.name in QUESTIONS else database)
-        self.names += names_of(route, argv, database, self.router.server.config.databases)
-        self.is_open = self.is_open or self.router.reaches[route.name] is Reach.OPEN
+        self.names += names_of(route, argv, database, self.owner.config.databases)
+        self.is_open = self.is_open or route.reach is Reach.OPEN
         self.is_read_only = self.is_read_only and "readonly" in route.row.flags
 
     def finish(self, ran: Ran | None) -> None:
         """Puts the replies together, in order."""
-        router, session = self.router, self.session
-        dispatcher = router.server.dispatcher
+        owner, session = self.owner, self.session
         if ran is None:
-            router.requests.reply(session, encode(NULL_ARRAY, session.protocol))
+            owner.requests.reply(session, encode(NULL_ARRAY, session.protocol))
             return
         refusal = refusal_of_all(ran.replies)
         if refusal:
-            router.requests.reply(session, refusal)
+            owner.requests.reply(session, refusal)
             return
         on_keys, durations = iter(ran.replies), iter(ran.micros)
         replies: list[bytes] = []
-        caching = LateCaching(router.server, session)
+        caching = LateCaching(owner.tracking, session)
         session.in_exec = len(self._queued)
         for at, (route, argv) in enumerate(self._queued):
             micros = 0
@@ -135,16 +214,16 @@ class QueuedCommands:
             elif at in self._refused:
                 replies.append(encode(self._refused[at], session.protocol))
             else:
-                reply = dispatcher.call_own(session, route, argv)
+                reply = owner.handlers.call_own(session, route, argv)
                 if reply is not NO_REPLY:
                     replies.append(encode(reply, session.protocol))
             caching.follow(route, argv)
-            router.requests.accounts.answered(session, route, argv, replies[-1] if replies else b"", micros)
+            owner.requests.accounts.answered(session, route, argv, replies[-1] if replies else b"", micros)
         session.in_exec = 0
-        router.requests.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
+        owner.requests.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
         caching.end()
         if any(route.name in FLUSHES for route, _ in self._queued):
-            router.server.tracking.emptied(session.seen_ts)
+            owner.tracking.emptied(session.seen_ts)
 
 
 class LateCaching:
@@ -153,8 +232,8 @@ class LateCaching:
     What has changed since then is not known, so the client is told at once to forget what it has read behind them.
     """
 
-    def __init__(self, server: "Server", session: Session) -> None:
-        self.server = server
+    def __init__(self, tracking: TrackingTable, session: Session) -> None:
+        self.tracking = tracking
         self.session = session
         self._has_begun = False
         self._keys: dict[bytes, None] = {}
@@ -172,4 +251,4 @@ class LateCaching:
         """The transaction is over, and with it what CLIENT CACHING was about."""
         if self._has_begun and self.session.tracking is not None:
             self.session.tracking.is_caching = False
-            self.server.tracking.tell(self.session, self._keys)
+            self.tracking.tell(self.session, self._keys)

@@ -8,11 +8,15 @@ from makoredis.server.session import Session
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Ran, Run
 from makoredis.server.shards.parts import Missing
-from makoredis.server.shards.pipelines import Together
 from makoredis.server.shards.ranges import Wanted
 from makoredis.txn.messages import WatchedKey
 from resp.encode import encode
 from resp.replies import Error
+
+PIPELINE_SECONDS_MAX = 0.02
+"""After this no further step of a pipeline is run in the same transaction: others wait meanwhile."""
+PIPELINE_NAMES_MAX = 2000
+"""With more keys, some of them not named by its commands, its steps had better be run one by one."""
 
 
 @dataclass(slots=True, eq=False)
@@ -49,8 +53,8 @@ class Job:
     """Whether large values may be those of this node's replicas (`borrowing`)."""
     has_met_locks: bool = False
     """Whether it had better wait for its locks than try them."""
-    together: Together | None = None
-    """Several requests of the session, with a reply each."""
+    run_apart: Callable[[], None] | None = None
+    """Of a pipeline, whose steps have a reply each: starts them over one by one."""
 
     def locked_names(self) -> list[Name]:
         """The keys that are locked and fetched one by one."""

@@ -2,15 +2,16 @@
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from enum import Enum
 from itertools import pairwise
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
+from makoredis.cluster.shards import Shards
 from makoredis.cluster.slots import SlotMap
 from makoredis.commands.arguments import database_number
-from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS
+from makoredis.server.reach import Reach
 from makoredis.server.routes import Route
 from makoredis.txn.messages import KeyLock
 
@@ -18,61 +19,12 @@ Name = tuple[int, bytes]
 """Database and key."""
 
 
-class Reach(Enum):
-    """Where a command goes."""
-
-    ELSEWHERE = 0
-    """Not to keys."""
-    NAMED = 1
-    """To the keys that it names."""
-    OPEN = 2
-    """Perhaps to more than it names: scripts, SORT."""
-    EVERYTHING = 3
-    """To all keys."""
-    TIED = 4
-    """To the keys that it names, and perhaps to those that their values name: a time series and its compactions."""
-    MESSAGE = 5
-    """Into the log of a shard, without keys: PUBLISH."""
-    DEFINITIONS = 6
-    """To function libraries or index definitions."""
-
-
 MESSAGE_KEY = b""
 """A message goes to the shard of its transaction. Without keys it goes to this key's shard."""
 
-_EVERYTHING = SELECTIONS | frozenset((
-    *("DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "FLUSHALL", "FLUSHDB", "SWAPDB"),
-    *("FT.CURSOR", "FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"),
-))  # fmt: skip
 OTHER_DATABASES = frozenset(("MOVE", "COPY"))
 """They name keys of databases that are not selected."""
 _NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN", "FT._DROPINDEXIFX")) | SELECTIONS
-
-
-def reach_of(route: Route) -> Reach:
-    """Where a command goes."""
-    if route.name in _EVERYTHING or route.name in QUESTIONS or reads_range(route):
-        return Reach.EVERYTHING
-    if not route.is_data:
-        return Reach.ELSEWHERE
-    if route.row.group == "pubsub":
-        return Reach.MESSAGE
-    if not route.row.key_specs:
-        return Reach.DEFINITIONS if route.name.startswith(("FUNCTION|", "FT.", "MAKO|")) else Reach.ELSEWHERE
-    if route.row.group == "search":
-        return Reach.OPEN  # not that it goes to other keys: it has to know the index
-    if route.row.group == "timeseries" or route.name in ("RENAME", "RENAMENX"):
-        return Reach.TIED
-    return Reach.OPEN if route.runs_scripts or not route.row.names_all_keys else Reach.NAMED
-
-
-def is_on_keys(reach: Reach) -> bool:
-    return reach not in (Reach.ELSEWHERE, Reach.MESSAGE, Reach.DEFINITIONS)
-
-
-def reads_range(route: Route) -> bool:
-    """Whether a command reads a range of keys (`ranges`)."""
-    return route.is_data and COMMANDS[route.name].key_range is not None
 
 
 def wants_names(route: Route) -> bool:
@@ -117,3 +69,16 @@ def locks_on(names: Iterable[Name], *, is_exclusive: bool) -> list[KeyLock]:
 def lock_on_all(*, is_exclusive: bool) -> list[KeyLock]:
     """On a shard as a whole."""
     return [KeyLock(0, None, is_exclusive)]
+
+
+def is_routed(route: Route, node: Node) -> bool:
+    """Whether a command goes to a leader. The others need nothing but this node."""
+    if route.reach is Reach.DEFINITIONS:
+        return route.is_write or not node.has_replica()
+    return route.reach is not Reach.ELSEWHERE
+
+
+def lacks_leader(shards: Shards, names: list[Name]) -> bool:
+    """Whether a shard of these keys, or without keys any shard, has no leader that answers."""
+    silent = shards.leaders.silent()
+    return any(shard in silent for shard in divide(shards.slots, names)) if names else bool(silent)

@@ -6,14 +6,13 @@ through which nodes the same was asked: once through each it succeeds. Who asks 
 """
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
 from makoredis.data.access import Access
 from makoredis.data.rdb.payload import restore_libraries
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
+from makoredis.server.routes import Routes
 
 SAME_SECONDS = 60.0
 """So long after the first a request through another node is taken for the same client's."""
@@ -24,9 +23,10 @@ Request = tuple[bytes, ...]
 class SameLibraries:
     """Lets those commands succeed once through each node. Forgotten with the leadership: then the error is told."""
 
-    def __init__(self, server: "Server") -> None:
-        self._server = server
-        self.asking_node: int = server.node.settings.id
+    def __init__(self, node: Node, routes: Routes) -> None:
+        self.node = node
+        self.routes = routes
+        self.asking_node: int = self.node.settings.id
         """The node whose client is served now."""
         self._done: dict[tuple[str, Request], tuple[float, set[int], Any]] = {}
         """By command and arguments, oldest first: when it took place (monotonic seconds), through which nodes it was
@@ -40,11 +40,11 @@ class SameLibraries:
         Args:
             wanted: the sources that are there when a command with these arguments has taken place.
         """
-        route = self._server.routes.by_name[name]
+        route = self.routes.by_name[name]
         handler = route.handler
 
         def run(access: Access, *words: bytes) -> Any:
-            node, now = self.asking_node, self._server.node.now()
+            node, now = self.asking_node, self.node.now()
             while self._done and now - next(iter(self._done.values()))[0] > SAME_SECONDS:
                 del self._done[next(iter(self._done))]
             try:

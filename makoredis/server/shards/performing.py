@@ -3,15 +3,19 @@
 An operation sees the keyspace of its shard alone, so whoever sends it has made sure that its keys are there.
 """
 
+import traceback
 from collections import Counter
 from collections.abc import Iterable
 from math import inf
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from makoredis.base.errors import ClientError
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.batch_messages import Blocked, Result, Stop
+from makoredis.cluster.node import Node
+from makoredis.cluster.shards import Shards
 from makoredis.commands.registry import WouldBlock
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
@@ -21,11 +25,18 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.batching.execute import blocked_of
+from makoredis.server.batching.leader import Leader
+from makoredis.server.clients import ClientTable
+from makoredis.server.conditions import Conditions
+from makoredis.server.handlers import Handlers
+from makoredis.server.pubsub import PubSub
 from makoredis.server.request import INTERNAL_ERROR
-from makoredis.server.shards import pipelines
+from makoredis.server.scripting import ServerStops
 from makoredis.server.shards.borrowing import difference
 from makoredis.server.shards.definitions import apply_changes, lent
+from makoredis.server.shards.job import PIPELINE_SECONDS_MAX
 from makoredis.server.shards.keys import MESSAGE_KEY, Name, names_of
+from makoredis.server.shards.libraries import SameLibraries
 from makoredis.server.shards.operations import (
     REFUSAL,
     Administer,
@@ -55,9 +66,6 @@ from makoredis.txn.handover import moved
 from resp.encode import encode
 from resp.replies import Error
 
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
-
 CUT_BYTES = 1024 * 1024
 """Of answers between nodes; what reads more at once is asked again for the rest. More would hold up heartbeats."""
 
@@ -69,137 +77,185 @@ NAMED_VALUES: tuple[Value, ...] = (
 _KINDS = {type(value): kind for kind, value in enumerate(NAMED_VALUES)} | {bytearray: 0}
 
 
-def perform(server: "Server", access: Access, encoded: bytes) -> bytes:
-    """Does what an operation says, on the keyspace of its shard."""
-    operation = decode_operation(encoded)
-    access.notes_misses = False
-    if type(operation) is Run:
-        ran = _run_scripts if operation.has_scripts else _run_locked
-        return wire_encode(ran(server, access, operation))
-    if type(operation) is RunRequest:
-        return server.router.leader.run_alone(access, operation)
-    if type(operation) is RunOnAll:
-        return _run_on_all(server, access, operation)
-    if isinstance(operation, RunOnDefinitions | Define | Administer):
-        return _perform_on_metadata(server, access, operation)
-    if type(operation) is Announce:
-        access.notices += operation.notices
-    if type(operation) is Fetch:
-        if not operation.no_touch:
-            access.note_uses(operation.keys)
-        return wire_encode([*fetch(server, access, operation.keys, operation.known_ts), *_refusals(server, operation)])
-    if type(operation) is Survey:
-        found = survey(access.space, operation.walks)
-        found.values.extend([*fetch(server, access, operation.keys), *_refusals(server, operation)])
-        delta = None if operation.known_ts is None else _delta(server, access, operation.known_ts)
-        return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
-    if type(operation) is Look:
-        table = access.space.slot_table
-        if operation.owner and table is not None and not table.owns(operation.owner, operation.first, operation.last):
-            return moved(table.runs())
-        started = perf_counter()
-        looked = look(server, access, operation)
-        took = _micros_since(started)
-        return wire_encode(
-            Looked(looked.keys, looked.number, looked.error, took, looked.series, is_partial=looked.is_partial)
-        )
-    if type(operation) is Ask:
-        return wire_encode(ask(access, operation))
-    if type(operation) is Expire:
-        for number, key in operation.keys:
-            access.select(number)
-            if not access.database.is_expired(key, access.now_ms):
-                # Perhaps it is in another database by now (SWAPDB), which is to hand it out once more.
-                for database in access.space.databases:
-                    database.put_back_due(key)
-            access.peek(key)
-    return b""
+class Performer:
+    """Runs the operations of the shards that this node leads."""
 
+    def __init__(
+        self,
+        node: Node,
+        clients: ClientTable,
+        conditions: Conditions,
+        handlers: Handlers,
+        pubsub: PubSub,
+        leader: Leader,
+    ) -> None:
+        self.node = node
+        self.clients = clients
+        self.conditions = conditions
+        self.handlers = handlers
+        self.pubsub = pubsub
+        self.leader = leader
+        self.routes = handlers.routes
+        self.scripting = handlers.scripting
+        self.libraries = SameLibraries(node, handlers.routes)
 
-def _perform_on_metadata(server: "Server", access: Access, operation: RunOnDefinitions | Define | Administer) -> bytes:
-    if isinstance(operation, Define):
-        apply_changes(access, operation.changes)
-        return b""
-    if isinstance(operation, Administer):
-        route, members = server.routes.find(operation.words), server.node.metadata.core
-        last_index = members.status().last_index
-        reply = server.dispatcher.call_own(server.scripting.nobody, route, operation.words)
-        if members.status().configuration_index > last_index:
-            access.force_record()  # so the reply waits until the new configuration is committed
-        return encode(reply, operation.protocol)
-    access.space.scripting = server.scripting.engine
-    server.dispatcher.session, server.router.libraries.asking_node = server.scripting.nobody, operation.node
-    try:
-        return wire_encode(run(server, access, operation.run, server.node.full_disk.refusal))
-    finally:
-        server.router.libraries.asking_node = server.node.settings.id
-
-
-def _run_on_all(server: "Server", access: Access, operation: RunOnAll) -> bytes:
-    """Runs commands in place, with nothing to keep to."""
-    table, caller = access.space.slot_table, server.scripting.nobody
-    if table is not None and not table.owns(operation.shard, 0, POSITION_MAX):
-        return moved(table.runs())
-    if operation.caller is not None:
-        incarnation, session = operation.caller
-        if incarnation != server.node.incarnation or session not in server.by_id:
-            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
-        caller = server.by_id[session]
-    server.dispatcher.session, access.space.scripting = caller, server.scripting.engine
-    with lent(server.node.definitions(), access) as changes:
-        ran = run(server, access, operation.run, server.leader_refusal())
-    if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
-        access.rollback()
-        return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
-    if caller.tracking is not None:
-        caller.tracking.script_reads = access.script_reads
-    return wire_encode(changed(ran, definitions=changes) if changes else ran)
-
-
-def _run_locked(server: "Server", access: Access, operation: Run) -> Ran:
-    """Runs commands, unless they use keys that are not locked."""
-    access.unnamed = set()
-    refusal = None if operation.is_on_all_keys else server.leader_refusal()
-    ran = run(server, access, operation, refusal)
-    if access.unnamed:
-        for number, words in operation.commands:
-            access.unnamed.difference_update((number, key) for key in server.routes.find(words).row.keys(words))
-        missing = access.unnamed.difference(operation.others)
-        if missing:
-            access.rollback()
-            return Ran([], missing=sorted(missing))
-    if operation.is_pipeline and access.effects:
-        return changed(ran, awaited=_awaited_twice(server, access, operation))
-    return ran
-
-
-def _awaited_twice(server: "Server", access: Access, operation: Run) -> list[Name]:
-    """See `Ran.awaited`."""
-    awaited = server.node.shards.leader_on(access.space).awaited.names
-    commands = operation.commands if awaited else []
-    counts = Counter((number, key) for number, words in commands for key in server.routes.find(words).row.keys(words))
-    return [name for name, count in counts.items() if count > 1 and name in awaited]
-
-
-def _run_scripts(server: "Server", access: Access, operation: Run) -> Ran:
-    """Runs commands among which are scripts, unless these use what is not to be had here."""
-    participant, names = server.node.shards.leader_on(access.space), set[Name]()
-    for number, words in operation.commands:
-        names.update(names_of(server.routes.find(words), words, number, len(access.space.databases)))
-    locked = next(iter(names))
-    if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
-        bounds = Bounds(server, participant, access, names, is_shared=False)
-        bounds.begin(has_scripts=True)
+    def run_part(self, access: Access, operation: bytes) -> bytes:
+        """Does a shard's part of a transaction."""
+        access.count_receivers = self.pubsub.count_receivers
         try:
-            seconds_max = pipelines.SECONDS_MAX if operation.may_cut else inf
-            ran = run(server, access, operation, server.leader_refusal(), seconds_max)
+            results = self._perform(access, operation)
+            self.conditions.oversize.check(access, results)
+            return results
+        except Fatal:
+            raise
+        except ServerStops:
+            access.rollback()
+            return failed(operation)
+        except ClientError as error:  # too large; or a command that a newer version knows, and this does not
+            access.rollback()
+            return failed(operation, self.handlers.stats.error_reply(error))
+        except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
+            console.log("error", f"a command failed:\n{traceback.format_exc()}")
+            access.rollback()
+            return failed(operation)
+
+    def _perform(self, access: Access, encoded: bytes) -> bytes:
+        """Does what an operation says, on the keyspace of its shard."""
+        operation = decode_operation(encoded)
+        access.notes_misses = False
+        if type(operation) is Run:
+            ran = self._run_scripts if operation.has_scripts else self._run_locked
+            return wire_encode(ran(access, operation))
+        if type(operation) is RunRequest:
+            return self.leader.run_alone(access, operation)
+        if type(operation) is RunOnAll:
+            return self._run_on_all(access, operation)
+        if isinstance(operation, RunOnDefinitions | Define | Administer):
+            return self._perform_on_metadata(access, operation)
+        if type(operation) is Announce:
+            access.notices += operation.notices
+        if type(operation) is Fetch:
+            if not operation.no_touch:
+                access.note_uses(operation.keys)
+            return wire_encode(
+                [*fetch(self.node.shards, access, operation.keys, operation.known_ts), *self._refusals(operation)]
+            )
+        if type(operation) is Survey:
+            found = survey(access.space, operation.walks)
+            found.values.extend([*fetch(self.node.shards, access, operation.keys), *self._refusals(operation)])
+            delta = None if operation.known_ts is None else _delta(self.node.shards, access, operation.known_ts)
+            return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
+        if type(operation) is Look:
+            table = access.space.slot_table
+            if (
+                operation.owner
+                and table is not None
+                and not table.owns(operation.owner, operation.first, operation.last)
+            ):
+                return moved(table.runs())
+            started = perf_counter()
+            looked = look(self.handlers, access, operation)
+            took = _micros_since(started)
+            return wire_encode(
+                Looked(looked.keys, looked.number, looked.error, took, looked.series, is_partial=looked.is_partial)
+            )
+        if type(operation) is Ask:
+            return wire_encode(ask(access, operation))
+        if type(operation) is Expire:
+            for number, key in operation.keys:
+                access.select(number)
+                if not access.database.is_expired(key, access.now_ms):
+                    # Perhaps it is in another database by now (SWAPDB), which is to hand it out once more.
+                    for database in access.space.databases:
+                        database.put_back_due(key)
+                access.peek(key)
+        return b""
+
+    def _perform_on_metadata(self, access: Access, operation: RunOnDefinitions | Define | Administer) -> bytes:
+        if isinstance(operation, Define):
+            apply_changes(access, operation.changes)
+            return b""
+        if isinstance(operation, Administer):
+            route, members = self.routes.find(operation.words), self.node.metadata.core
+            last_index = members.status().last_index
+            reply = self.handlers.call_own(self.scripting.nobody, route, operation.words)
+            if members.status().configuration_index > last_index:
+                access.force_record()  # so the reply waits until the new configuration is committed
+            return encode(reply, operation.protocol)
+        access.space.scripting = self.scripting.engine
+        self.scripting.session, self.libraries.asking_node = self.scripting.nobody, operation.node
+        try:
+            return wire_encode(run(self.handlers, access, operation.run, self.node.full_disk.refusal))
         finally:
-            counts = bounds.end()
-        if counts:
-            access.unnamed = names
-            return ran
-    access.rollback()
-    return Ran([], missing=[locked])
+            self.libraries.asking_node = self.node.settings.id
+
+    def _run_on_all(self, access: Access, operation: RunOnAll) -> bytes:
+        """Runs commands in place, with nothing to keep to."""
+        table, caller = access.space.slot_table, self.scripting.nobody
+        if table is not None and not table.owns(operation.shard, 0, POSITION_MAX):
+            return moved(table.runs())
+        if operation.caller is not None:
+            incarnation, session = operation.caller
+            if incarnation != self.node.incarnation or session not in self.clients.by_id:
+                return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
+            caller = self.clients.by_id[session]
+        self.scripting.session, access.space.scripting = caller, self.scripting.engine
+        with lent(self.node.definitions(), access) as changes:
+            ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal())
+        if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
+            access.rollback()
+            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
+        if caller.tracking is not None:
+            caller.tracking.script_reads = access.script_reads
+        return wire_encode(changed(ran, definitions=changes) if changes else ran)
+
+    def _run_locked(self, access: Access, operation: Run) -> Ran:
+        """Runs commands, unless they use keys that are not locked."""
+        access.unnamed = set()
+        refusal = None if operation.is_on_all_keys else self.conditions.leader_refusal()
+        ran = run(self.handlers, access, operation, refusal)
+        if access.unnamed:
+            for number, words in operation.commands:
+                access.unnamed.difference_update((number, key) for key in self.routes.find(words).row.keys(words))
+            missing = access.unnamed.difference(operation.others)
+            if missing:
+                access.rollback()
+                return Ran([], missing=sorted(missing))
+        if operation.is_pipeline and access.effects:
+            return changed(ran, awaited=self._awaited_twice(access, operation))
+        return ran
+
+    def _awaited_twice(self, access: Access, operation: Run) -> list[Name]:
+        """See `Ran.awaited`."""
+        awaited = self.node.shards.leader_on(access.space).awaited.names
+        commands = operation.commands if awaited else []
+        counts = Counter((number, key) for number, words in commands for key in self.routes.find(words).row.keys(words))
+        return [name for name, count in counts.items() if count > 1 and name in awaited]
+
+    def _run_scripts(self, access: Access, operation: Run) -> Ran:
+        """Runs commands among which are scripts, unless these use what is not to be had here."""
+        participant, names = self.node.shards.leader_on(access.space), set[Name]()
+        for number, words in operation.commands:
+            names.update(names_of(self.routes.find(words), words, number, len(access.space.databases)))
+        locked = next(iter(names))
+        if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
+            bounds = Bounds(self.scripting, participant, access, names, is_shared=False)
+            bounds.begin(has_scripts=True)
+            try:
+                seconds_max = PIPELINE_SECONDS_MAX if operation.may_cut else inf
+                ran = run(self.handlers, access, operation, self.conditions.leader_refusal(), seconds_max)
+            finally:
+                counts = bounds.end()
+            if counts:
+                access.unnamed = names
+                return ran
+        access.rollback()
+        return Ran([], missing=[locked])
+
+    def _refusals(self, operation: Fetch | Survey) -> list[Fetched]:
+        """Beside the values, for whoever runs commands on them: why nothing of it may be written."""
+        text = self.conditions.leader_refusal() if operation.to_write else None
+        return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
 
 
 def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
@@ -218,18 +274,12 @@ def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
     return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
 
 
-def _refusals(server: "Server", operation: Fetch | Survey) -> list[Fetched]:
-    """Beside the values, for whoever runs commands on them: why nothing of it may be written."""
-    text = server.leader_refusal() if operation.to_write else None
-    return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
-
-
 def refusal_among(fetched: Iterable[list[Fetched]]) -> str | None:
     """Why nothing may be written, if a shard's leader says so."""
     return next((row.key.decode() for rows in fetched for row in rows if row.database == REFUSAL), None)
 
 
-def run(server: "Server", access: Access, operation: Run, refusal: str | None, seconds_max: float = inf) -> Ran:
+def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None, seconds_max: float = inf) -> Ran:
     """Runs commands. An error of one is its reply, and does not keep the others from running.
 
     Args:
@@ -251,12 +301,12 @@ def run(server: "Server", access: Access, operation: Run, refusal: str | None, s
             is_cut = True
             break
         access.select(number)
-        route = server.routes.find(words)
+        route = handlers.routes.find(words)
         reply: Any
         if refusal is not None and route.is_write:
-            reply, is_refused = server.error_reply(ClientError(refusal)), True
+            reply, is_refused = handlers.stats.error_reply(ClientError(refusal)), True
         else:
-            reply = server.dispatcher.invoke(access, route, words)
+            reply = handlers.invoke(access, route, words)
         if isinstance(reply, WouldBlock):
             blocked, reply = blocked_of(reply, operation.protocol), None
         replies.append(encode(reply, operation.protocol))
@@ -272,9 +322,9 @@ def _micros_since(started: float) -> int:
     return int((perf_counter() - started) * 1e6)
 
 
-def fetch(server: "Server", access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
+def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
     """The values of the keys that exist, past their deadline or not. For `known_ts` see `Fetch`."""
-    participant = server.node.shards.leader_on(access.space) if known_ts else None
+    participant = shards.leader_on(access.space) if known_ts else None
     found: list[Fetched] = []
     for number, key in keys:
         database = access.space.databases[number]
@@ -289,20 +339,20 @@ def fetch(server: "Server", access: Access, keys: list[tuple[int, bytes]], known
     return found
 
 
-def _delta(server: "Server", access: Access, known_ts: int) -> Delta:
+def _delta(shards: Shards, access: Access, known_ts: int) -> Delta:
     """What a replica at a timestamp lacks of this leader's shard."""
     space = access.space
-    participant = server.node.shards.leader_on(space)
+    participant = shards.leader_on(space)
     written = participant.written.written_after(known_ts) if known_ts else None
     if written is None:
         space.begins_long(sum([database.size for database in space.databases]))
         keys = [database.keys() for database in space.databases]
         names = [(number, key) for number, each in enumerate(keys) for key in each]
-        return Delta(participant.epoch, 0, [], fetch(server, access, names))
+        return Delta(participant.epoch, 0, [], fetch(shards, access, names))
     space.begins_long(len(written))
     numbers = space.numbers()
     names = [(numbers[id], key) for id, key in written]
-    return Delta(participant.epoch, known_ts, names, fetch(server, access, names))
+    return Delta(participant.epoch, known_ts, names, fetch(shards, access, names))
 
 
 def survey(space: Keyspace, walks: Iterable[int]) -> Surveyed:
@@ -323,15 +373,15 @@ def _names(space: Keyspace, number: int) -> Names:
     return Names(number, keys, bytes(kinds), list(database.expires.items()))
 
 
-def look(server: "Server", access: Access, operation: Look) -> Looked:
+def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     """Runs DBSIZE, KEYS, RANDOMKEY or SCAN on one shard."""
     access.is_replica = True
     access.select(operation.database)
     words = operation.words
-    route = server.routes.find(words)
+    route = handlers.routes.find(words)
     if route.name in SELECTIONS:
         return _select(access, route.name, words[1:])
-    reply: Any = server.dispatcher.invoke(access, route, words)
+    reply: Any = handlers.invoke(access, route, words)
     if isinstance(reply, list):
         if route.name == "SCAN":
             return Looked(reply[1], int(reply[0]))

@@ -7,18 +7,23 @@ each goes on by itself.
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from functools import partial
 
 from makoredis.base.errors import ClientError
-from makoredis.server.routes import Route
+from makoredis.server.acl import AccessControl
+from makoredis.server.clients import ClientTable
+from makoredis.server.config import Config
+from makoredis.server.reach import Reach
+from makoredis.server.routes import Route, Routes
+from makoredis.server.session import Session
 from makoredis.server.shards.exec import refusal_of_all
-from makoredis.server.shards.keys import Name, Reach, names_of
+from makoredis.server.shards.job import Job
+from makoredis.server.shards.jobs import Jobs
+from makoredis.server.shards.keys import Name, names_of
 from makoredis.server.shards.operations import Ran, Run
+from makoredis.server.shards.requests import Requests
+from makoredis.server.tracking import TrackingTable
 from resp.replies import OK, QUEUED
-
-if TYPE_CHECKING:
-    from makoredis.server.session import Session
-    from makoredis.server.shards.router import Router
 
 STEPS_MAX = 64
 """In one transaction."""
@@ -26,10 +31,6 @@ STEPS_FIRST = 16
 """In a session's first one; then twice as many, or as many as the last one had time for."""
 BYTES_MAX = 256 * 1024
 """Of their arguments: every shard that takes part logs all that they write."""
-SECONDS_MAX = 0.02
-"""After this no further one is run in the same transaction: others wait meanwhile."""
-NAMES_MAX = 2000
-"""With more keys, some of them not named by the requests, they had better be run one by one."""
 _ECHOES = frozenset(("PING", "ECHO"))
 """They need no keys, and nothing of their connection."""
 _MESSAGES = frozenset(("PUBLISH", "SPUBLISH"))
@@ -50,11 +51,11 @@ class Step:
 class Together:
     """Consecutive steps of a session that are run as one transaction."""
 
-    def __init__(self, router: "Router", session: "Session", steps: list[Step]) -> None:
-        self.router = router
+    def __init__(self, pipelines: "Pipelines", session: Session, steps: list[Step]) -> None:
+        self.pipelines = pipelines
         self.session = session
         self.steps = steps
-        database, databases = session.database, router.server.config.databases
+        database, databases = session.database, pipelines.config.databases
         self.names: list[Name] = []
         commands: list[tuple[Route, list[bytes]]] = []
         uncut: list[int] = []
@@ -63,9 +64,9 @@ class Together:
             commands += step.commands
         self.commands = commands
         for route, argv in commands:
-            if router.takes(route):
+            if route.is_on_keys():
                 self.names += names_of(route, argv, database, databases)
-        self.is_open = any(router.reaches[route.name] is Reach.OPEN for route, _ in commands)
+        self.is_open = any(route.reach is Reach.OPEN for route, _ in commands)
         is_read_only = all("readonly" in route.row.flags or route.name in _ECHOES for route, _ in commands)
         words = [(database, argv) for _, argv in commands]
         self.run = Run(session.protocol, words, is_read_only, no_touch=session.no_touch, may_cut=not uncut, uncut=uncut)
@@ -74,7 +75,7 @@ class Together:
         """Answers those that were run."""
         assert ran is not None
         if ran.has_dropped_messages:
-            self.router.pipelines.run_apart(self)  # nothing was written; a MULTI that is refused must not publish
+            self.pipelines.run_apart(self)  # nothing was written; a MULTI that is refused must not publish
             return
         answers: list[bytes] = []
         end = 0
@@ -82,32 +83,47 @@ class Together:
             start, end = end, end + len(step.commands)
             if start < len(ran.replies):
                 answers.append(self._answer(step, ran.replies[start:end], ran.micros[start:end]))
-        self.router.pipelines.answer(self, answers)
+        self.pipelines.answer(self, answers)
 
     def _answer(self, step: Step, replies: list[bytes], micros: list[int]) -> bytes:
         assert len(replies) == len(step.commands), "nothing is cut within a step"
-        accounts, session = self.router.requests.accounts, self.session
+        accounts, session = self.pipelines.requests.accounts, self.session
         durations = iter(micros)
         for (route, argv), reply in zip(step.commands, replies):
             accounts.answered(session, route, argv, reply, next(durations, 0))
         if not step.is_multi:
             return replies[0]
         for argv in (step.requests[0], step.requests[-1]):
-            accounts.answered(session, self.router.server.routes.find(argv), argv, b"", 0)
+            accounts.answered(session, self.pipelines.routes.find(argv), argv, b"", 0)
         return step.first_replies + (refusal_of_all(replies) or b"*%d\r\n" % len(replies) + b"".join(replies))
 
 
 class Pipelines:
     """Finds such steps, among requests that nothing refuses."""
 
-    def __init__(self, router: "Router") -> None:
-        self.router = router
+    def __init__(
+        self,
+        config: Config,
+        routes: Routes,
+        clients: ClientTable,
+        acl: AccessControl,
+        tracking: TrackingTable,
+        requests: Requests,
+        jobs: Jobs,
+    ) -> None:
+        self.config = config
+        self.routes = routes
+        self.clients = clients
+        self.acl = acl
+        self.tracking = tracking
+        self.requests = requests
+        self.jobs = jobs
         self._alone: dict[int, int] = {}
         """By session, how many of its next steps are to be run by themselves."""
         self._most: dict[int, int] = {}
         """By session, how many may be run together."""
 
-    def permitted(self, session: "Session", requests: Sequence[list[bytes]], at: int) -> Sequence[list[bytes]]:
+    def permitted(self, session: Session, requests: Sequence[list[bytes]], at: int) -> Sequence[list[bytes]]:
         """The requests up to the first from there on that the session's user may not run, or that may change who that
         is, or what it may."""
         if not session.is_restricted():
@@ -115,11 +131,11 @@ class Pipelines:
         for end in range(at, len(requests)):
             route = self._route(requests[end])
             is_known = route is not None and (self._may_join(route) or route.name in _OF_TRANSACTIONS)
-            if route is None or not is_known or not self.router.server.acl.permits(session, route.row, requests[end]):
+            if route is None or not is_known or not self.acl.permits(session, route.row, requests[end]):
                 return requests[:end]
         return requests
 
-    def begin(self, session: "Session", requests: Sequence[list[bytes]], at: int, least: int) -> int:
+    def begin(self, session: Session, requests: Sequence[list[bytes]], at: int, least: int) -> int:
         """Begins the requests from there on that can be run together. Returns how many; 0: nothing has happened.
 
         Args:
@@ -136,7 +152,13 @@ class Pipelines:
         steps = self._gather(session, requests, at, most) if least < most else []
         if len(steps) <= least or (len(steps) == 1 and not steps[0].is_multi):
             return 0
-        self.router.begin_together(Together(self.router, session, steps))
+        together = Together(self, session, steps)
+        if session.tracking is not None:
+            self.tracking.asks(session, [each for each in together.commands if each[0].is_on_keys()])
+        self.requests.expect(session, [step.first_replies for step in steps])
+        job = Job(session, together.run, together.names, together.finish, together.is_open)
+        job.run_apart = partial(self.run_apart, together)
+        self.jobs.begin(job)
         return sum([len(step.requests) for step in steps])
 
     def answer(self, together: Together, answers: list[bytes]) -> None:
@@ -148,9 +170,9 @@ class Pipelines:
             self._begin_anew(session, together.steps[count:], data)
         else:
             self._most[session.id] = min(2 * self._most.get(session.id, STEPS_FIRST), STEPS_MAX)
-            self.router.requests.reply(session, data)
+            self.requests.reply(session, data)
 
-    def _is_apart(self, session: "Session", argv: list[bytes]) -> bool:
+    def _is_apart(self, session: Session, argv: list[bytes]) -> bool:
         """Whether a session's next request is run otherwise than those behind it: CLIENT CACHING was said of it, or the
         node's snapshot may answer it."""
         if session.tracking is not None and session.tracking.is_caching:
@@ -158,7 +180,7 @@ class Pipelines:
         route = self._route(argv)
         return session.reads_here and route is not None and "readonly" in route.row.flags
 
-    def _gather(self, session: "Session", requests: Sequence[list[bytes]], at: int, most: int) -> list[Step]:
+    def _gather(self, session: Session, requests: Sequence[list[bytes]], at: int, most: int) -> list[Step]:
         """The steps from there on; the first and the last are about keys."""
         steps: list[Step] = []
         size = count = 0
@@ -167,7 +189,7 @@ class Pipelines:
             if step is None:
                 break
             size += sum([sum(map(len, argv)) for argv in step.requests])
-            has_keys = any(self.router.takes(route) for route, _ in step.commands)
+            has_keys = any(route.is_on_keys() for route, _ in step.commands)
             if size > BYTES_MAX or not (steps or has_keys):
                 break
             steps.append(step)
@@ -175,7 +197,7 @@ class Pipelines:
             count = len(steps) if has_keys else count
         return steps[:count]
 
-    def _step(self, session: "Session", requests: Sequence[list[bytes]], at: int) -> Step | None:
+    def _step(self, session: Session, requests: Sequence[list[bytes]], at: int) -> Step | None:
         """The one that begins there, if all of it is here, and may be run with others."""
         route = self._route(requests[at])
         if route is not None and self._may_join(route):
@@ -195,13 +217,13 @@ class Pipelines:
     def _route(self, argv: list[bytes]) -> Route | None:
         """None: it is an error."""
         try:
-            route = self.router.server.routes.find_any_arity(argv)
+            route = self.routes.find_any_arity(argv)
         except ClientError:
             return None
         return route if route.row.accepts(len(argv)) else None
 
     def _may_join(self, route: Route) -> bool:
-        is_on_keys = self.router.reaches[route.name] in (Reach.NAMED, Reach.OPEN, Reach.TIED)
+        is_on_keys = route.reach in (Reach.NAMED, Reach.OPEN, Reach.TIED)
         return (is_on_keys and route.row.flags.isdisjoint(("blocking", "no_multi"))) or route.name in _ECHOES
 
     def run_apart(self, together: Together) -> None:
@@ -209,17 +231,17 @@ class Pipelines:
         self._alone[together.session.id] = len(together.steps)
         self._begin_anew(together.session, together.steps, b"")
 
-    def _begin_anew(self, session: "Session", steps: list[Step], data: bytes) -> None:
+    def _begin_anew(self, session: Session, steps: list[Step], data: bytes) -> None:
         """Has these run in the next turn, behind replies to those before."""
 
         def go_on() -> None:
             if session.closed_reason is None:
                 session.backlog.extendleft(reversed([argv for step in steps for argv in step.requests]))
-                self.router.requests.reply(session, data)
+                self.requests.reply(session, data)
 
-        self.router.requests.hold_up(session)  # nothing may have been asked yet
-        self.router.server.reactor.defer(go_on)
+        self.requests.hold_up(session)  # nothing may have been asked yet
+        self.clients.defer(go_on)
 
-    def session_closed(self, session: "Session") -> None:
+    def session_closed(self, session: Session) -> None:
         self._alone.pop(session.id, None)
         self._most.pop(session.id, None)

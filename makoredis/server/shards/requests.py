@@ -10,28 +10,29 @@ starts over (`Outstanding.again`).
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.batch_messages import BatchAnswered, Result, Stop
 from makoredis.cluster.messages import Submit
+from makoredis.cluster.node import Node
 from makoredis.cluster.shard_set import METADATA
-from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
+from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
+from makoredis.server.batching.leader import part_of
 from makoredis.server.batching.request import Request
+from makoredis.server.clients import ClientTable
+from makoredis.server.config import Config
 from makoredis.server.latencies import no_latencies, record_latency
 from makoredis.server.outage import UNKNOWN_OUTCOME, timeout_error
-from makoredis.server.session import Session
+from makoredis.server.session import Session, Wait
 from makoredis.server.shards.accounts import Accounts
-from makoredis.server.shards.bundles import Bundle
+from makoredis.server.tracking import TrackingTable
 from makoredis.txn.coordinator import Finished, Verdict
 from makoredis.txn.handover import decode_moved, is_moved
 from makoredis.txn.messages import Part
 from makoredis.txn.output import Reply
 from resp.encode import encode
 from resp.replies import Error
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 SEVERAL: Final = -1
 """In place of a shard: the coordinator has the request."""
@@ -53,17 +54,13 @@ class SharedTicket:
 
 
 class Outstanding:
-    """A request in flight; `Session.blocked` while it is."""
+    """A request in flight."""
 
-    def __init__(self, session: Session, since: float, is_silent: bool) -> None:
+    def __init__(self, session: Session, since: float) -> None:
         self.session = session
         self.sequence = session.sequence
         self.since = since
         """When a leader was last there for it, monotonic seconds."""
-        self.began = since
-        """When the client began to wait, over all steps of its request."""
-        self.is_silent = is_silent
-        """CLIENT REPLY OFF or SKIP: the reply is not shown."""
         self.shard = SEVERAL
         self.part: Part | None = None
         """What the shard is sent; of a batch's request it is made for the first retry."""
@@ -102,15 +99,17 @@ class Outstanding:
 class Requests:
     """Everything that clients of this node wait for."""
 
-    def __init__(self, server: "Server", shards: Shards, part_of: Callable[[Request, int], Part]) -> None:
-        """
-        Args:
-            part_of: makes a transaction of a batch's request, behind a timestamp.
-        """
-        self.server = server
-        self.shards = shards
-        self.part_of = part_of
-        self.accounts = Accounts(server)
+    def __init__(
+        self, node: Node, config: Config, clients: ClientTable, tracking: TrackingTable, accounts: Accounts
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.clients = clients
+        self.tracking = tracking
+        self.accounts = accounts
+        self.shards = node.shards
+        self.on_give_up: Callable[[Session], None] = lambda session: None
+        """Is called before a session gets an error in place of a job's answer."""
         self.waiting: dict[int, Outstanding] = {}
         """By session."""
         self.latencies = no_latencies()
@@ -126,7 +125,7 @@ class Requests:
 
     def configure(self) -> None:
         """Applies `request-timeout-ms` to transactions over several shards."""
-        self.shards.coordinator.give_up_after_us = int(self.server.config.request_timeout_seconds * 1e6)
+        self.shards.coordinator.give_up_after_us = int(self.config.request_timeout_seconds * 1e6)
 
     def is_asking(self) -> bool:
         """Whether a client waits for an answer, other than for keys."""
@@ -169,19 +168,20 @@ class Requests:
 
     def _enter(self, session: Session) -> Outstanding:
         session.sequence += 1
-        outstanding = self.waiting[session.id] = self.hold_up(session)
+        outstanding = self.waiting[session.id] = Outstanding(session, self.node.now())
+        self._block(session, outstanding.since)
         return outstanding
 
-    def hold_up(self, session: Session) -> Outstanding:
+    def hold_up(self, session: Session) -> None:
         """Has a session wait until it gets its `reply`."""
-        outstanding = Outstanding(session, self.server.node.now(), _is_silent(session))
-        if type(session.blocked) is Outstanding:
-            outstanding.began = session.blocked.began
-        session.blocked = outstanding
-        session.is_special = True
+        self._block(session, self.node.now())
+
+    def _block(self, session: Session, now: float) -> None:
+        if session.blocked is not Wait.REPLY:
+            session.is_silent, session.waits_since = _is_silent(session), now
+            session.block(Wait.REPLY)
         if session.tracking is not None and session.late_pushes is None:
             session.late_pushes = []  # an invalidation must not overtake the value that it is about
-        return outstanding
 
     def _ticket(self, outstanding: Outstanding, attempt: int) -> Ticket:
         shards = self.shards
@@ -203,7 +203,7 @@ class Requests:
         asked = self.reachable_leader(shard)
         if asked is None:
             return
-        part = outstanding.part or self.part_of(outstanding.own_request(), outstanding.session.seen_ts)
+        part = outstanding.part or part_of(self.node, outstanding.own_request(), outstanding.session.seen_ts)
         ticket = self._ticket(outstanding, outstanding.attempt + 1)
         if asked[0] != shards.node:
             name = (ticket.incarnation, ticket.session, ticket.sequence)
@@ -231,9 +231,6 @@ class Requests:
             elif isinstance(result.ticket, SharedTicket):
                 assert isinstance(result, Finished)
                 result.ticket.on_finished(result)
-            elif isinstance(result.ticket, Bundle):
-                assert isinstance(result, Finished)
-                self.server.router.combining.bundles.finished(result.ticket, result)
             else:
                 self.answered(result)
         for ticket in self.shards.take_turned():
@@ -334,7 +331,7 @@ class Requests:
             self.resolve(outstanding, outstanding.request.failed(data), 0)
         else:
             del self.waiting[session.id]
-            self.server.router.waiting.forget(session)  # if it was one that waits for keys
+            self.on_give_up(session)
             self.reply(session, b"".join([before + data for before in self._expected.get(session.id, [b""])]))
 
     def _send_on(self, outstanding: Outstanding, results: Iterable[bytes]) -> None:
@@ -357,7 +354,7 @@ class Requests:
         if ts > session.seen_ts:
             session.seen_ts = ts
         if session.tracking is not None:
-            self.server.tracking.answered(session, ts)
+            self.tracking.answered(session, ts)
 
     @staticmethod
     def flush_late(session: Session) -> None:
@@ -373,10 +370,9 @@ class Requests:
     def reply(self, session: Session, data: bytes) -> None:
         """Ends a client's wait with replies, and goes on with what it has sent meanwhile."""
         is_silent = _is_silent(session)
-        if type(session.blocked) is Outstanding and data:
-            record_latency(self.latencies, self.server.node.now() - session.blocked.began)
-        session.blocked = None
-        session.refresh_special()
+        if session.blocked is Wait.REPLY and data:
+            record_latency(self.latencies, self.node.now() - session.waits_since)
+        session.unblock()
         if self._expected:
             self._expected.pop(session.id, None)
         if self._redirections and data:
@@ -387,7 +383,7 @@ class Requests:
         if session.late_pushes is not None:
             self.flush_late(session)
         if session.backlog or session.has_ended:
-            self.server.reactor.resume(session)
+            self.clients.resume(session)
 
     # -- time, and what may be lost
 
@@ -410,8 +406,8 @@ class Requests:
         for session, again in later:
             if session.closed_reason is None:
                 again()
-        now = self.server.node.now()
-        latest = now - self.server.config.request_timeout_seconds
+        now = self.node.now()
+        latest = now - self.config.request_timeout_seconds
         for outstanding in list(self.waiting.values()):
             if outstanding.shard == SEVERAL:
                 continue
@@ -432,7 +428,7 @@ class Requests:
             self._send_on(outstanding, ())
 
     def _is_there(self, node: int) -> bool:
-        return node == self.shards.node or self.server.node.is_connected(NodeId(node))
+        return node == self.shards.node or self.node.is_connected(NodeId(node))
 
     def peer_connected(self, node: int) -> None:
         """What was said to a node, or by it, may be lost."""
@@ -449,7 +445,6 @@ class Requests:
 
 
 def _is_silent(session: Session) -> bool:
-    blocked = session.blocked
-    if isinstance(blocked, Outstanding):
-        return blocked.is_silent
+    if session.blocked is Wait.REPLY:
+        return session.is_silent
     return bool(session.reply_mode) and session.reply_mode in ("off", "skip")

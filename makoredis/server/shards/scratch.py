@@ -15,9 +15,9 @@ here can be taken back.
 from collections.abc import Callable, Iterable
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING
 
 from makoredis.base.record import changed
+from makoredis.cluster.node import Node
 from makoredis.commands.glob import matcher
 from makoredis.data.access import Access, row_of
 from makoredis.data.copying import copy_value
@@ -26,6 +26,9 @@ from makoredis.data.encoding import weight
 from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
+from makoredis.server.clock import TurnClock
+from makoredis.server.handlers import Handlers
+from makoredis.server.pubsub import PubSub
 from makoredis.server.shards.borrowing import WEIGHT_MIN, Values
 from makoredis.server.shards.definitions import is_change, lent
 from makoredis.server.shards.keys import Name
@@ -33,9 +36,6 @@ from makoredis.server.shards.operations import Ran, Run, Surveyed
 from makoredis.server.shards.parts import Missing, Part, Undeclared, Whole
 from makoredis.server.shards.performing import NAMED_VALUES, run
 from makoredis.server.shards.ranges import Ranges
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 NAMES_MAX = 30_000
 """About how many keys a command locks one by one if it does not name them all; with more it locks whole shards."""
@@ -283,7 +283,10 @@ class Scratch:
 
     def __init__(
         self,
-        server: "Server",
+        node: Node,
+        clock: TurnClock,
+        handlers: Handlers,
+        pubsub: PubSub,
         names: Iterable[Name],
         values: Values,
         surveys: Iterable[Surveyed] = (),
@@ -300,21 +303,23 @@ class Scratch:
             guess: what a run goes on with that is void already.
             ranges: those that the surveys have.
         """
-        self.server = server
-        config = server.node.definitions()
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        config = self.node.definitions()
         self.space = Keyspace(0, config.config)
         self.space.begins_long = config.begins_long
         self.missing = Missing()
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
         counts = self._survey(surveys)
         self.space.databases = list(self.space.by_id)
-        self.space.scripting = server.scripting.engine
-        rng = server.node.rng if seed is None else Random(seed)
+        self.space.scripting = self.handlers.scripting.engine
+        rng = self.node.rng if seed is None else Random(seed)
         self.access = _ScratchAccess(
-            self.space, rng, set(names), self.missing, guess, values.read_other, server.node.keep_alive,
+            self.space, rng, set(names), self.missing, guess, values.read_other, self.node.keep_alive,
             ranges or Ranges(),
         )  # fmt: skip
-        self.access.count_receivers = server.pubsub.count_receivers
+        self.access.count_receivers = pubsub.count_receivers
         for database, key, value, deadline_ms in values.rows:
             part = self.space.by_id[database]
             part.put(key, value)
@@ -353,12 +358,12 @@ class Scratch:
             refusal: the error for what writes, as a shard says that would have to write it.
             seconds_max: after this no further command is run.
         """
-        self.access.begin(self.server.now_ms)
-        scripting = self.server.scripting
+        self.access.begin(self.clock.now_ms)
+        scripting = self.handlers.scripting
         scripting.disk_refusal = lambda: refusal
         try:
-            with lent(self.server.node.definitions(), self.access) as changes:
-                ran = run(self.server, self.access, operation, refusal, seconds_max)
+            with lent(self.node.definitions(), self.access) as changes:
+                ran = run(self.handlers, self.access, operation, refusal, seconds_max)
                 assert self.access.has_looked(), "a command has changed a key without looking at it"
             if changes:
                 ran = changed(ran, definitions=changes)

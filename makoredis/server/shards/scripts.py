@@ -13,24 +13,22 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha1
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
+from makoredis.cluster.node import Node
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
+from makoredis.server.reach import Reach
 from makoredis.server.routes import Route
+from makoredis.server.scripting import Scripting
 from makoredis.server.session import Session
-from makoredis.server.shards import pipelines
-from makoredis.server.shards.keys import OTHER_DATABASES, Name, Reach, names_of
+from makoredis.server.shards.job import PIPELINE_SECONDS_MAX
+from makoredis.server.shards.keys import OTHER_DATABASES, Name, names_of
 from makoredis.server.shards.operations import Command, Run
 from makoredis.txn.participant import Participant
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
-    from makoredis.server.shards.job import Job
-    from makoredis.server.shards.router import Router
 
 _BY_SHA1: Final = ("EVALSHA", "EVALSHA_RO")
 _TEXTS: Final = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
@@ -42,7 +40,7 @@ class Bounds:
     """What the commands of one transaction may use beside the keys that they name."""
 
     def __init__(
-        self, server: "Server", participant: Participant, access: Access, names: set[Name], *, is_shared: bool
+        self, scripting: Scripting, participant: Participant, access: Access, names: set[Name], *, is_shared: bool
     ) -> None:
         """
         Args:
@@ -51,7 +49,7 @@ class Bounds:
             is_shared: whether it is one of several clients. Then a script must not take long, or see what
                 depends on other shards: all would wait for it.
         """
-        self.router = server.router
+        self.scripting = scripting
         self.participant = participant
         self.access = access
         self.names = names
@@ -62,7 +60,7 @@ class Bounds:
         self._has_scripts = False
         self._latest = 0.0
         """Where it is shared, until when the present scripts may run; monotonic seconds."""
-        self._caller = server.dispatcher.session
+        self._caller = scripting.session
         self._libraries = access.space.libraries
 
     def begin(self, *, has_scripts: bool) -> None:
@@ -70,32 +68,32 @@ class Bounds:
         self._are_crossed, self._has_scripts = False, has_scripts
         self.access.unnamed = set()
         if has_scripts:
-            server, space = self.router.server, self.access.space
-            space.scripting, space.libraries = server.scripting.engine, server.node.definitions().libraries
-            server.scripting.bounds, server.dispatcher.session = self, server.scripting.nobody
-            server.scripting.hold()
-            self._latest = server.node.now() + pipelines.SECONDS_MAX
+            scripting, space = self.scripting, self.access.space
+            space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
+            scripting.bounds, scripting.session = self, scripting.nobody
+            scripting.hold()
+            self._latest = scripting.node.now() + PIPELINE_SECONDS_MAX
 
     def end(self, *, is_void: bool = False) -> bool:
         """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
         unnamed, self.access.unnamed = self.access.unnamed, None
         counts = not is_void and not self._are_crossed and (not unnamed or all(map(self._is_here, unnamed)))
         if self._has_scripts:
-            server = self.router.server
-            server.scripting.let_go(is_void=not counts)
-            server.scripting.bounds, server.dispatcher.session = None, self._caller
+            scripting = self.scripting
+            scripting.let_go(is_void=not counts)
+            scripting.bounds, scripting.session = None, self._caller
             self.access.space.libraries = self._libraries
         return counts
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
         self.check_time()
-        reach = self.router.reaches[row.name]
+        route = self.scripting.routes.by_name[row.name]
+        reach = route.reach
         if reach is Reach.NAMED:
             access, has_one_key = self.access, row.first_key == row.last_key == 1 and row.name not in OTHER_DATABASES
             if has_one_key and (access.number, argv[1]) in self.names:
                 return
-            route = self.router.server.routes.by_name[row.name]
             for name in names_of(route, argv, access.number, len(access.space.databases)):
                 if not self._is_here(name):
                     self._cross()
@@ -105,7 +103,7 @@ class Bounds:
 
     def check_time(self) -> None:
         """Raises: RunEnded if others have waited long enough."""
-        if self.is_shared and self.router.server.node.now() > self._latest:
+        if self.is_shared and self.scripting.node.now() > self._latest:
             self._cross()
 
     def _cross(self) -> None:
@@ -130,47 +128,33 @@ class Bounds:
         return added
 
 
-def for_leader(router: "Router", job: "Job") -> Run | None:
-    """What a shard's leader is asked for a job whose named keys are all there; None: it had better run on this node."""
-    server, session = router.server, job.session
-    if not job.names or job.runs > 1 or needs_caller(server, session):
-        return None
-    for _, argv in job.run.commands:
-        route = server.routes.find(argv)
-        if route.name.startswith("FCALL"):
-            return None  # whoever leads by then may not have heard of a library yet
-        if not route.runs_scripts and router.reaches[route.name] not in (Reach.NAMED, Reach.MESSAGE):
-            return None
-    return changed(with_texts(server, job.run), has_scripts=True)
-
-
-def needs_caller(server: "Server", session: Session) -> bool:
+def needs_caller(scripting: Scripting, session: Session) -> bool:
     """Whether a session's scripts have to run on its own node: for its permissions, its cache, or MONITOR."""
-    return session.is_restricted() or session.tracking is not None or bool(server.monitors.sessions)
+    return session.is_restricted() or session.tracking is not None or bool(scripting.conditions.monitors.sessions)
 
 
-def with_texts(server: "Server", run: Run) -> Run:
+def with_texts(scripting: Scripting, run: Run) -> Run:
     """Commands for a leader, which may not know this node's scripts."""
     commands: list[Command] = []
     for number, argv in run.commands:
-        route = server.routes.find(argv)
+        route = scripting.routes.find(argv)
         if route.runs_scripts:
-            if is_unknown(server, route, argv):
+            if is_unknown(scripting, route, argv):
                 argv = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
-            argv = with_text(argv, text_of(server, route, argv))
+            argv = with_text(argv, text_of(scripting, route, argv))
         commands.append((number, argv))
     return changed(run, commands=commands)
 
 
-def is_unknown(server: "Server", route: Route, argv: list[bytes]) -> bool:
+def is_unknown(scripting: Scripting, route: Route, argv: list[bytes]) -> bool:
     """Whether this node answers with NOSCRIPT. A leader may still have the script, after SCRIPT FLUSH here."""
-    return route.name in _BY_SHA1 and not server.scripting.engine.scripts.has(argv[1])
+    return route.name in _BY_SHA1 and not scripting.engine.scripts.has(argv[1])
 
 
-def text_of(server: "Server", route: Route, argv: list[bytes]) -> bytes | None:
+def text_of(scripting: Scripting, route: Route, argv: list[bytes]) -> bytes | None:
     """A request goes to a leader, who need not know the scripts of this node. Returns the text of the one that it names
     by its SHA1, if any. One that it brings is known here from now on, as if it had run here."""
-    scripts = server.scripting.engine.scripts
+    scripts = scripting.engine.scripts
     if route.name in ("EVAL", "EVAL_RO"):
         with suppress(ClientError):  # whoever runs it says so
             scripts.evaluated(argv[1])
@@ -184,9 +168,9 @@ def with_text(argv: list[bytes], text: bytes | None) -> list[bytes]:
     return argv if name is None or text is None else [name, text, *argv[2:]]
 
 
-def library_digests(server: "Server") -> list[bytes]:
+def library_digests(node: Node) -> list[bytes]:
     """Equal on nodes that have the same libraries of functions."""
-    return sorted([_digest(source) for source in server.node.definitions().libraries.values()])
+    return sorted([_digest(source) for source in node.definitions().libraries.values()])
 
 
 @lru_cache(maxsize=256)

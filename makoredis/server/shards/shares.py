@@ -7,15 +7,10 @@ Such a client keeps one SCAN cursor per node. The share is fixed when the scan b
 cursor, so leaders and slots may move during the scan.
 """
 
-from typing import TYPE_CHECKING
-
+from makoredis.cluster.node import Node
 from makoredis.data.slot_table import POSITION_MAX
-from makoredis.server.info_cluster import alive_nodes
 from makoredis.server.session import Session
-
-if TYPE_CHECKING:
-    from makoredis.cluster.shards import Shards
-    from makoredis.server.server import Server
+from makoredis.server.topology import alive_nodes
 
 Ranges = tuple[tuple[int, int], ...]
 """First and last positions, in order."""
@@ -30,21 +25,21 @@ clients in JavaScript need."""
 class Shares:
     """The shares of one node."""
 
-    def __init__(self, server: "Server", shards: "Shards") -> None:
-        self._server = server
-        self._shards = shards
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._shards = shards = node.shards
         self._by_tag: dict[int, Ranges] = {}
         self._last_tag = shards.incarnation % TAGS_MAX
         """It begins at random, so that a cursor from before a restart is unlikely to name another share."""
 
     def shards_of(self, session: Session) -> list[int]:
         """The shards whose keys a client means by all."""
-        shards, settings = self._shards, self._server.node.settings
+        shards, settings = self._shards, self._node.settings
         leaders: dict[int, int] = {shard: shards.leaders.of(shard)[0] for shard in shards.slots.shards}
         master: int = shards.node
         if session.is_cluster_client:
             # As in CLUSTER SLOTS, the first node stands for a leader that is yet to be elected.
-            alive = alive_nodes(self._server)
+            alive = alive_nodes(self._node)
             first = min(alive.difference(settings.witnesses), default=shards.node)
             leaders = {shard: leader if leader in alive else first for shard, leader in leaders.items()}
             if session.reads_here and master not in leaders.values():

@@ -7,51 +7,53 @@ leader, is answered by the leaders until the watermark has passed that.
 
 from collections.abc import Collection, Iterable
 from time import perf_counter
-from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.node import Node
 from makoredis.data.access import Access
 from makoredis.data.values import Value
+from makoredis.server.clock import TurnClock
+from makoredis.server.handlers import Handlers
 from makoredis.server.routes import Route
+from makoredis.server.session import Session
+from makoredis.server.shards.accounts import Accounts
 from makoredis.server.shards.keys import Name
 from makoredis.server.shards.operations import Answered, Ask, Look, Looked, Surveyed
 from makoredis.server.shards.performing import ask, look, survey
 from makoredis.server.shards.ranges import Wanted, read_ranges
 from resp.encode import encode
 
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
-    from makoredis.server.session import Session
-
 
 class SnapshotReads:
     """Reads of this node's snapshot."""
 
-    def __init__(self, server: "Server", shards: Shards) -> None:
-        self.server = server
-        self.shards = shards
+    def __init__(self, node: Node, clock: TurnClock, handlers: Handlers, accounts: Accounts) -> None:
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        self.accounts = accounts
+        self.shards = node.shards
 
-    def may_read(self, session: "Session") -> bool:
+    def may_read(self, session: Session) -> bool:
         """Whether a session's read may be answered from the snapshot, as far as its keys can be read here."""
         if not session.reads_here:
             return False
-        self.shards.freshness.read_at = self.server.node.now()
+        self.shards.freshness.read_at = self.node.now()
         return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
 
-    def read(self, session: "Session", shard: int, route: Route, argv: list[bytes]) -> bytes | None:
+    def read(self, session: Session, shard: int, route: Route, argv: list[bytes]) -> bytes | None:
         """The reply to a plain command that reads keys of one shard; None: they cannot be read here."""
         if not self.may_read(session) or not self.has([(session.database, key) for key in route.row.keys(argv)]):
             return None
-        server, snapshot, started = self.server, self.shards.snapshot, perf_counter()
-        space, rng = snapshot.local[shard].space, server.node.rng
-        access = Access(space, rng, session.database, server.now_ms, session.protocol)
+        snapshot, started = self.shards.snapshot, perf_counter()
+        space, rng = snapshot.local[shard].space, self.node.rng
+        access = Access(space, rng, session.database, self.clock.now_ms, session.protocol)
         access.is_replica = True
-        data = encode(route.answer(server, access, argv), session.protocol)
+        data = encode(route.answer(self.handlers.stats, access, argv), session.protocol)
         assert not access.effects, "a read has changed a snapshot"
         session.seen_ts = max(session.seen_ts, snapshot.ts)
-        server.dispatcher.count(session, route, argv, perf_counter() - started)
+        self.accounts.count(session, route, argv, perf_counter() - started)
         return data
 
     def has(self, names: Iterable[Name]) -> bool:
@@ -78,15 +80,15 @@ class SnapshotReads:
 
     def is_stale(self) -> bool:
         """Whether what is here may be older than `max_staleness_ms`."""
-        node = self.server.node
+        node = self.node
         return node.now() - self.shards.freshness.at() > node.settings.max_staleness_seconds
 
     def refusal(self) -> ClientError | None:
         """Why READONLY sessions get no answer. A log witness, which has no data, has the leaders answer, and so has a
         node that is no member (yet, or any more)."""
-        if not self.is_stale() or not self.server.node.has_replica():
+        if not self.is_stale() or not self.node.has_replica():
             return None
-        limit_ms = int(self.server.node.settings.max_staleness_seconds * 1000)
+        limit_ms = int(self.node.settings.max_staleness_seconds * 1000)
         return ClientError(
             f"STALE this replica lags, or has not heard from a shard's leader, for more than {limit_ms} ms"
         )
@@ -120,14 +122,14 @@ class SnapshotReads:
 
     def survey(self, walks: Collection[int], ranges: list[Wanted]) -> list[Surveyed]:
         """What commands on all keys need to know of each shard."""
-        rng, local = self.server.node.rng, self.shards.snapshot.local
-        views = [Access(each.space, rng, now_ms=self.server.now_ms) for each in local.values()]
+        rng, local = self.node.rng, self.shards.snapshot.local
+        views = [Access(each.space, rng, now_ms=self.clock.now_ms) for each in local.values()]
         return [changed(survey(view.space, walks), ranges=read_ranges(view, ranges)) for view in views]
 
     def ask(self, operation: Ask) -> list[Answered]:
         """What each shard's index answers."""
-        rng, local = self.server.node.rng, self.shards.snapshot.local
-        views = [Access(each.space, rng, now_ms=self.server.now_ms) for each in local.values()]
+        rng, local = self.node.rng, self.shards.snapshot.local
+        views = [Access(each.space, rng, now_ms=self.clock.now_ms) for each in local.values()]
         return [ask(view, operation) for view in views]
 
     def look(self, operation: Look, shard: int = 0) -> list[Looked]:
@@ -135,6 +137,6 @@ class SnapshotReads:
         local = self.shards.snapshot.local
         found: list[Looked] = []
         for each in [shard] if shard else local:
-            access = Access(local[each].space, self.server.node.rng, now_ms=self.server.now_ms)
-            found.append(look(self.server, access, operation))
+            access = Access(local[each].space, self.node.rng, now_ms=self.clock.now_ms)
+            found.append(look(self.handlers, access, operation))
         return found

@@ -13,24 +13,30 @@ from functools import partial
 from heapq import heappop, heappush
 from itertools import count
 from math import ceil
-from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.batch_messages import AwaitKeys, Blocked, ForgetWaiter, Result, Stop, WakeWaiter
+from makoredis.cluster.node import Node
+from makoredis.server.acl import AccessControl
+from makoredis.server.acl_user import User
+from makoredis.server.batching.batcher import Batcher
+from makoredis.server.batching.leader import Send
 from makoredis.server.batching.waiters import is_exact, queue_of
-from makoredis.server.outage import blocking_seconds
+from makoredis.server.clients import ClientTable
+from makoredis.server.clock import TurnClock
+from makoredis.server.outage import blocking_seconds, failover_seconds
 from makoredis.server.routes import Route
-from makoredis.server.session import Session
-from makoredis.server.shards.keys import Name, divide
+from makoredis.server.session import Session, Wait
+from makoredis.server.shards.jobs import Jobs
+from makoredis.server.shards.keys import Name, divide, lacks_leader
 from makoredis.server.shards.operations import WAS_IT_EXECUTED, Ran
-from makoredis.server.shards.requests import Outstanding
+from makoredis.server.shards.requests import Outstanding, Requests
+from makoredis.server.stats import Stats
+from makoredis.server.timer import Timer
+from makoredis.server.tracking import TrackingTable
 from makoredis.server.waits import UNBLOCKED
 from resp.encode import encode
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
-    from makoredis.server.shards.router import Router
 
 _AS_TIMEOUT = b"timeout"
 """For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
@@ -38,7 +44,7 @@ _AS_TIMEOUT = b"timeout"
 
 @dataclass(slots=True, eq=False)
 class BlockedClient:
-    """A blocking command from its first try to its reply; `Session.blocked` while it is not being tried."""
+    """A blocking command from its first try to its reply."""
 
     session: Session
     route: Route
@@ -75,10 +81,30 @@ class BlockedClient:
 class Waiting:
     """All clients of this node that are in a blocking command."""
 
-    def __init__(self, server: "Server", router: "Router") -> None:
-        self.server = server
-        self.router = router
-        self.requests = router.requests
+    def __init__(
+        self,
+        node: Node,
+        clock: TurnClock,
+        timer: Timer,
+        stats: Stats,
+        clients: ClientTable,
+        tracking: TrackingTable,
+        requests: Requests,
+        jobs: Jobs,
+        batcher: Batcher,
+        send: Send,
+    ) -> None:
+        self.node = node
+        self.clock = clock
+        self.timer = timer
+        self.stats = stats
+        self.clients = clients
+        self.tracking = tracking
+        self.requests = requests
+        self.jobs = jobs
+        self.batcher = batcher
+        self.send = send
+        self.shards = node.shards
         self.waiters: dict[int, BlockedClient] = {}
         """By session."""
         self.woken: list[BlockedClient] = []
@@ -93,7 +119,7 @@ class Waiting:
         """Tries a command; it waits if it has to."""
         is_silent = session.reply_mode in ("off", "skip")
         is_caching = session.tracking is not None and session.tracking.is_caching
-        waiter = BlockedClient(session, route, argv, argv, self.server.node.now(), is_silent, is_caching)
+        waiter = BlockedClient(session, route, argv, argv, self.node.now(), is_silent, is_caching)
         self.waiters[session.id] = waiter
         self._try(waiter)
 
@@ -106,15 +132,15 @@ class Waiting:
         if waiter.blocked is not None and session.tracking is not None:
             # The client was told of the changes since the last try, and would be told of no more.
             session.tracking.is_caching = waiter.is_caching
-            self.server.tracking.asks(session, [(waiter.route, waiter.argv)])
+            self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=True)
             session.tracking.is_caching = False
-        if waiter.needs_job or not self.router.batcher.add_blocking(session, waiter.argv, self._on_result):
-            job = self.router.job_of(session, waiter.route, waiter.argv, partial(self._on_ran, waiter))
+        if waiter.needs_job or not self.batcher.add_blocking(session, waiter.argv, self._on_result):
+            job = self.jobs.job_of(session, waiter.route, waiter.argv, partial(self._on_ran, waiter))
             job.run = changed(job.run, is_read_only=False, may_block=True)
-            self.router.begin(job)
+            self.jobs.begin(job)
 
     def _begin_try(self, waiter: BlockedClient) -> None:
-        waiter.is_trying, waiter.tried_at = True, self.server.node.now()
+        waiter.is_trying, waiter.tried_at = True, self.node.now()
         self._trying[waiter.session.id] = waiter
 
     def _end_try(self, waiter: BlockedClient) -> None:
@@ -152,13 +178,12 @@ class Waiting:
     def _on_blocked(self, waiter: BlockedClient, blocked: Blocked) -> None:
         session = waiter.session
         if waiter.blocked is None and blocked.timeout_ms:
-            waiter.deadline_ms = self.server.now_ms + blocked.timeout_ms
+            waiter.deadline_ms = self.clock.now_ms + blocked.timeout_ms
             self._look_at(waiter, waiter.deadline_ms)
         if blocked.again_ms:
             self._look_at(waiter, blocked.again_ms)
         waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
-        session.blocked = waiter
-        session.refresh_special()
+        session.block(Wait.KEYS)
         if waiter.ends_with is not None:
             self.finish(session, waiter.ends_with)
             return
@@ -169,30 +194,30 @@ class Waiting:
             self.woken.append(waiter)
         self.requests.flush_late(session)
         if session.has_ended:
-            self.server.reactor.resume(session)  # to be closed: it may never see what it waits for
+            self.clients.resume(session)  # to be closed: it may never see what it waits for
 
     def _register(self, waiter: BlockedClient, *, is_renewal: bool) -> None:
         """Has the leaders of a client's keys wake it. A renewal leaves out those that know of it."""
-        session, router = waiter.session, self.router
+        session = waiter.session
         queue = queue_of(waiter.route.row, waiter.argv)
-        for shard, names in divide(router.slots, waiter.names()).items():
+        for shard, names in divide(self.shards.slots, waiter.names()).items():
             asked = self.requests.reachable_leader(ShardId(shard))
             if asked is None:
                 self._leaderships = []
             elif not is_renewal or waiter.known_by.get(shard) != asked:
-                who, keys = (router.shards.incarnation, session.id, session.sequence), [key for _, key in names]
-                router.send(NodeId(asked[0]), AwaitKeys(shard, asked[1], *who, session.database, keys, queue))
+                who, keys = (self.shards.incarnation, session.id, session.sequence), [key for _, key in names]
+                self.send(NodeId(asked[0]), AwaitKeys(shard, asked[1], *who, session.database, keys, queue))
             waiter.known_by[shard] = asked
 
     # -- waking
 
     def wake(self, sender: NodeId, message: WakeWaiter) -> None:
         """A leader wakes a client."""
-        incarnation, waiter = self.router.shards.incarnation, self.waiters.get(message.session)
+        incarnation, waiter = self.shards.incarnation, self.waiters.get(message.session)
         if message.incarnation != incarnation or waiter is None:
-            session = self.server.by_id.get(message.session) if message.incarnation == incarnation else None
+            session = self.clients.by_id.get(message.session) if message.incarnation == incarnation else None
             sequence = 1 << 62 if session is None else session.sequence
-            self.router.send(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
+            self.send(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
         else:
             self._wake(waiter)
 
@@ -227,7 +252,7 @@ class Waiting:
         if len(self._times) > 2 * len(self.waiters) + 1000:
             self._times = sorted(each for each in self._times if self._is_awaited(each[0], each[2]))
         heappush(self._times, (when_ms, next(self._serials), waiter.session.id))
-        self.server.timer.wake_at(when_ms)
+        self.timer.wake_at(when_ms)
 
     def _is_awaited(self, when_ms: int, session_id: int) -> bool:
         waiter = self.waiters.get(session_id)
@@ -241,7 +266,7 @@ class Waiting:
 
     def tick(self) -> None:
         """Ends what has waited long enough, and registers with new leaders."""
-        while self._times and self._times[0][0] <= self.server.now_ms:
+        while self._times and self._times[0][0] <= self.clock.now_ms:
             when_ms, _, session_id = heappop(self._times)
             if self._is_awaited(when_ms, session_id):
                 waiter = self.waiters[session_id]
@@ -251,7 +276,7 @@ class Waiting:
                     self._wake(waiter)
         for waiter in [waiter for waiter in self._trying.values() if self._has_timed_out(waiter)]:
             self.requests.give_up(waiter.session)
-        shards = self.router.shards
+        shards = self.shards
         leaderships = [shards.leaders.of(shard) for shard in shards.slots.shards] if self.waiters else []
         if leaderships != self._leaderships:
             self._leaderships = leaderships
@@ -261,12 +286,12 @@ class Waiting:
 
     def _has_timed_out(self, waiter: BlockedClient) -> bool:
         """Whether a try outlasts the command's own timeout because a leader is missing."""
-        now = self.server.node.now()
-        if now - waiter.tried_at < self.server.failover_seconds():
+        now = self.node.now()
+        if now - waiter.tried_at < failover_seconds(self.node.settings):
             return False
         own = blocking_seconds(waiter.route.row, waiter.asked)
         is_due = waiter.ends_with is not None or (own is not None and 0 < own <= now - waiter.began)
-        return is_due and self.router.lacks_leader(waiter.names())
+        return is_due and lacks_leader(self.shards, waiter.names())
 
     # -- ends
 
@@ -286,9 +311,20 @@ class Waiting:
         waiter = self.waiters.get(session.id)
         if waiter is None or waiter.ends_with is not None or blocking_seconds(waiter.route.row, waiter.asked) is None:
             return False
-        error = encode(self.server.error_reply(UNBLOCKED), session.protocol) if with_error else None
+        error = encode(self.stats.error_reply(UNBLOCKED), session.protocol) if with_error else None
         self.finish(session, error or _AS_TIMEOUT)
         return True
+
+    def refuse_forbidden(self, user: User, acl: AccessControl) -> None:
+        """Ends the waits of a user's clients for keys that the user has lost.
+
+        Redis lets them wait, and refuses when there is something for them. Here the leader serves them, and it does
+        not know the user.
+        """
+        for waiter in [waiter for waiter in self.waiters.values() if waiter.session.user is user]:
+            refusal = acl.refusal(waiter.session, waiter.route.row, waiter.asked)
+            if refusal is not None:
+                self.finish(waiter.session, encode(self.stats.error_reply(refusal), waiter.session.protocol))
 
     def _give_up(self, waiter: BlockedClient) -> None:
         assert waiter.ends_with is not None and waiter.blocked is not None
@@ -308,10 +344,10 @@ class Waiting:
         outstanding = self.requests.waiting.get(session.id)
         if outstanding is not None and outstanding.asked is not None:
             waiter.known_by[outstanding.shard] = outstanding.asked  # it may be parked by now
-        incarnation = self.router.shards.incarnation
+        incarnation = self.shards.incarnation
         for shard, asked in waiter.known_by.items():
             if asked is not None:
-                self.router.send(NodeId(asked[0]), ForgetWaiter(shard, incarnation, session.id, session.sequence))
+                self.send(NodeId(asked[0]), ForgetWaiter(shard, incarnation, session.id, session.sequence))
 
     # -- INFO
 

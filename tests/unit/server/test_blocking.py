@@ -42,7 +42,7 @@ def test_one_who_waits_for_time_to_pass(server: Server) -> None:
     server.reactor.turn()
     due_ms = server.blocking.next_deadline_ms()
     assert due_ms is not None and 0 <= server.now_ms + 60_000 - due_ms < 30_000
-    server.now_ms = due_ms - 1
+    server.clock.now_ms = due_ms - 1
     server.blocking.expire(server.now_ms)
     assert server.blocking.count == 1
     server.pause.start(due_ms + 500, writes_only=True)

@@ -65,7 +65,7 @@ def test_who_is_served_in_between_is_answered_in_order(server: Server, monkeypat
 
 def test_a_defect_of_somebody_served_in_between_leaves_a_scripts_changes_alone(server: Server) -> None:
     _, session = connect(server)
-    access = server.dispatcher.begin(session)
+    access = server.handlers.begin(session)
     server.routes.by_name["SET"].handler(access, b"key", b"by the script")
     server.scripting.is_busy = True
     unlucky, other = connect(server)
@@ -141,7 +141,7 @@ def test_what_waits_for_an_entry_stays_behind_what_was_put_back(server: Server) 
     # An answer was cut, and the rest put back, while later requests were kept for an entry that gathers.
     server.reactor._chunks[session] = b"*2\r\n$3\r\nGET\r\n$1\r\nb\r\n" * 4
     session.backlog.extend([[b"GET", b"a"]] * 2)
-    server.reactor.resume(session)
+    server.clients.resume(session)
     server.reactor.turn()
     assert client.recv(1000) == b"$1\r\n1\r\n" * 2 + b"$1\r\n2\r\n" * 4
 
@@ -175,7 +175,7 @@ def test_a_defect_in_a_backlog_ends_one_session(server: Server, monkeypatch: pyt
     server.long_requests.sessions[session] = None
     monkeypatch.setattr(server.long_requests, "hold_back", fail)
     monkeypatch.setattr(server.long_requests, "end_turn", lambda: None)
-    server.reactor.resume(session)
+    server.clients.resume(session)
     assert server.reactor.turn()
     assert unlucky.recv(100).startswith(b"-ERR internal error")
     assert unlucky.recv(100) == b""

@@ -45,5 +45,5 @@ async def test_what_a_client_has_sent_is_not_kept_while_it_is_idle(server: Serve
     session = server.new_session(socket.socket(), "client:1", "node:1")
     session.last_command = [b"SET", b"key", b"value"]
     mock_clock.jump(1.0)
-    server.timer.tick()
+    server.tick()
     assert session.last_command == [b"SET", b"key"]
