@@ -25,7 +25,7 @@ HOT = {
     "makoredis/data/effects": "string_values",
     "makoredis/data/rdb": "lzf listpack reader writer module decode_stream encode_stream",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
-    "cuckoo_buckets centroids",
+    "cuckoo_buckets centroids stream_node frozen",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
     "support",
     "makoredis/txn": "gate request_table participant pending in_place follower vectors proposals held "

@@ -70,9 +70,9 @@ def _set_fields(access: Access, name: str, key: bytes, pairs: tuple[bytes, ...])
         raise wrong_arity(name)
     value = access.get(key)
     if type(value) is Hash:
-        before = len(value.fields)
+        before = len(value)
         _put(access, key, value, list(pairs), b"hset")
-        return len(value.fields) - before
+        return len(value) - before
     if value is not None:
         raise WRONG_TYPE
     _put(access, key, None, list(pairs), b"hset")
@@ -94,7 +94,7 @@ def _put(
 @command("HSETNX", "Sets the value of a field in a hash only when the field doesn't exist.")
 def hsetnx(access: Access, key: bytes, field: bytes, content: bytes) -> Reply:
     value = access.hash(key)
-    if value is not None and field in value.fields:
+    if value is not None and field in value:
         return 0
     _put(access, key, value, [field, content], b"hset")
     return 1
@@ -103,7 +103,7 @@ def hsetnx(access: Access, key: bytes, field: bytes, content: bytes) -> Reply:
 @command("HGET", "Returns the value of a field in a hash.")
 def hget(access: Access, key: bytes, field: bytes) -> Reply:
     value = access.hash(key)
-    return None if value is None else value.fields.get(field)
+    return None if value is None else value.get(field)
 
 
 @series("HGET")
@@ -120,20 +120,15 @@ def hmget(access: Access, key: bytes, *fields: bytes) -> Reply:
     value = access.hash(key)
     if value is None:
         return [None] * len(fields)
-    get = value.fields.get
-    return [get(field) for field in fields]
+    return [value.get(field) for field in fields]
 
 
 @command("HGETALL", "Returns all fields and values in a hash.")
 def hgetall(access: Access, key: bytes) -> Reply:
     value = access.hash(key)
     if access.protocol == 2:
-        return [] if value is None else _flat(value)
+        return [] if value is None else value.flat()
     return Map([] if value is None else list(value.fields.items()))
-
-
-def _flat(value: Hash) -> list[bytes]:
-    return list(chain.from_iterable(value.fields.items()))
 
 
 @command("HKEYS", "Returns all fields in a hash.")
@@ -151,19 +146,19 @@ def hvals(access: Access, key: bytes) -> Reply:
 @command("HLEN", "Returns the number of fields in a hash.")
 def hlen(access: Access, key: bytes) -> Reply:
     value = access.hash(key)
-    return 0 if value is None else len(value.fields)
+    return 0 if value is None else len(value)
 
 
 @command("HEXISTS", "Determines whether a field exists in a hash.")
 def hexists(access: Access, key: bytes, field: bytes) -> Reply:
     value = access.hash(key)
-    return 1 if value is not None and field in value.fields else 0
+    return 1 if value is not None and field in value else 0
 
 
 @command("HSTRLEN", "Returns the length of the value of a field.")
 def hstrlen(access: Access, key: bytes, field: bytes) -> Reply:
     value = access.hash(key)
-    return 0 if value is None else len(value.fields.get(field, b""))
+    return 0 if value is None else len(value.get(field) or b"")
 
 
 @command("HDEL", "Deletes one or more fields and their values from a hash. Deletes the hash if no fields remain.")
@@ -171,7 +166,7 @@ def hdel(access: Access, key: bytes, *fields: bytes) -> Reply:
     value = access.hash(key)
     if value is None:
         return 0
-    present = [field for field in dict.fromkeys(fields) if field in value.fields]
+    present = [field for field in dict.fromkeys(fields) if field in value]
     if present:
         remove_fields(access, key, value, present)
     return len(present)
@@ -179,7 +174,7 @@ def hdel(access: Access, key: bytes, *fields: bytes) -> Reply:
 
 def remove_fields(access: Access, key: bytes, value: Hash, fields: list[bytes]) -> None:
     """Deletes fields, all of which are in the hash at `key`."""
-    is_last = len(fields) == len(value.fields)
+    is_last = len(fields) == len(value)
     access.apply(HashDelete(access.database.id, key, fields))
     access.notify(events.HASH, b"hdel", key)
     if is_last:
@@ -190,8 +185,7 @@ def remove_fields(access: Access, key: bytes, value: Hash, fields: list[bytes]) 
 def hincrby(access: Access, key: bytes, field: bytes, amount: bytes) -> Reply:
     increment = int64(amount)
     value = access.hash(key)
-    old = b"0" if value is None else value.fields.get(field, b"0")
-    number = parse_integer(old)
+    number = parse_integer(_number_text(value, field))
     if number is None:
         raise _VALUE_NOT_AN_INTEGER
     number += increment
@@ -199,6 +193,12 @@ def hincrby(access: Access, key: bytes, field: bytes, amount: bytes) -> Reply:
         raise _OVERFLOW
     _put(access, key, value, [field, b"%d" % number], b"hincrby", keep_deadlines=True)
     return number
+
+
+def _number_text(value: Hash | None, field: bytes) -> bytes:
+    """A missing field counts as 0."""
+    text = None if value is None else value.get(field)
+    return b"0" if text is None else text
 
 
 @command("HINCRBYFLOAT", "Increments the floating point value of a field by a number. Uses 0 as initial value.")
@@ -209,8 +209,7 @@ def hincrbyfloat(access: Access, key: bytes, field: bytes, amount: bytes) -> Rep
     if not increment.is_finite:
         raise _AMOUNT_INFINITE
     value = access.hash(key)
-    old = b"0" if value is None else value.fields.get(field, b"0")
-    number = LongDouble.parse(old)
+    number = LongDouble.parse(_number_text(value, field))
     if number is None:
         raise _VALUE_NOT_A_FLOAT
     total = number + increment
@@ -244,7 +243,7 @@ def hrandfield(access: Access, key: bytes, *options: bytes) -> Reply:
 
 def _pick(access: Access, value: Hash, count: int) -> list[bytes]:
     """Different fields; with a negative count, as many as it says, with repetitions."""
-    size = len(value.fields)
+    size = len(value)
     if count >= size:
         return list(value.fields)
     rng = access.rng
@@ -262,7 +261,7 @@ def hscan(access: Access, key: bytes, cursor: bytes, *options: bytes) -> Reply:
     if value is None:
         return [b"0", []]
     chosen = parse_scan_options(options, _NOVALUES)
-    is_whole = position == 0 and len(value.fields) <= chosen.count
+    is_whole = position == 0 and len(value) <= chosen.count
     if is_whole or value.encoding(access.space.config) != b"hashtable":
         position, fields = 0, list(value.fields)
     else:

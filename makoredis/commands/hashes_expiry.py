@@ -71,7 +71,7 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
     chosen: dict[bytes, None] = {}
     results: list[int] = []
     for field in fields:
-        if field not in value.fields or (is_past and field in chosen):
+        if field not in value or (is_past and field in chosen):
             results.append(_NO_FIELD)
         elif condition is not None and not condition(deadline if field in chosen else old.get(field, 0), deadline):
             results.append(_NOT_MET)
@@ -148,7 +148,7 @@ def _deadlines(access: Access, key: bytes, rest: Sequence[bytes], show: Callable
 
 
 def _deadline_of(value: Hash | None, field: bytes) -> int:
-    if value is None or field not in value.fields:
+    if value is None or field not in value:
         return _NO_FIELD
     return _NO_DEADLINE if value.deadlines is None else value.deadlines.by_name.get(field, _NO_DEADLINE)
 
@@ -189,8 +189,8 @@ def hgetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     fields = _fields(rest, _FIELD_COUNT_NOT_POSITIVE)
     if value is None:
         return [None] * len(fields)
-    replies = [value.fields.get(field) for field in fields]
-    present = [field for field in dict.fromkeys(fields) if field in value.fields]
+    replies = [value.get(field) for field in fields]
+    present = [field for field in dict.fromkeys(fields) if field in value]
     if keyword == b"PERSIST":
         _persist(access, key, [field for field in present if _deadline_of(value, field) > 0])
     elif keyword in KEYWORDS and present:
@@ -204,7 +204,7 @@ def hgetdel(access: Access, key: bytes, *rest: bytes) -> Reply:
     fields = _fields(rest, _FIELD_COUNT_NOT_POSITIVE)
     if value is None:
         return [None] * len(fields)
-    found = {field: value.fields[field] for field in fields if field in value.fields}
+    found = {field: content for field in fields if (content := value.get(field)) is not None}
     if found:
         remove_fields(access, key, value, list(found))
     return [found.pop(field, None) for field in fields]
@@ -216,7 +216,7 @@ def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
     value = access.hash(key)
     fields = list(dict.fromkeys(pairs[::2]))
     if condition:
-        count = 0 if value is None else sum(field in value.fields for field in fields)
+        count = 0 if value is None else sum(field in value for field in fields)
         if count != (len(fields) if condition == b"FXX" else 0):
             return 0
     access.apply(HashSet(access.database.id, key, pairs, keyword == b"KEEPTTL"))

@@ -123,7 +123,7 @@ def _drop_references(access: Access, key: bytes, stream: Stream, ids: list[Strea
 
 
 def _ids(stream: Stream) -> Iterator[StreamId]:
-    return (id for node in stream.nodes.values() for id in node.ids)
+    return (id for node in stream.nodes.values() for id in node.ids())
 
 
 def _unreferred(stream: Stream, ids: Iterable[StreamId]) -> Iterator[StreamId]:

@@ -7,8 +7,9 @@ name, so that equal streams have equal bytes.
 from collections.abc import Iterable
 
 from makoredis.base.record import Wire, wire_decoder, wire_encode
-from makoredis.data.values.stream import Node, Stream, StreamId, with_shared_names
+from makoredis.data.values.stream import Stream, StreamId
 from makoredis.data.values.stream_group import Consumer, Group, Pending
+from makoredis.data.values.stream_node import Index, Node
 
 _ID_BYTES = 16
 
@@ -47,7 +48,30 @@ class _StreamImage(Wire):
     groups: list[_GroupImage]
 
 
+class _PackedNode(Wire):
+    """A node of a large stream (`makoredis.data.parts`), as it is in memory."""
+
+    key: bytes
+    names: tuple[bytes, ...]
+    index: Index
+    data: bytes
+    deleted: int
+    last_id: bytes
+    body_bytes: int
+
+
+class _PendingImage(Wire):
+    """Some pending entries of a large stream."""
+
+    group: bytes
+    ids: bytes
+    entries: list[tuple[bytes, int, int]]
+    """Consumer, time and count, one for each id."""
+
+
 _decode_image = wire_decoder(_StreamImage)
+_decode_packed = wire_decoder(_PackedNode)
+_decode_pending = wire_decoder(_PendingImage)
 
 
 def _pack(id: StreamId) -> bytes:
@@ -79,11 +103,53 @@ def encode_stream(stream: Stream) -> bytes:
     )
 
 
+def encode_outline(stream: Stream) -> bytes:
+    """The same without entries, pending or not."""
+    groups = [
+        _GroupImage(
+            name,
+            _pack(group.last_id),
+            group.entries_read,
+            [_ConsumerImage(name, each.seen_ms, each.active_ms, b"", []) for name, each in group.consumers.items()],
+        )
+        for name, group in stream.groups.items()
+    ]
+    last_id, max_deleted_id = _pack(stream.last_id), _pack(stream.max_deleted_id)
+    return wire_encode(_StreamImage(last_id, stream.entries_added, max_deleted_id, [], groups))
+
+
+def encode_node(node: Node) -> bytes:
+    key, last_id = _pack(node.key), _pack(node.last_id)
+    data = bytes(node.data)
+    return wire_encode(_PackedNode(key, node.names, node.index(), data, node.deleted, last_id, node.body_bytes))
+
+
+def decode_node(encoded: bytes) -> Node:
+    image: _PackedNode = _decode_packed(encoded)
+    node = Node(_unpack(image.key), image.names)
+    node.fill(image.index, image.data)
+    node.deleted, node.last_id, node.body_bytes = image.deleted, _unpack(image.last_id), image.body_bytes
+    return node
+
+
+def encode_pending(group: bytes, ids: list[StreamId], entries: list[Pending]) -> bytes:
+    deliveries = [(each.consumer, each.delivered_ms, each.delivery_count) for each in entries]
+    return wire_encode(_PendingImage(group, _pack_all(ids), deliveries))
+
+
+def decode_pending(stream: Stream, encoded: bytes) -> None:
+    """Adds them to their group, which has their consumers."""
+    image: _PendingImage = _decode_pending(encoded)
+    group = stream.groups[image.group]
+    names = {name: name for name in group.consumers}
+    for id, (consumer, delivered_ms, count) in zip(_unpack_all(image.ids), image.entries):
+        group.put(id, Pending(names[consumer], delivered_ms, count))
+
+
 def _node_image(node: Node) -> _NodeImage:
-    ids = _pack_all(node.ids)
-    return _NodeImage(
-        _pack(node.key), node.names, ids, node.entries, node.deleted, _pack(node.last_id), node.body_bytes
-    )
+    read = node.read(0, node.count)
+    ids, entries = _pack_all([id for id, _ in read]), [fields for _, fields in read]
+    return _NodeImage(_pack(node.key), node.names, ids, entries, node.deleted, _pack(node.last_id), node.body_bytes)
 
 
 def _group_image(name: bytes, group: Group) -> _GroupImage:
@@ -113,10 +179,10 @@ def decode_stream(encoded: bytes) -> Stream:
 
 
 def _node(image: _NodeImage) -> Node:
-    names = image.names
-    node = Node(_unpack(image.key), names)
-    node.ids = _unpack_all(image.ids)
-    node.entries = [with_shared_names(fields, names) for fields in image.entries]
+    node = Node(_unpack(image.key), image.names)
+    for id, fields in zip(_unpack_all(image.ids), image.entries):
+        node.store(id, fields)
+    node.seal()
     node.deleted = image.deleted
     node.last_id = _unpack(image.last_id)
     node.body_bytes = image.body_bytes

@@ -123,8 +123,8 @@ def _property(definition: Definition, name: bytes) -> Callable[[bytes, Any], Com
         values = parse_query(path.decode(errors="surrogateescape")).values
         return lambda key, value: next(map(json_value, values(value)), MISSING)
     if attribute is not None and attribute.kind == Kind.NUMERIC:
-        return lambda key, value: number_of(value.fields[path]) if path in value.fields else MISSING
-    return lambda key, value: value.fields.get(path, MISSING)
+        return lambda key, value: MISSING if (text := value.get(path)) is None else number_of(text)
+    return lambda key, value: MISSING if (text := value.get(path)) is None else text
 
 
 def _score_reader(definition: Definition, find_of: Callable[[bytes], _Find]) -> Callable[[Any], float]:
@@ -161,7 +161,7 @@ def _language_reader(definition: Definition, find_of: Callable[[bytes], _Find]) 
 
 
 def _find_in_hash(identifier: bytes) -> _Find:
-    return lambda value: value.fields.get(identifier)
+    return lambda value: value.get(identifier)
 
 
 def _parse_number(content: bytes) -> float | None:

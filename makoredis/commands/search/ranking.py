@@ -40,7 +40,7 @@ def payload_reader(access: Access, definition: Definition) -> Callable[[bytes], 
 
     def read(key: bytes) -> bytes:
         value = access.peek(key)
-        return bytes(value.fields.get(definition.payload_field, b"")) if isinstance(value, Hash) else b""
+        return (value.get(definition.payload_field) or b"") if isinstance(value, Hash) else b""
 
     return read
 

@@ -58,7 +58,7 @@ def _hash_reader(definition: Definition, request: Request) -> FieldsOf:
         assert isinstance(value, Hash)
         fields: Fields = {}
         for name, path, is_number in paths:
-            content = value.fields.get(path)
+            content = value.get(path)
             if content is not None:
                 number = strtod(content) if is_number else None
                 fields[name] = content if number is None else number_text(number)

@@ -47,13 +47,13 @@ class Reader:
         if index.definition.is_json:
             return Values(self._of_json(source, places))
         if source.origin is Origin.EVERYTHING:
-            return Values([dict(fields) for fields in self._fields(places)])
+            return Values([{} if value is None else dict(value.fields) for value in self._values(places)])
         if attribute is not None and attribute.kind == Kind.NUMERIC:
             column: Any = index.columns[index.numbers[attribute.name]]
             return Numbers(column.by_place(index.size)[places])
         if attribute and (source.origin is Origin.SORTED or (not attribute.is_sortable and len(places) > _FEW)):
             return texts(self._kept_texts(attribute, places))
-        contents = [fields.get(source.path) for fields in self._fields(places)]
+        contents = [None if value is None else value.get(source.path) for value in self._values(places)]
         if source.path == _KEY:
             contents = [content or index.keys[place] for content, place in zip(contents, places.tolist())]
         return texts(contents)
@@ -83,12 +83,9 @@ class Reader:
         return list(map(known.__getitem__, places.tolist()))
 
     def _values(self, places: "Places") -> list[Any]:
+        """None for those that have expired by now."""
         peek, keys = self._access.peek, self._index.keys
         return [peek(keys[place]) for place in places.tolist()]
-
-    def _fields(self, places: "Places") -> list[dict[bytes, bytes]]:
-        """Of hashes; all of them may have expired by now."""
-        return [{} if value is None else value.fields for value in self._values(places)]
 
     def _of_json(self, source: Source, places: "Places") -> list[Value]:
         """The first value of a path, or all of them as a text that `with_arrays` reads."""

@@ -34,7 +34,7 @@ class HashSet(Wire, tag=30):
         pairs = self.pairs
         if value is None:
             value = Hash()
-            value.fields.update(zip(pairs[::2], pairs[1::2]))
+            value.assign(dict(zip(pairs[::2], pairs[1::2])))
             value.convert(pairs, space.config)
             database.put(self.key, value)
             return Forget(self.db, self.key)
@@ -44,33 +44,14 @@ class HashSet(Wire, tag=30):
     def change(self, value: Hash, config: DataConfig) -> Undo:
         """`apply` to the key's value, for whoever has looked it up already."""
         pairs = self.pairs
-        fields = value.fields
-        if len(pairs) == 2 and value.deadlines is None:
-            return self._change_field(value, config)
-        names = pairs[::2]
-        undo = _RestoreFields(self.db, self.key, [(field, fields.get(field)) for field in names])
-        if value.index is not None or value.places is not None:
-            for field in dict.fromkeys(names):
-                if field not in fields:
-                    value.note_new(field)
-        fields.update(zip(names, pairs[1::2]))
+        replaced = value.put_all(pairs)
+        undo = _RestoreFields(self.db, self.key, replaced)
         if value.may_convert:
             value.convert(pairs, config)
         if value.deadlines is None or self.keep_deadlines:
             return undo
-        return _RestoreDeadlines(self.db, self.key, [(field, value.set_deadline(field, 0)) for field in names], undo)
-
-    def _change_field(self, value: Hash, config: DataConfig) -> Undo:
-        """The most frequent case: one field, and no deadlines."""
-        field, content = self.pairs
-        fields = value.fields
-        old = fields.get(field)
-        if old is None and (value.index is not None or value.places is not None):
-            value.note_new(field)
-        fields[field] = content
-        if value.may_convert:
-            value.convert(self.pairs, config)
-        return _RestoreFields(self.db, self.key, [(field, old)])
+        deadlines = [(field, value.set_deadline(field, 0)) for field, _ in replaced]
+        return _RestoreDeadlines(self.db, self.key, deadlines, undo)
 
 
 class HashDelete(Wire, tag=31):
@@ -84,9 +65,9 @@ class HashDelete(Wire, tag=31):
         database = space.by_id[self.db]
         value = database.get(self.key)
         assert isinstance(value, Hash)
-        if len(self.fields) == len(value.fields):
+        if len(self.fields) == len(value):
             return remove_key(database, self.key)
-        order = list(value.fields) if len(value.fields) <= _ORDERED_MAX else []
+        order = value.flat()[::2] if len(value) <= _ORDERED_MAX else []
         removed = []
         for field in self.fields:
             was = value.remove(field)
@@ -130,7 +111,7 @@ class _RestoreFields(Wire):
             if old is None:
                 value.remove(field)
             else:
-                value.fields[field] = old
+                value.put(field, old)
 
 
 @record
@@ -173,6 +154,5 @@ class _PutBackFields:
             if deadline:
                 database.schedule_fields(self.key, deadline)
         if self.order:
-            fields = value.fields.copy()
-            value.fields.clear()
-            value.fields.update((field, fields[field]) for field in self.order)
+            fields = value.fields
+            value.assign({field: fields[field] for field in self.order})

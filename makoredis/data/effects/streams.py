@@ -9,8 +9,9 @@ from collections.abc import Iterable
 from makoredis.base.record import Wire, record
 from makoredis.data.effects.base import NOTHING, Forget, Undo
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values.stream import Node, Stream, StreamId
+from makoredis.data.values.stream import Stream, StreamId
 from makoredis.data.values.stream_group import Consumer, Group, Pending
+from makoredis.data.values.stream_node import Index, Node
 
 
 def pack_id(id: StreamId) -> bytes:
@@ -74,13 +75,10 @@ class _Unappend:
         stream = _stream_at(space, self.db, self.key)
         node = stream.tail
         assert node is not None
-        if len(node.ids) == 1 and not node.deleted:
+        if node.count == 1 and not node.deleted:
             stream.drop_node(node)
         else:
-            node.ids.pop()
-            node.entries.pop()
-            node.last_id = self.node_last_id
-            node.body_bytes = self.node_body_bytes
+            stream.edit(node).unappend(self.node_last_id, self.node_body_bytes)
             stream.length -= 1
         stream.last_id = self.last_id
         stream.entries_added -= 1
@@ -99,19 +97,13 @@ class StreamTrim(Wire, tag=61):
         dropped: list[Node] = []
         while left:
             node: Node = stream.nodes.peekitem(0)[1]
-            if len(node.ids) > left:
+            if node.count > left:
                 break
-            left -= len(node.ids)
+            left -= node.count
             stream.drop_node(node)
             dropped.append(node)
-        ids: list[StreamId] = []
-        entries: list[tuple[bytes, ...]] = []
-        if left:
-            ids, entries = node.ids[:left], node.entries[:left]
-            del node.ids[:left], node.entries[:left]
-            node.deleted += left
-            stream.length -= left
-        return _PutBackOldest(self.db, self.key, dropped, ids, entries)
+        stream.length -= left
+        return _PutBackOldest(self.db, self.key, dropped, stream.edit(node).remove(0, left) if left else None)
 
 
 @record
@@ -121,17 +113,14 @@ class _PutBackOldest:
     db: int
     key: bytes
     nodes: list[Node]
-    ids: list[StreamId]
-    entries: list[tuple[bytes, ...]]
+    cut: Index | None
 
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
-        if self.ids:
+        if self.cut is not None:
             node: Node = stream.nodes.peekitem(0)[1]
-            node.ids[:0] = self.ids
-            node.entries[:0] = self.entries
-            node.deleted -= len(self.ids)
-            stream.length += len(self.ids)
+            stream.edit(node).put_back(0, self.cut)
+            stream.length += len(self.cut[0])
         for node in self.nodes:
             stream.add_node(node)
 
@@ -151,9 +140,9 @@ class StreamDelete(Wire, tag=62):
             found = stream.find(id)
             assert found is not None
             node, at = found
-            undo.removed.append((node, at, id, node.remove(at)))
+            undo.removed.append((node, at, stream.edit(node).remove(at, at + 1)))
             stream.length -= 1
-            if not node.ids:
+            if not node.count:
                 stream.drop_node(node)
             stream.max_deleted_id = max(stream.max_deleted_id, id)
         return undo
@@ -161,18 +150,18 @@ class StreamDelete(Wire, tag=62):
 
 @record
 class _PutBackEntries:
-    """Inverse of StreamDelete: (node, place, id, fields) in the order of removal."""
+    """Inverse of StreamDelete: (node, place, entry) in the order of removal."""
 
     db: int
     key: bytes
     max_deleted_id: StreamId
-    removed: list[tuple[Node, int, StreamId, tuple[bytes, ...]]]
+    removed: list[tuple[Node, int, Index]]
 
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
-        for node, at, id, fields in reversed(self.removed):
-            node.put_back(at, id, fields)
-            if len(node.ids) == 1:
+        for node, at, entry in reversed(self.removed):
+            stream.edit(node).put_back(at, entry)
+            if node.count == 1:
                 stream.add_node(node)
             else:
                 stream.length += 1

@@ -11,16 +11,9 @@ from makoredis.data.rdb import listpack
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.types import STREAM_DELETED, STREAM_SAME_FIELDS
-from makoredis.data.values.stream import (
-    SEQUENCE_BITS,
-    SEQUENCE_MAX,
-    Node,
-    Stream,
-    StreamId,
-    stream_id,
-    with_shared_names,
-)
+from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream, StreamId, stream_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Consumer, Group, Pending
+from makoredis.data.values.stream_node import Node
 
 _ID_BYTES = 16
 _COUNT_MAX = SEQUENCE_MAX >> 1
@@ -33,7 +26,7 @@ def read_stream(reader: Reader, version: int) -> Stream:
         node = _read_node(reader)
         if stream.tail is not None and node.key <= stream.tail.last_id:
             raise BadFormat("stream nodes out of order")
-        if node.ids:
+        if node.count:
             stream.add_node(node)
     length = reader.length()
     if length != stream.length:
@@ -103,8 +96,9 @@ def _node(key: StreamId, elements: list[bytes | int], pack_bytes: int) -> Node:
     at += 1
     for _ in range(count + deleted):
         at = _read_entry(node, elements, at)
-    if len(node.ids) != count or node.deleted != deleted or at != len(elements):
+    if node.count != count or node.deleted != deleted or at != len(elements):
         raise BadFormat("a stream node with another number of entries than it says")
+    node.seal()
     node.body_bytes = pack_bytes - integer_bytes(count) - integer_bytes(deleted)
     return node
 
@@ -114,7 +108,7 @@ def _read_entry(node: Node, elements: list[bytes | int], at: int) -> int:
     key = node.key
     milliseconds = (key >> SEQUENCE_BITS) + _integer(elements[at + 1]) & SEQUENCE_MAX
     sequence = (key & SEQUENCE_MAX) + _integer(elements[at + 2]) & SEQUENCE_MAX
-    id = stream_id(milliseconds, sequence)
+    id = milliseconds << SEQUENCE_BITS | sequence
     flags = _integer(elements[at])
     if flags & STREAM_SAME_FIELDS:
         names = node.names
@@ -126,17 +120,16 @@ def _read_entry(node: Node, elements: list[bytes | int], at: int) -> int:
         if count < 0:
             raise BadFormat("a stream entry with less than no fields")
         end = at + 4 + 2 * count
-        fields = with_shared_names(tuple(_texts(elements[at + 4 : end])), node.names)
+        fields = tuple(_texts(elements[at + 4 : end]))
     if elements[end] != end - at:
         raise BadFormat("a stream entry of another length than it says")
-    if id < key or (id <= node.last_id and (node.ids or node.deleted)):
+    if id < key or (id <= node.last_id and (node.count or node.deleted)):
         raise BadFormat("stream entries out of order")
     node.last_id = id
     if flags & STREAM_DELETED:
         node.deleted += 1
     else:
-        node.ids.append(id)
-        node.entries.append(fields)
+        node.store(id, fields)
     return end + 1
 
 

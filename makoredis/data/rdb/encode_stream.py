@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from makoredis.data.rdb import listpack
 from makoredis.data.rdb.types import STREAM_SAME_FIELDS
 from makoredis.data.rdb.writer import Writer
-from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Node, Stream, StreamId
+from makoredis.data.values.stream import SEQUENCE_BITS, SEQUENCE_MAX, Stream, StreamId
 from makoredis.data.values.stream_group import Group
+from makoredis.data.values.stream_node import Node
 
 _ID_BYTES = 16
 
@@ -39,13 +40,13 @@ def _write_long_id(writer: Writer, id: StreamId) -> None:
 def _elements(node: Node) -> Iterator[bytes | int]:
     """What the node's listpack holds."""
     names = node.names
-    yield len(node.ids)
+    yield node.count
     yield 0  # deleted
     yield len(names)
     yield from names
     yield 0
     milliseconds, sequence = node.key >> SEQUENCE_BITS, node.key & SEQUENCE_MAX
-    for id, fields in zip(node.ids, node.entries):
+    for id, fields in node.read(0, node.count):
         is_same = fields[::2] == names
         yield STREAM_SAME_FIELDS if is_same else 0
         yield _as_int64((id >> SEQUENCE_BITS) - milliseconds)

@@ -1,8 +1,11 @@
 """A hash: field → value, with a deadline for some fields.
 
-The fields are one plain dict, which the collector does not look into. What only some hashes need hangs beside it: an
-index of the fields for random choice and another for scans, each made when first asked for, and the deadlines of fields
-(HEXPIRE).
+A small hash is *packed* into one byte string, `FE field FF value FE field FF value … FE`. A field is found by a
+substring search, and takes 2 bytes beside its name and value, where a dict and its objects take 120. UTF-8 text never
+contains these two bytes. A hash that does, or that outgrows `PACKED_BYTES_MAX`, is a plain dict from then on.
+
+What only some hashes need hangs beside it: an index of the fields for random choice and another for scans, each made
+when first asked for, and the deadlines of fields (HEXPIRE).
 """
 
 from collections.abc import Iterable
@@ -20,14 +23,47 @@ _LISTPACK: Final = 1
 _HASHTABLE: Final = 2
 _WITH_DEADLINES: Final = 4
 
+PACKED_BYTES_MAX: Final = 1024
+"""Searching or copying so many bytes takes about as long as a dict's cache misses."""
+_ONE_BY_ONE_MAX: Final = 8
+"""To set more fields and values than this, a hash is unpacked and packed again."""
+_FIELD: Final = b"\xfe"
+_VALUE: Final = b"\xff"
+_FIELD_BYTE: Final = 0xFE
+_VALUE_BYTE: Final = 0xFF
+
+
+def _packed(fields: dict[bytes, bytes]) -> bytes:
+    """Empty if they cannot be packed."""
+    size = 1
+    words = [_FIELD]
+    for field, value in fields.items():
+        size += len(field) + len(value) + 2
+        if size > PACKED_BYTES_MAX:
+            return b""
+        words.append(field)
+        words.append(_VALUE)
+        words.append(value)
+        words.append(_FIELD)
+    packed = b"".join(words)
+    return packed if packed.count(_FIELD) + packed.count(_VALUE) == 2 * len(fields) + 1 else b""
+
+
+def _has_marker(text: bytes) -> bool:
+    return _FIELD_BYTE in text or _VALUE_BYTE in text
+
 
 class Hash:
-    """`fields` keeps insertion order, as clients of small hashes expect."""
+    """Fields keep their insertion order, as clients of small hashes expect."""
 
-    __slots__ = ("_encoding", "deadlines", "fields", "index", "places")
+    __slots__ = ("_count", "_encoding", "_packed", "_table", "deadlines", "index", "places")
 
     def __init__(self, fields: dict[bytes, bytes] | None = None) -> None:
-        self.fields: dict[bytes, bytes] = {} if fields is None else fields
+        self._table: dict[bytes, bytes] | None = None
+        """None while it is packed."""
+        self._packed = _FIELD
+        self._count = 0
+        """Of the packed fields."""
         self.index: FieldIndex | None = None
         """The fields once more, for `indexed`."""
         self.places: ScanDict[bool] | None = None
@@ -35,9 +71,44 @@ class Hash:
         self.deadlines: Deadlines | None = None
         """Of fields (HEXPIRE), None when none ever had one."""
         self._encoding = _LISTPACK if fields is None else _UNKNOWN
+        if fields is not None:
+            self.assign(fields)
 
     def __len__(self) -> int:
-        return len(self.fields)
+        return self._count if self._table is None else len(self._table)
+
+    def __contains__(self, field: bytes) -> bool:
+        return self._find(field) > 0 if self._table is None else field in self._table
+
+    def get(self, field: bytes) -> bytes | None:
+        if self._table is not None:
+            return self._table.get(field)
+        start = self._find(field)
+        return self._packed[start : self._packed.find(_FIELD, start)] if start else None
+
+    def _find(self, field: bytes) -> int:
+        """Where the value of a packed field starts; 0 if there is no such field."""
+        at = self._packed.find(_FIELD + field + _VALUE)
+        return 0 if at < 0 or _VALUE_BYTE in field else at + len(field) + 2
+
+    def flat(self) -> list[bytes]:
+        """Field, value, field, value …"""
+        if self._table is not None:
+            return list(chain.from_iterable(self._table.items()))
+        return self._packed.replace(_VALUE, _FIELD).split(_FIELD)[1:-1]
+
+    @property
+    def fields(self) -> dict[bytes, bytes]:
+        """All of them, not to be changed. For a packed hash each use builds the dict: `get` reads a single field."""
+        if self._table is not None:
+            return self._table
+        flat = self.flat()
+        return {flat[at]: flat[at + 1] for at in range(0, len(flat), 2)}
+
+    @property
+    def packed_bytes(self) -> int:
+        """0 if it is not packed."""
+        return len(self._packed)
 
     def indexed(self) -> FieldIndex:
         """The index of the fields; effects keep it up to date from the first call on."""
@@ -85,12 +156,12 @@ class Hash:
 
     def convert(self, added: Iterable[bytes], config: DataConfig) -> None:
         """Notes what setting these fields and values (already in) does to the encoding."""
-        fields = self.fields
-        if len(fields) > config.hash_max_listpack_entries:
+        if len(self) > config.hash_max_listpack_entries:
             self._encoding = _HASHTABLE
             return
         if not self._encoding:
             self._encoding = _LISTPACK
+            fields = self.fields
             added = chain(fields, fields.values(), added)
         longest = config.hash_max_listpack_value
         for text in added:
@@ -103,8 +174,58 @@ class Hash:
         """Whether setting a field could still change the encoding."""
         return self._encoding != _HASHTABLE
 
-    def note_new(self, field: bytes) -> None:
-        """Tells the indexes of a field that the hash does not have yet."""
+    def assign(self, fields: dict[bytes, bytes]) -> None:
+        """Takes over a dict in place of all fields. The indexes are not told."""
+        self._packed = _packed(fields)
+        self._table = None if self._packed else fields
+        self._count = len(fields)
+
+    def put(self, field: bytes, value: bytes) -> bytes | None:
+        """Sets a field. Returns the value it had, None if it is new."""
+        table = self._table
+        old: bytes | None
+        if table is not None:
+            old = table.get(field)
+            table[field] = value
+        else:
+            old = self._put_packed(field, value)
+        if old is None:
+            self._note_new(field)
+        return old
+
+    def _put_packed(self, field: bytes, value: bytes) -> bytes | None:
+        packed, start = self._packed, self._find(field)
+        stop = packed.find(_FIELD, start)
+        old = packed[start:stop] if start else None
+        size = len(packed) + len(value) + (start - stop if start else len(field) + 2)
+        if size > PACKED_BYTES_MAX or _has_marker(value) or (not start and _has_marker(field)):
+            table = self.fields
+            table[field] = value
+            self._table, self._packed = table, b""
+        elif start:
+            self._packed = packed[:start] + value + packed[stop:]
+        else:
+            self._packed = b"".join([packed, field, _VALUE, value, _FIELD])
+            self._count += 1
+        return old
+
+    def put_all(self, pairs: list[bytes]) -> list[tuple[bytes, bytes | None]]:
+        """Sets field, value, field, value … Returns each field with the value it had."""
+        was_packed = self._table is None
+        if was_packed and len(pairs) > _ONE_BY_ONE_MAX:
+            self._table = self.fields
+        replaced = [(pairs[at], self.put(pairs[at], pairs[at + 1])) for at in range(0, len(pairs), 2)]
+        if was_packed and len(pairs) > _ONE_BY_ONE_MAX:
+            self.assign(self.fields)
+        return replaced
+
+    def extend(self, fields: dict[bytes, bytes]) -> None:
+        """Adds new fields to a large hash that is being loaded."""
+        table = self.fields
+        table.update(fields)
+        self._table, self._packed, self._encoding = table, b"", _UNKNOWN
+
+    def _note_new(self, field: bytes) -> None:
         if self.index is not None:
             self.index.add(field)
         if self.places is not None:
@@ -112,21 +233,30 @@ class Hash:
 
     def remove(self, field: bytes) -> tuple[bytes, int] | None:
         """Removes a field. Returns its value and its deadline (0: none), None if there was no such field."""
-        value = self.fields.pop(field, None)
+        table = self._table
+        value = self._remove_packed(field) if table is None else table.pop(field, None)
         if value is None:
             return None
-        if is_due(len(self.fields)):
-            shrink(self.fields)
+        if table is not None and is_due(len(table)):
+            shrink(table)
         if self.index is not None:
             self.index.remove(field)
         if self.places is not None:
             self.places.pop(field)
         return value, 0 if self.deadlines is None else self.deadlines.put(field, 0)
 
+    def _remove_packed(self, field: bytes) -> bytes | None:
+        packed, start = self._packed, self._find(field)
+        if not start:
+            return None
+        stop = packed.find(_FIELD, start)
+        self._packed = packed[: start - len(field) - 2] + packed[stop:]
+        self._count -= 1
+        return packed[start:stop]
+
     def put_back(self, field: bytes, value: bytes, deadline_ms: int) -> None:
         """Takes back `remove`."""
-        self.fields[field] = value
-        self.note_new(field)
+        self.put(field, value)
         if deadline_ms:
             self.set_deadline(field, deadline_ms)
 

@@ -21,6 +21,7 @@ from typing import Final
 
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes, exceeds_limit
+from makoredis.data.values.frozen import FrozenBlocks
 
 _BLOCK_MAX: Final = 512
 _REBUILD_FROM: Final = 64
@@ -37,7 +38,7 @@ _COUNT_MAX: Final = 1 << 16
 class List:
     """A list. Indexes count from 0 and are in range; commands see to negative ones."""
 
-    __slots__ = ("_ends", "blocks", "length", "packed_bytes")
+    __slots__ = ("_ends", "blocks", "frozen", "length", "packed_bytes")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         flat = list(elements)
@@ -45,6 +46,8 @@ class List:
         self.length = len(flat)
         self.packed_bytes = _UNKNOWN if flat else HEADER_BYTES
         self._ends: list[int] | None = None
+        self.frozen: FrozenBlocks[list[bytes]] | None = None
+        """The blocks as a checkpoint reads them."""
 
     def __len__(self) -> int:
         return self.length
@@ -120,6 +123,7 @@ class List:
             self._grow(elements, config)
         self.length += len(elements)
         blocks = self.blocks
+        self._save(0 if left else -1)
         if len(elements) == 1:
             block = blocks[0 if left else -1]
             if len(block) >= _BLOCK_MAX:
@@ -144,6 +148,7 @@ class List:
     def pop(self, left: bool, config: DataConfig) -> bytes:
         """Removes and returns the element at one end. The list must have another one."""
         blocks = self.blocks
+        self._save(0 if left else -1)
         if left:
             element = blocks[0].pop(0)
             if not blocks[0]:
@@ -171,6 +176,7 @@ class List:
                 del blocks[0 if left else -1]
                 self._ends = None
             else:
+                self._save(0 if left else -1)
                 del block[slice(0, missing) if left else slice(len(block) - missing, None)]
                 break
         self.length -= count
@@ -182,6 +188,7 @@ class List:
         number, offset = self._locate(index)
         block = self.blocks[number]
         old = block[offset]
+        self._save(number)
         block[offset] = element
         if self.packed_bytes >= 0:
             self.packed_bytes -= entries_bytes((old,))
@@ -198,6 +205,7 @@ class List:
             self._grow((element,), config)
         number, offset = self._locate(index) if index < self.length else (-1, len(self.blocks[-1]))
         block = self.blocks[number]
+        self._save(number)
         block.insert(offset, element)
         self.length += 1
         self._ends = None
@@ -210,6 +218,7 @@ class List:
         removed: list[bytes] = []
         if len(indexes) == 1:
             number, offset = self._locate(indexes[0])
+            self._save(number)
             removed.append(self.blocks[number].pop(offset))
         else:
             self._remove_many(indexes, removed)
@@ -221,13 +230,14 @@ class List:
 
     def _remove_many(self, indexes: Sequence[int], removed: list[bytes]) -> None:
         base = at = 0
-        for block in self.blocks:
+        for number, block in enumerate(self.blocks):
             end = base + len(block)
             first = at
             while at < len(indexes) and indexes[at] < end:
                 removed.append(block[indexes[at] - base])
                 at += 1
             for index in reversed(indexes[first:at]):
+                self._save(number)
                 del block[index - base]
             base = end
             if at == len(indexes):
@@ -252,7 +262,20 @@ class List:
         if self.packed_bytes >= 0:
             self.packed_bytes += entries_bytes(element for _, element in places)
 
+    def extend(self, elements: list[bytes]) -> None:
+        """Adds elements to the end of a large list that is being loaded."""
+        if not self.length:
+            self.blocks.clear()
+        self.blocks += _split(elements)
+        self.length += len(elements)
+        self.packed_bytes, self._ends = _UNKNOWN, None
+
     # -- inside
+
+    def _save(self, number: int) -> None:
+        """To be called before a block is changed in place."""
+        if self.frozen is not None:
+            self.frozen.save(self.blocks[number])
 
     def _locate(self, index: int) -> tuple[int, int]:
         """Block number and offset of an index; that of the length is one behind the last element."""

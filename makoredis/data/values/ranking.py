@@ -16,7 +16,10 @@ Invariants:
 
 from array import array
 from bisect import bisect_left, bisect_right
-from typing import Final
+from copy import copy
+from typing import Any, Final
+
+from makoredis.data.values.frozen import FrozenBlocks
 
 BLOCK_MAX: Final = 1024
 """A block longer than this is cut in two. Half and double as long are within 10 % of it in speed."""
@@ -25,7 +28,7 @@ BLOCK_MAX: Final = 1024
 class Ranking:
     """Pairs of score and member, ascending. A pair stands in it at most once; NaN is no score."""
 
-    __slots__ = ("_last_members", "_last_scores", "_members", "_scores", "_size", "_tree")
+    __slots__ = ("_last_members", "_last_scores", "_members", "_scores", "_size", "_tree", "frozen")
 
     def __init__(self, scores: list[float], members: list[bytes]) -> None:
         """Takes over two parallel lists, already in order."""
@@ -37,11 +40,41 @@ class Ranking:
         self._last_members = [block[-1] for block in self._members if block]
         self._size = len(scores)
         self._tree: list[int] | None = None
+        self.frozen: FrozenBlocks[Any] | None = None
+        """As a checkpoint reads it: the members of each block, then its scores."""
 
     def __len__(self) -> int:
         return self._size
 
+    def freeze(self) -> FrozenBlocks[Any]:
+        """Sets and returns `frozen`."""
+        blocks: list[Any] = [None] * (2 * len(self._members))
+        blocks[::2] = self._members
+        blocks[1::2] = self._scores
+        frozen: FrozenBlocks[Any] = FrozenBlocks(blocks, copy)
+        self.frozen = frozen
+        return frozen
+
     # -- changing
+
+    def _save(self, at: int) -> None:
+        """To be called before a block is changed."""
+        if self.frozen is not None:
+            self.frozen.save(self._members[at])
+            self.frozen.save(self._scores[at])
+
+    def extend(self, scores: list[float], members: list[bytes]) -> None:
+        """Adds pairs, in order, that come after all that are there."""
+        if not self._size:
+            self._scores, self._members = [], []
+        step = BLOCK_MAX // 2
+        for at in range(0, len(scores), step):
+            self._scores.append(array("d", scores[at : at + step]))
+            self._members.append(members[at : at + step])
+            self._last_scores.append(self._scores[-1][-1])
+            self._last_members.append(self._members[-1][-1])
+        self._size += len(scores)
+        self._tree = None
 
     def add(self, score: float, member: bytes) -> None:
         """Adds a pair that is not there."""
@@ -55,6 +88,7 @@ class Ranking:
             else:
                 last_scores.append(score)
                 self._last_members.append(member)
+        self._save(at)
         scores = self._scores[at]
         scores.insert(place, score)
         self._members[at].insert(place, member)
@@ -69,6 +103,7 @@ class Ranking:
         at, place = self._find(score, member)
         scores, members = self._scores[at], self._members[at]
         assert members[place] == member
+        self._save(at)
         del scores[place]
         del members[place]
         self._size -= 1
@@ -89,6 +124,7 @@ class Ranking:
             scores, members = self._scores[at], self._members[at]
             end = min(place + missing, len(scores))
             removed += zip(members[place:end], scores[place:end])
+            self._save(at)
             del scores[place:end]
             del members[place:end]
             missing -= end - place

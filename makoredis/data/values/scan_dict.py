@@ -30,10 +30,14 @@ class ScanDict(Generic[V]):
 
     __slots__ = ("_buckets", "_size", "_starts")
 
-    def __init__(self, pairs: dict[bytes, V] | None = None) -> None:
-        """Many pairs are spread over equal ranges at once, five times as fast as one by one."""
+    def __init__(self, pairs: dict[bytes, V] | None = None, expected: int = 0) -> None:
+        """Many pairs are spread over equal ranges at once, five times as fast as one by one.
+
+        Args:
+            expected: how many keys to make room for.
+        """
         size = len(pairs) if pairs else 0
-        bits = max(0, (size // (BUCKET_MAX // 2)).bit_length())
+        bits = max(0, (max(size, expected) // (BUCKET_MAX // 2)).bit_length())
         shift = _HASH_BITS - bits
         self._starts = array("Q", [at << shift for at in range(1 << bits)])
         """An array, as integers that lie all over memory take longer to compare."""
@@ -78,6 +82,14 @@ class ScanDict(Generic[V]):
             if length > BUCKET_MAX and length % BUCKET_MAX == 1:
                 self._cut(at)
         return old
+
+    def extend(self, keys: list[bytes], values: list[V]) -> None:
+        """Adds new keys, up to the expected number. Nothing has been removed."""
+        buckets = self._buckets
+        shift = _HASH_BITS + 1 - len(buckets).bit_length()
+        for key, value in zip(keys, values):
+            buckets[crc32(key) >> shift][key] = value
+        self._size += len(keys)
 
     def pop(self, key: bytes, default: None = None) -> V | None:
         """Removes a key. Returns its value, None if it was not there."""

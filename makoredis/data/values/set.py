@@ -6,6 +6,7 @@ from typing import Final
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import is_int64
 from makoredis.data.tables import is_due, shrink
+from makoredis.data.values.frozen import FrozenItems
 
 _UNKNOWN: Final = 0
 _INTSET: Final = 1
@@ -21,12 +22,14 @@ class Set:
     scans safe (see `scan`).
     """
 
-    __slots__ = ("_encoding", "members", "positions")
+    __slots__ = ("_encoding", "frozen", "members", "positions")
 
     def __init__(self, members: Iterable[bytes] = ()) -> None:
         self.members: list[bytes] = list(members)
         self.positions: dict[bytes, int] = {member: at for at, member in enumerate(self.members)}
         self._encoding = _UNKNOWN
+        self.frozen: FrozenItems | None = None
+        """The members as a checkpoint reads them."""
 
     def __len__(self) -> int:
         return len(self.members)
@@ -98,12 +101,20 @@ class Set:
         self.members.append(member)
         return True
 
+    def extend(self, members: list[bytes]) -> None:
+        """Adds new members to a large set that is being loaded."""
+        self.positions.update(zip(members, range(len(self.members), len(self.members) + len(members))))
+        self.members += members
+
     def discard(self, member: bytes) -> int:
         """Removes a member. Returns the place it had, which now the last member has; -1 if it was not there."""
         at = self.positions.pop(member, -1)
         if at < 0:
             return at
         members = self.members
+        if self.frozen is not None:
+            self.frozen.save(at)
+            self.frozen.save(len(members) - 1)
         last = members.pop()
         if at < len(members):
             members[at] = last
@@ -118,6 +129,8 @@ class Set:
         if at == len(members):
             members.append(member)
         else:
+            if self.frozen is not None:
+                self.frozen.save(at)
             moved = members[at]
             self.positions[moved] = len(members)
             members.append(moved)

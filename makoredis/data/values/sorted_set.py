@@ -46,6 +46,28 @@ class SortedSet:
             made._grow()
         return made
 
+    @staticmethod
+    def with_room(length: int) -> "SortedSet":
+        """An empty one, which `extend` fills with so many members."""
+        made = SortedSet()
+        if length > FLAT_MAX:
+            made._by_member, made._ranking = ScanDict(None, length), Ranking([], [])
+        return made
+
+    def extend(self, members: list[bytes], scores: list[float]) -> None:
+        """Adds the next members, in order, to one that is being loaded."""
+        if self._by_member is None or self._ranking is None:
+            self._members += members
+            self._scores += scores
+        else:
+            self._by_member.extend(members, scores)
+            self._ranking.extend(scores, members)
+
+    @property
+    def ranking(self) -> Ranking | None:
+        """None for a small one."""
+        return self._ranking
+
     def __len__(self) -> int:
         return len(self._members) if self._by_member is None else len(self._by_member)
 

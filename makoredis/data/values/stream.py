@@ -4,7 +4,7 @@ An id is one integer, `milliseconds << 64 | sequence`: it compares, counts on an
 
 Redis keeps a stream as a radix tree of listpacks, and that shows in two places: approximate trimming (`MAXLEN ~`) drops
 whole nodes only, and DUMP writes node by node. So nodes are filled here by the same rule, which needs the number of
-bytes that the listpack would have; the entries themselves are kept as plain tuples.
+bytes that the listpack would have; the entries themselves are packed in another way (`stream_node`).
 
 Invariants:
 * `nodes` maps the id that a node was begun with to the node; a node holds at least one entry.
@@ -15,26 +15,21 @@ Cost: appending is O(1), seeking O(log n), removing costs O(entries per node). U
 empty.
 """
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 
 from sortedcontainers import SortedDict
 
-from makoredis.data.listpack import HEADER_BYTES, entries_bytes, entry_bytes, integer_bytes
+from makoredis.data.values.frozen import FrozenBlocks
 from makoredis.data.values.stream_group import Group
+from makoredis.data.values.stream_node import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, StreamId
 
-StreamId = int
-Entry = tuple[StreamId, tuple[bytes, ...]]
-"""An id, and field, value, field, value …"""
+__all__ = [
+    "ID_MAX", "NODE_BYTES_MAX", "SEQUENCE_BITS", "SEQUENCE_MAX", "Entry", "Stream", "StreamId", "id_text", "stream_id",
+]  # fmt: skip
 
-SEQUENCE_BITS = 64
-SEQUENCE_MAX = 2**64 - 1
 ID_MAX = 2**128 - 1
 NODE_BYTES_MAX = 1 << 30
 """The most that one node may hold, whatever the configuration says."""
-
-_TRAILER_BYTES = 2
-"""The small integer that ends the master entry, and each entry of up to 127 elements."""
 
 
 def stream_id(milliseconds: int, sequence: int) -> StreamId:
@@ -46,78 +41,10 @@ def id_text(id: StreamId) -> bytes:
     return b"%d-%d" % (id >> SEQUENCE_BITS, id & SEQUENCE_MAX)
 
 
-class Node:
-    """A run of entries.
-
-    Attributes:
-        key: the id it was begun with; it stays when that entry goes.
-        ids, entries: one place for each entry that is there.
-        names: the fields of the entry it was begun with; entries with the same fields share these objects.
-        deleted: how many entries are gone from it. They count for its being full, as in a listpack.
-        last_id: the highest id that was ever in it.
-        body_bytes: the listpack's size without the two counters at its front.
-    """
-
-    __slots__ = ("body_bytes", "deleted", "entries", "ids", "key", "last_id", "names")
-
-    def __init__(self, key: StreamId, names: tuple[bytes, ...]) -> None:
-        self.key = key
-        self.names = names
-        self.ids: list[StreamId] = []
-        self.entries: list[tuple[bytes, ...]] = []
-        self.deleted = 0
-        self.last_id = key
-        self.body_bytes = HEADER_BYTES + integer_bytes(len(names)) + entries_bytes(names) + _TRAILER_BYTES
-
-    def listpack_bytes(self) -> int:
-        """The size of the listpack that Redis would have."""
-        return self.body_bytes + integer_bytes(len(self.ids)) + integer_bytes(self.deleted)
-
-    def append(self, id: StreamId, fields: tuple[bytes, ...]) -> None:
-        """Adds an entry behind the last one."""
-        key = self.key
-        size = 2 + integer_bytes((id >> SEQUENCE_BITS) - (key >> SEQUENCE_BITS))
-        size += integer_bytes(_as_int64((id & SEQUENCE_MAX) - (key & SEQUENCE_MAX)))
-        names = fields[::2]
-        values = fields[1::2]
-        count = len(values)
-        if names == self.names:
-            fields = with_shared_names(fields, self.names)
-            size += integer_bytes(count + 3)
-        else:
-            size += integer_bytes(count) + integer_bytes(2 * count + 4) + entries_bytes(names)
-        for value in values:
-            size += entry_bytes(value)
-        self.ids.append(id)
-        self.entries.append(fields)
-        self.last_id = id
-        self.body_bytes += size
-
-    def remove(self, at: int) -> tuple[bytes, ...]:
-        """Removes the entry at a place, leaving its mark."""
-        del self.ids[at]
-        self.deleted += 1
-        return self.entries.pop(at)
-
-    def put_back(self, at: int, id: StreamId, fields: tuple[bytes, ...]) -> None:
-        """Undoes `remove`."""
-        self.ids.insert(at, id)
-        self.entries.insert(at, fields)
-        self.deleted -= 1
-
-
-def with_shared_names(fields: tuple[bytes, ...], names: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """The same fields and values; fields that are a node's `names` as those objects."""
-    if fields[::2] != names:
-        return fields
-    shared = list(fields)
-    shared[::2] = names
-    return tuple(shared)
-
-
-def _as_int64(value: int) -> int:
-    value &= SEQUENCE_MAX
-    return value - (1 << 64) if value >= 1 << 63 else value
+def _places(node: Node, first: StreamId, last: StreamId) -> tuple[int, int]:
+    """Where a node's entries with ids from `first` to `last` start and end."""
+    start = node.count_below(first) if node.key < first else 0
+    return start, max(start, node.count_below(last + 1)) if node.last_id > last else node.count
 
 
 class Stream:
@@ -130,7 +57,7 @@ class Stream:
         groups: consumer groups by name.
     """
 
-    __slots__ = ("entries_added", "groups", "last_id", "length", "max_deleted_id", "nodes", "tail")
+    __slots__ = ("entries_added", "frozen", "groups", "last_id", "length", "max_deleted_id", "nodes", "tail")
 
     def __init__(self) -> None:
         self.nodes: SortedDict = SortedDict()
@@ -141,6 +68,8 @@ class Stream:
         self.max_deleted_id: StreamId = 0
         self.entries_added = 0
         self.groups: dict[bytes, Group] = {}
+        self.frozen: FrozenBlocks[Node] | None = None
+        """The nodes as a checkpoint reads them."""
 
     def __len__(self) -> int:
         return self.length
@@ -153,17 +82,17 @@ class Stream:
         if not self.length:
             return 0
         node: Node = self.nodes.peekitem(0)[1]
-        return node.ids[0]
+        return node.id_at(0)
 
     @property
     def last_entry_id(self) -> StreamId:
         """The id of the newest entry; 0 when there is none."""
-        return 0 if self.tail is None else self.tail.ids[-1]
+        return 0 if self.tail is None else self.tail.id_at(-1)
 
     def get(self, id: StreamId) -> tuple[bytes, ...] | None:
         """The fields of an entry."""
         found = self.find(id)
-        return None if found is None else found[0].entries[found[1]]
+        return None if found is None else found[0].read(found[1], found[1] + 1)[0][1]
 
     def find(self, id: StreamId) -> tuple[Node, int] | None:
         """The node and the place of an entry."""
@@ -172,8 +101,8 @@ class Stream:
         if position < 0:
             return None
         node: Node = nodes.peekitem(position)[1]
-        at = bisect_left(node.ids, id)
-        return (node, at) if at < len(node.ids) and node.ids[at] == id else None
+        at = node.count_below(id)
+        return (node, at) if at < node.count and node.id_at(at) == id else None
 
     def range(self, first: StreamId, last: StreamId, count: int = 0) -> list[Entry]:
         """The entries with ids from `first` to `last`, both included; at most `count` unless that is 0."""
@@ -181,12 +110,10 @@ class Stream:
         for node in self._nodes_from(first):
             if node.key > last:
                 break
-            ids = node.ids
-            start = bisect_left(ids, first) if ids[0] < first else 0
-            end = bisect_right(ids, last) if ids[-1] > last else len(ids)
+            start, end = _places(node, first, last)
             if count and end - start > count - len(entries):
                 end = start + count - len(entries)
-            entries.extend(zip(ids[start:end], node.entries[start:end]))
+            entries += node.read(start, end)
             if count and len(entries) == count:
                 break
         return entries
@@ -197,14 +124,12 @@ class Stream:
         nodes = self.nodes
         for position in range(nodes.bisect_right(last) - 1, -1, -1):
             node: Node = nodes.peekitem(position)[1]
-            ids = node.ids
-            if ids[-1] < first:
+            if node.last_id < first:
                 break
-            start = bisect_left(ids, first) if ids[0] < first else 0
-            end = bisect_right(ids, last) if ids[-1] > last else len(ids)
+            start, end = _places(node, first, last)
             if count and end - start > count - len(entries):
                 start = end - (count - len(entries))
-            entries.extend(zip(reversed(ids[start:end]), reversed(node.entries[start:end])))
+            entries += node.read(start, end)[::-1]
             if count and len(entries) == count:
                 break
         return entries
@@ -245,7 +170,7 @@ class Stream:
         """
         removed = 0
         for node in self.nodes.values():
-            after = removed + len(node.ids)
+            after = removed + node.count
             if (limit and after > limit) or (after > excess and node.last_id >= below):
                 break
             removed = after
@@ -254,10 +179,11 @@ class Stream:
     def count_below(self, id: StreamId) -> int:
         """How many entries have an id under this one."""
         count = 0
+        node: Node
         for node in self.nodes.values():
-            if node.ids[-1] >= id:
-                return count + bisect_left(node.ids, id)
-            count += len(node.ids)
+            if node.id_at(-1) >= id:
+                return count + node.count_below(id)
+            count += node.count
         return count
 
     # -- changing (by effects only)
@@ -267,33 +193,41 @@ class Stream:
         node = self.tail
         is_new = node is None or self._is_full(node, fields, node_bytes_max, node_entries_max)
         if is_new:
+            if node is not None:
+                node.seal()
             node = Node(id, fields[::2])
             self.nodes[id] = node
             self.tail = node
         assert node is not None
-        node.append(id, fields)
+        self.edit(node).append(id, fields)
         self.length += 1
         self.entries_added += 1
         self.last_id = id
         return is_new
+
+    def edit(self, node: Node) -> Node:
+        """To be called before a node is changed. Returns it."""
+        if self.frozen is not None:
+            self.frozen.save(node)
+        return node
 
     def _is_full(self, node: Node, fields: Sequence[bytes], bytes_max: int, entries_max: int) -> bool:
         if not 0 < bytes_max < NODE_BYTES_MAX:
             bytes_max = NODE_BYTES_MAX
         if node.listpack_bytes() + sum(map(len, fields)) >= bytes_max:
             return True
-        return 0 < entries_max <= len(node.ids) + node.deleted
+        return 0 < entries_max <= node.count + node.deleted
 
     def add_node(self, node: Node) -> None:
         """Puts a node in (or back); its entries count."""
         self.nodes[node.key] = node
-        self.length += len(node.ids)
+        self.length += node.count
         if self.tail is None or node.key > self.tail.key:
             self.tail = node
 
     def drop_node(self, node: Node) -> None:
         """Takes a node out, with what entries it still has."""
         del self.nodes[node.key]
-        self.length -= len(node.ids)
+        self.length -= node.count
         if node is self.tail:
             self.tail = self.nodes.peekitem(-1)[1] if self.nodes else None

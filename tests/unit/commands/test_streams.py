@@ -380,9 +380,9 @@ def _stream(space: Keyspace) -> Stream:
 
 def _check_invariants(stream: Stream) -> None:
     nodes = list(stream.nodes.values())
-    ids = [id for node in nodes for id in node.ids]
+    ids = [id for node in nodes for id in node.ids()]
     assert ids == sorted(set(ids)) and len(ids) == stream.length
-    assert all(node.ids and node.key <= node.ids[0] for node in nodes)
+    assert all(node.count and node.key <= node.id_at(0) for node in nodes)
     assert stream.tail is (nodes[-1] if nodes else None)
     for group in stream.groups.values():
         assert list(group.pending.ids_from()) == sorted(group.pending.entries)
