@@ -21,6 +21,7 @@ from makobench.database import Database
 from makobench.driver import Load
 from makobench.run import Run, fitted
 from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
+from makobench.size import Size
 from makobench.suite import Suite
 from makobench.target import from_urls
 from makobench.workloads import WORKLOADS
@@ -38,7 +39,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # a socket per client and leader
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)  # so that the servers are stopped
-    actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare}
+    actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare, "size": _size}
     try:
         return 0 if actions[given.action](given) else 1
     except (BenchError, OSError, redis.RedisError) as error:
@@ -154,6 +155,11 @@ def _suite(given: Namespace) -> bool:
     if any(given.out.iterdir()):
         raise BenchError(f"{given.out} is not empty; a suite's results must come from one run")
     return Suite(given.out, given.makoredis, given.command, given.quick, given.minutes).run()
+
+
+def _size(given: Namespace) -> bool:
+    print(Size(given.makoredis, given.scale, given.seconds).report())
+    return True
 
 
 def _compare(given: Namespace) -> bool:

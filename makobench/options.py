@@ -44,6 +44,12 @@ def parser() -> argparse.ArgumentParser:
     suite.add_argument("--minutes", type=_number(float, 0), default=9.8, help="skip what is left after" + _DEFAULT)
     _add_program(suite)
 
+    size = commands.add_parser("size", help="memory, stalls and restart time with much data, beside redis-server")
+    text = "1 is 2.3 million keys, a sorted set of 2 million and a stream of 1 million"
+    size.add_argument("--scale", type=_number(float, 0.0001, 100), default=1.0, help=text + _DEFAULT)
+    size.add_argument("--seconds", type=_number(float, 0.1), default=30.0, help="of writes, for stalls" + _DEFAULT)
+    _add_program(size)
+
     _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
     return top
 

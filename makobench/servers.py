@@ -173,6 +173,20 @@ def start_redis(durability: str = "sync", replicas: int = 0) -> Iterator[Deploym
         yield Deployment("redis-server", target, nodes)
 
 
+@contextmanager
+def restarted(deployment: Deployment, seconds: float) -> Iterator[Node]:
+    """Kills a deployment's only node with SIGKILL, and runs it again until the end of the block, which begins when it
+    takes a write."""
+    (old,) = deployment.nodes
+    old.process.kill()
+    old.process.wait()
+    assert isinstance(old.process.args, list)
+    with ExitStack() as stack, deployment.target.client() as client:
+        node = _spawn(stack, old.name, old.address[1], old.process.args, old.log)
+        _wait([node], "the data is loaded", lambda: client.delete(PREFIX) == 0, seconds)
+        yield node
+
+
 def _reserve_port(stack: ExitStack) -> int:
     """A port that stays bound, so that nobody else is given it. The server can bind it too, with SO_REUSEADDR."""
     holder = stack.enter_context(socket.socket())
@@ -197,8 +211,8 @@ def require_running(nodes: list[Node]) -> None:
             raise BenchError(f"{node.name} ended with status {status}:\n{output}")
 
 
-def _wait(nodes: list[Node], what: str, condition: Callable[[], bool]) -> None:
-    deadline, progress, last = time.monotonic() + START_SECONDS, Progress("starting"), ""
+def _wait(nodes: list[Node], what: str, condition: Callable[[], bool], seconds: float = START_SECONDS) -> None:
+    deadline, progress, last = time.monotonic() + seconds, Progress("starting"), ""
     while time.monotonic() < deadline:
         require_running(nodes)
         try:
@@ -208,4 +222,4 @@ def _wait(nodes: list[Node], what: str, condition: Callable[[], bool]) -> None:
             last = f" ({error})"
         progress.show(f"waiting until {what}")
         time.sleep(0.05)
-    raise BenchError(f"gave up after {START_SECONDS:.0f} s of waiting until {what}{last}")
+    raise BenchError(f"gave up after {seconds:.0f} s of waiting until {what}{last}")
