@@ -6,8 +6,8 @@ void. If a leader takes something back, or a leadership begins or ends, or datab
 all begins anew.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
-  for the watermark. It is the first one after a start or a snapshot, the one after a shard was emptied, after one that
-  was given up, and when more keys have changed than are remembered.
+  for the watermark. It is a shard's first one, the one after a database was emptied, after one that was given up, and
+  when more keys have changed than are remembered.
 * An *incremental* one writes the keys that have changed since the last one began, over their rows. So every batch
   waits for the watermark, and the first one takes the record of the checkpoint before along, which says from then on
   how new a row may be, and why it is not void (`finish`). After a crash in the middle that checkpoint still counts:
@@ -17,6 +17,7 @@ all begins anew.
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
+from itertools import chain, repeat
 from math import inf
 
 from makoredis.base.ids import Index, Slot
@@ -27,15 +28,17 @@ from makoredis.cluster.checkpointer import (
     CAPTURE_SECONDS_PER_TICK,
     QUEUE_BYTES_MAX,
     Cleaner,
-    capture_keys,
     captured_bytes,
     captured_max,
 )
 from makoredis.cluster.host import Written, nothing
 from makoredis.cluster.pace import Pace
 from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.row_capture import RowCapture
 from makoredis.consensus.types import SnapshotMetadata
-from makoredis.data.effects import Effect
+from makoredis.data.disposal import Disposal
+from makoredis.data.effects import Effect, MoveValue
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.storage.engine import Ops
 from makoredis.storage.state import CheckpointWriter, StateTable
@@ -80,7 +83,7 @@ class _Capture:
         """Not handed to the disk yet."""
         self.is_done = False
         """Whether all keys are captured."""
-        self._steps = capture_keys(names, writer, local.space, self._row_index)
+        self._steps = RowCapture(local.space, local.written.journals, writer, self._row_index).steps(names)
         self._has_table = False
 
     def is_void(self, local: object) -> bool:
@@ -99,7 +102,14 @@ class _Capture:
                 break
         else:
             self.is_done = True
+            self.close()
         self.batches += self.writer.take_batches()
+
+    def close(self) -> None:
+        """Releases the views of the keyspace."""
+        self._steps = iter(())
+        for database in self.local.space.by_id:
+            database.listing = None
 
     def _write_table(self) -> None:
         """Whose slots are whose, as a row like any other."""
@@ -139,12 +149,18 @@ class ShardCheckpointer:
         """Of the changed keys that the checkpoint under way began with."""
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
+        self.disposal = Disposal()
+        self.disposal_pace = Pace(CAPTURE_SECONDS_PER_TICK)
         self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
         self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
 
     def request(self) -> None:
         """Asks for a checkpoint as soon as possible."""
         self.is_requested = True
+
+    def is_clean(self) -> bool:
+        """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
+        return self.cleaner.is_clean() and not self.disposal.has_work()
 
     def changes(self) -> int:
         """Transactions that no checkpoint holds yet."""
@@ -157,12 +173,15 @@ class ShardCheckpointer:
         written.bytes_max = budget.group_bytes
         if key_set_bytes(written.changed_keys()) > budget.changed_bytes:
             written.lose_changed()
+        if written.journals.memory_bytes() > min(budget.changed_bytes, budget.group_bytes):
+            written.journals.clear()
 
     def history_bytes(self) -> int:
         """About how much memory the records of past writes and the captured rows take."""
         state, capture = self._state(), self._capture
         size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
+        size += state.written.journals.memory_bytes()
         if capture is not None:
             size += 0 if capture.is_done else self._taken_bytes
             size += captured_bytes(capture.batches, capture.writer)
@@ -185,6 +204,7 @@ class ShardCheckpointer:
     def tick(self, log_bytes_max: int) -> None:
         """Goes on with the checkpoint under way, or begins one if it is due."""
         local = self.replica.snapshot.local[self.replica.shard]
+        self._free_values(local.space)
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
             self.is_requested = True
@@ -198,19 +218,35 @@ class ShardCheckpointer:
         elif not self.is_running:
             self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes)
 
+    def _free_values(self, space: Keyspace) -> None:
+        """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
+        memory that is about to be free."""
+        for database in space.by_id:
+            database.disposal = self.disposal if self.budget.group_bytes == UNLIMITED else None
+        pace = self.disposal_pace.start()
+        while self.disposal.step() and not pace.is_over():
+            continue
+
     def _save_unlogged(self, waiting_count: int) -> None:
         """Durability `memory`: no log makes rows of different moments fit, so all keys are captured at once. An empty
         entry gives the checkpoint an index of its own."""
         participant = self.replica.participant
+        self._forget_changes()
         if self.is_running or not self.is_requested or participant is None or waiting_count:
             return
         if participant.checkpoint_index() <= self.table.checkpoint.index:
             self.replica.propose_empty()
             return
         self._begin(participant)
-        participant.written.lose_changed()
         if self._capture is not None:
             self._capture.capture(Pace(inf).start(), UNLIMITED)
+
+    def _forget_changes(self) -> None:
+        """The next checkpoint will be a full one, which needs no record of what has changed."""
+        state = self._state()
+        state.written.lose_changed()
+        state.written.journals.clear()
+        state.space.moves.partners.clear()
 
     def _begin(self, local: Replica | Participant) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
@@ -233,9 +269,11 @@ class ShardCheckpointer:
         self._taken_bytes = key_set_bytes(local.written.changed_keys())
         changed, blob = local.written.take_changed(), self.table.checkpoint.blob
         if changed is None or not blob:
+            local.written.journals.clear()
+            _forget_past_moves(local)
             return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None)
         before = decode_checkpoint(blob)
-        names = ((db, key) for db, key in changed if db != SLOT_TABLE_DB)
+        names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
         return _Capture(local, metadata, self.table.writer(before.ts), names, before)
 
     def _proceed(self, capture: _Capture) -> None:
@@ -272,7 +310,8 @@ class ShardCheckpointer:
 
     def _stop(self, capture: _Capture) -> None:
         """What was captured is of no use, so the next one has to write everything."""
-        capture.local.written.lose_changed()
+        capture.close()
+        self._forget_changes()
         self._capture = None
         self.is_running = False
         self.cleaner.restart()
@@ -320,9 +359,15 @@ def _executed_ahead(local: Replica | Participant) -> Iterable[Effect]:
 def _all_keys(local: Replica | Participant) -> Iterator[tuple[int, bytes]]:
     """Those that are there now, and those that were deleted ahead of the timestamp that a checkpoint begins from: or
     replay would apply to nothing what was meant for the value of before."""
-    keys = [dict.fromkeys(database.keys()) for database in local.space.by_id]
+    listed = [zip(repeat(database.id), database.keys_as_of_now()) for database in local.space.by_id]
+    ahead = {(effect.db, effect.key): None for effect in _executed_ahead(local) if effect.key is not None}
+    gone = [(db, key) for db, key in ahead if db != SLOT_TABLE_DB and local.space.by_id[db].get(key) is None]
+    return chain(gone, *listed)
+
+
+def _forget_past_moves(local: Replica | Participant) -> None:
+    """For a full checkpoint only those count that its replay will meet."""
+    local.space.moves.partners.clear()
     for effect in _executed_ahead(local):
-        assert effect.key is not None
-        if effect.db != SLOT_TABLE_DB:
-            keys[effect.db][effect.key] = None
-    return ((db, key) for db, names in enumerate(keys) for key in names)
+        if isinstance(effect, MoveValue):
+            effect.note(local.space)

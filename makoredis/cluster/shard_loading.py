@@ -2,12 +2,14 @@
 
 from makoredis.base.errors import Fatal
 from makoredis.cluster.loading import Progress, load_rows
+from makoredis.data import parts
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.storage.engine import Reader
-from makoredis.storage.state import TOMBSTONE, Row, StateTable
+from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, Row, StateTable
 from makoredis.txn.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
+from makoredis.txn.journal import Journals
 from makoredis.txn.knowledge import Knowledge
 from makoredis.txn.replica import Replica
 
@@ -31,6 +33,7 @@ class ShardLoader:
                 "parameter databases to at least that"
             )
         self._newer: dict[tuple[int, bytes], int] = {}
+        self._journals = Journals()
 
     def put(self, row: Row) -> None:
         """Takes one row over."""
@@ -39,16 +42,40 @@ class ShardLoader:
             self._newer[db, key] = ts
         if db == SLOT_TABLE_DB:
             self.space.slot_table = SlotTable.decode(value)
+        elif tag in (FIRST_PART, NEXT_PART):
+            self._put_part(row)
         elif tag != TOMBSTONE:
             database = self.space.by_id[db]
             database.put(key, decode_value(bytes((tag,)) + value))
             if deadline is not None:
                 database.set_deadline(key, deadline)
 
+    def _put_part(self, row: Row) -> None:
+        db, _, key, ts, deadline, tag, part = row
+        database, effect_count = self.space.by_id[db], 0
+        if tag == FIRST_PART:
+            database.put(key, parts.load_first(part))
+            self._journals.start(db, key, ts)
+        else:
+            effect_count = parts.load_next(self.space, db, key, part)
+        journal, value = self._journals.get(db, key), database.get(key)
+        assert journal is not None
+        if value is not None and database.expires.get(key) != deadline:  # effects may empty it and fill it again
+            database.set_deadline(key, deadline or 0)
+        if effect_count:
+            journal.note_loaded(effect_count, len(part))
+        else:
+            assert value is not None
+            journal.base_length = parts.length_of(value)
+            journal.base_bytes += len(part)
+
     def replica(self, knowledge: Knowledge) -> Replica:
-        """What was loaded."""
+        """What was loaded. The next checkpoint writes only what changes from here on."""
         tell_known(self.saved, knowledge)
-        return Replica.load(self.shard, self.space, self.saved, self._newer)
+        replica = Replica.load(self.shard, self.space, self.saved, self._newer)
+        replica.written.take_changed()
+        replica.written.journals = self._journals
+        return replica
 
 
 def _without_data(index: int) -> ShardCheckpoint:

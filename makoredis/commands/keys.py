@@ -4,11 +4,11 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties, take_ties_along
-from makoredis.data import events
+from makoredis.data import events, parts
 from makoredis.data.access import Access
-from makoredis.data.effects import Delete, PutValue
-from makoredis.data.encoding import encode_moved
-from makoredis.data.values import TYPE_NAMES, TimeSeries
+from makoredis.data.effects import Delete, MoveValue, PutValue
+from makoredis.data.encoding import encode_moved, weight
+from makoredis.data.values import TYPE_NAMES, TimeSeries, Value
 from resp.replies import OK, Reply, Simple
 
 NO_SUCH_KEY = ClientError("ERR no such key")
@@ -72,16 +72,29 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
     is_taken = access.get(destination) is not None
     if is_taken and not overwrites:
         return False
-    db = access.database.id
-    access.apply(PutValue(db, destination, encode_moved(value), access.deadline(source)))
-    if is_taken:
-        access.notify(events.NEW, b"new", destination)
-    access.apply(Delete(db, source))
+    _move(access, source, value, access, destination, is_taken=is_taken)
     if isinstance(value, TimeSeries):
         take_ties_along(access, source, destination)
     access.notify(events.GENERIC, b"rename_from", source)
     access.notify(events.GENERIC, b"rename_to", destination)
     return True
+
+
+def _move(access: Access, source: bytes, value: Value, target: Access, destination: bytes, *, is_taken: bool) -> None:
+    """Moves a value and its deadline to a key of the target's database. A large one is not copied within a shard.
+
+    The workspace of a transaction over several shards has no slot table: its effects may go to different shards.
+    """
+    space, db = access.space, access.database.id
+    is_local = space.slot_table is not None and space.slot_table.shard_of_all([source, destination]) != 0
+    if is_local and space.config.has_large_values and (weight(value) >= parts.LARGE_LENGTH or parts.is_large(value)):
+        target.apply(MoveValue(target.database.id, destination, db, source))
+        target.notify(events.NEW, b"new", destination)
+    else:
+        target.apply(PutValue(target.database.id, destination, encode_moved(value), access.deadline(source)))
+        if is_taken:
+            target.notify(events.NEW, b"new", destination)
+    access.apply(Delete(db, source))
 
 
 @command("COPY", "Copies the value of a key to a new key.")
@@ -134,8 +147,7 @@ def move(access: Access, key: bytes, database: bytes) -> int:
     target = access.in_database(number)
     if target.get(key) is not None:
         return 0
-    target.apply(PutValue(target.database.id, key, encode_moved(value), access.deadline(key)))
-    access.apply(Delete(access.database.id, key))
+    _move(access, key, value, target, key, is_taken=False)
     access.notify(events.GENERIC, b"move_from", key)
     target.notify(events.GENERIC, b"move_to", key)
     return 1

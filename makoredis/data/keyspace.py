@@ -17,7 +17,7 @@ it becomes a `ScanDict`, so that SCAN can return its keys a few at a time.
 
 from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
-from itertools import islice
+from itertools import chain, islice
 from random import Random
 from typing import Final, Protocol
 
@@ -25,7 +25,9 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.changes import Changes
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
+from makoredis.data.disposal import LENGTH_MIN, Disposal
 from makoredis.data.key_order import KeyOrder
+from makoredis.data.listing import Listing
 from makoredis.data.moves import Moves
 from makoredis.data.slot_table import SlotTable
 from makoredis.data.slots import slot_of
@@ -83,9 +85,11 @@ _DATABASE_SLOTS: Final = (
     "_touched_before_since_ms",
     "_touched_since_ms",
     "block_sizes",
+    "disposal",
     "expires",
     "hash_deadlines",
     "id",
+    "listing",
     "order",
     "ranks_uses",
     "slots",
@@ -107,6 +111,10 @@ class Database:
         self.hash_deadlines = Deadlines()
         self.order: KeyOrder | None = None
         """The keys in byte order; None until a range is read."""
+        self.listing: Listing | None = None
+        """Of `keys_as_of_now`."""
+        self.disposal: Disposal | None = None
+        """Takes the large values that leave; None: they are freed at once."""
         self._size = 0
         self.block_sizes = [0] * (SLOT_COUNT // BLOCK_SLOTS)
         self.touched: dict[bytes, int] = {}
@@ -126,7 +134,7 @@ class Database:
         size."""
         self.size, other.size = other.size, self.size
         for name in _DATABASE_SLOTS:
-            if name not in ("id", "ranks_uses", "_size"):
+            if name not in ("id", "ranks_uses", "_size", "disposal"):
                 mine, theirs = getattr(self, name), getattr(other, name)
                 setattr(self, name, theirs)
                 setattr(other, name, mine)
@@ -174,6 +182,8 @@ class Database:
                 self.slots[number] = ScanDict(slot)
             if self.order is not None:
                 self.order.add(key)
+        else:
+            self._dispose(old)
         if type(value) is Hash and value.deadlines is not None:
             self.schedule_fields(key, value.deadlines.next() or 0)
         return old
@@ -195,7 +205,14 @@ class Database:
         self.block_sizes[number // BLOCK_SLOTS] -= 1
         if self.order is not None:
             self.order.discard(key)
+        self._dispose(value)
+        if self.listing is not None:
+            self.listing.note_removed(number, key)
         return value, self.expires.pop(key, 0) if self.expires else 0
+
+    def _dispose(self, value: Value) -> None:
+        if self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
+            self.disposal.add(value)
 
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
         """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""
@@ -430,6 +447,12 @@ class Database:
             if size:
                 for at in range(number * BLOCK_SLOTS, (number + 1) * BLOCK_SLOTS):
                     yield from slots[at]
+
+    def keys_as_of_now(self) -> Iterator[bytes]:
+        """The same for a database that changes meanwhile, and perhaps newer keys. Set `listing` to None afterwards."""
+        listing = self.listing = Listing(self.slots)
+        starts = [number * BLOCK_SLOTS for number, size in enumerate(self.block_sizes) if size]
+        return listing.keys(chain.from_iterable([range(start, start + BLOCK_SLOTS) for start in starts]))
 
 
 class Keyspace:

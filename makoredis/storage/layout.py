@@ -19,7 +19,7 @@ unsigned, so byte order is number order:
     l shard index(8)                                     log entry
     m shard                                              checkpoint: index, generation, transaction layer's blob
     s shard generation db(2) slot(2) key                 state row
-    p shard generation db(2) slot(2) key index(8) piece  piece of a large value
+    p shard generation db(2) slot(2) key index(8) piece  piece of a large value, or part of a large collection
     g shard generation db(2) slot(2) key index(8)        pieces that are being written and belong to no row yet
 
 Every value starts with a CRC-32 over its key and the rest of it: a row that was changed, or that turns up at another

@@ -9,6 +9,9 @@ What decides which rows are due lives above; here are the rows and their batches
 * A value above PIECE_BYTES_MAX is cut into pieces under keys that carry the row's index. Pieces are written before
   their row, in batches of their own, and the row's batch makes them valid and drops the pieces of the older row: a
   crash in between leaves the older row whole and a note (table `g`) of the pieces to sweep.
+* A large collection is a *sequence* of parts, which a later checkpoint can extend (docs/adr/0095). They are stored as
+  pieces too, under the sequence's number in place of an index, and the row says how many count. To readers and writers
+  each part is a `Row` of its own, so that no snapshot or backup handles the whole collection at once.
 * A whole new state (a snapshot from the leader) is written beside the old one as another generation. The last batch
   switches over, so a crash leaves one or the other. Each attempt takes a generation of its own, because batches of one
   that was given up may still be on their way to the disk.
@@ -18,7 +21,8 @@ Measured with a million rows of 16-byte keys and 64-byte values (2 cores, `tools
 """
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from zlib import crc32
 
 from makoredis.base.ids import Index, ShardId, Slot
@@ -38,7 +42,12 @@ TOMBSTONE_BYTES = 300
 """About what it takes in memory to remember a tombstone until it is purged."""
 
 TOMBSTONE = 0
-"""Type tag of a row that says a key is gone. All others are the data layer's."""
+"""Type tag of a row that says a key is gone."""
+FIRST_PART = 2
+NEXT_PART = 3
+"""Tags of the parts of a sequence. The last part has the key's index and expiry. Other tags are the data layer's."""
+_FIRST_SEQUENCE = 1 << 63
+"""Above every index."""
 
 _ROW = struct.Struct(">IQqBI")
 _NO_EXPIRY = -1
@@ -126,6 +135,13 @@ class StateTable:
             db, slot = unpack_place(key)
             user_key = key[_KEY.size :]
             body = value[_ROW.size :]
+            if type_tag == FIRST_PART:
+                (sequence,) = _INDEX.unpack(body)
+                self._large[db, slot, user_key] = (sequence, piece_count)
+                expiry = None if expiry_ms == _NO_EXPIRY else expiry_ms
+                for number, part in enumerate(_pieces(reader, key, sequence, piece_count)):
+                    yield db, slot, user_key, index, expiry, NEXT_PART if number else FIRST_PART, part
+                continue
             if piece_count:
                 self._large[db, slot, user_key] = (index, piece_count)
                 body = self._read_pieces(reader, key, index, piece_count, body)
@@ -136,14 +152,7 @@ class StateTable:
 
     def _read_pieces(self, reader: Reader, row_key: bytes, index: Index, piece_count: int, body: bytes) -> bytes:
         (length,) = _LENGTH.unpack(body)
-        pieces = []
-        for number in range(piece_count):
-            key = _piece_key(row_key, index, number)
-            piece = reader.get(key)
-            if piece is None:
-                raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"piece {number} of {piece_count} is missing")
-            pieces.append(unseal(key, piece, reader.place))
-        value = b"".join(pieces)
+        value = b"".join(_pieces(reader, row_key, index, piece_count))
         if len(value) != length:
             raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"{len(value)} bytes of {length} are there")
         return value
@@ -211,8 +220,8 @@ class StateTable:
     def unfinished_ops(self, reader: Reader) -> Iterator[Ops]:
         """Deletes the pieces of large values that were never finished. For a start, before anything is written."""
         start = _rows_prefix(b"g", self.shard, self.checkpoint.generation)
-        for note, _ in reader.scan(start, prefix_end(start)):
-            first_piece = b"p" + note[1:] + bytes(_PIECE_NUMBER_BYTES)
+        for note, first in reader.scan(start, prefix_end(start)):
+            first_piece = b"p" + note[1:] + (unseal(note, first, reader.place) if first else bytes(_PIECE_NUMBER_BYTES))
             yield from _delete_rows(reader, first_piece, prefix_end(b"p" + note[1:]), key_bytes=len(first_piece))
             yield [(note, None)]
 
@@ -238,12 +247,14 @@ class CheckpointWriter:
         self._full: list[Ops] = []
         self._ops: Ops = []
         self._size = 0
+        self._held: Ops | None = None
+        """While rows are put together: the rows, and the deletions of what they replace."""
 
     def put(self, row: Row) -> None:
-        """Writes a row over the one that is there."""
+        """Writes a row over the one that is there; a `NEXT_PART` extends it."""
         db, slot, user_key, index, expiry_ms, type_tag, value = row
-        if len(value) > PIECE_BYTES_MAX:
-            for _ in self._put_long(row):
+        if len(value) > PIECE_BYTES_MAX or type_tag in (FIRST_PART, NEXT_PART):
+            for _ in self.put_together([[row]]):
                 continue
             return
         key = _KEY.pack(b"s", self._table.shard, self._generation, db, slot) + user_key
@@ -257,12 +268,31 @@ class CheckpointWriter:
             self._delete_pieces(key, self.large.pop(key_id, None))
         self._close_if_full()
 
-    def put_in_steps(self, row: Row) -> Iterator[None]:
+    def put_in_steps(self, row: Row) -> Iterable[None]:
         """The same with a pause behind each piece of a long value. No other row may be put before the end."""
         if len(row[-1]) > PIECE_BYTES_MAX:
-            yield from self._put_long(row)
-        else:
-            self.put(row)
+            return self.put_together([[row]])
+        self.put(row)
+        return ()
+
+    def put_together(self, keys: Iterable[Iterable[Row]]) -> Iterator[None]:
+        """The same for several keys, which change on the disk with one batch. Each has one row, or parts."""
+        held = self._held = []
+        for rows in keys:
+            rest = iter(rows)
+            row = next(rest, None)
+            if row is None:
+                continue
+            if row[5] in (FIRST_PART, NEXT_PART):
+                yield from self._put_parts(row, rest)
+            elif len(row[-1]) > PIECE_BYTES_MAX:
+                yield from self._put_long(row)
+            else:
+                self.put(row)
+        self._held = None
+        for key, value in held:
+            self._add(key, value)
+        self._close_if_full()
 
     def _put_long(self, row: Row) -> Iterator[None]:
         db, slot, user_key, index, expiry_ms, type_tag, value = row
@@ -272,14 +302,33 @@ class CheckpointWriter:
         self.tombstones.pop(key_id, None)
         if older is not None and older[0] == index:
             return  # the same entry's effect on the same key: it is the same value
-        piece_count = -(-len(value) // PIECE_BYTES_MAX)
-        header = _ROW.pack(0, index, _NO_EXPIRY if expiry_ms is None else expiry_ms, type_tag, piece_count)
-        yield from self._put_pieces(key, index, value, piece_count)
+        starts = range(0, len(value), PIECE_BYTES_MAX)
+        yield from self._put_pieces(key, index, 0, (value[at : at + PIECE_BYTES_MAX] for at in starts))
+        header = _ROW.pack(0, index, _NO_EXPIRY if expiry_ms is None else expiry_ms, type_tag, len(starts))
         self._add_row(key, header, _LENGTH.pack(len(value)))
-        self._add(_note_key(key, index), None)
-        self.large[key_id] = (index, piece_count)
+        self._switch(_note_key(key, index), None)
+        self.large[key_id] = (index, len(starts))
         self._delete_pieces(key, older)
-        self._close_if_full()
+
+    def _put_parts(self, first: Row, rest: Iterator[Row]) -> Iterator[None]:
+        db, slot, user_key, index, expiry_ms, type_tag, part = first
+        key = _KEY.pack(b"s", self._table.shard, self._generation, db, slot) + user_key
+        key_id = (db, slot, user_key)
+        older = self.large.get(key_id)
+        self.tombstones.pop(key_id, None)
+        if type_tag == NEXT_PART:
+            assert older is not None and older[0] >= _FIRST_SEQUENCE, "there is a sequence to extend"
+            (sequence, count), older = older, None
+        else:
+            sequence, count = Index(max(_FIRST_SEQUENCE, 0 if older is None else older[0] + 1)), 0
+        for _ in self._put_pieces(key, sequence, count, chain([part], (row[-1] for row in rest))):
+            count += 1
+            yield
+        header = _ROW.pack(0, index, _NO_EXPIRY if expiry_ms is None else expiry_ms, FIRST_PART, count)
+        self._add_row(key, header, _INDEX.pack(sequence))
+        self._switch(_note_key(key, sequence), None)
+        self.large[key_id] = (sequence, count)
+        self._delete_pieces(key, older)
 
     def delete(self, db: int, slot: Slot, key: bytes, index: Index) -> None:
         """Writes that an entry has deleted a key."""
@@ -311,12 +360,13 @@ class CheckpointWriter:
         self._table.switch(self, checkpoint)
         return self._ops
 
-    def _put_pieces(self, key: bytes, index: Index, value: bytes, piece_count: int) -> Iterator[None]:
-        """Writes the pieces, in batches of their own if they are many, behind a note that there will be a row."""
-        self._add(_note_key(key, index), b"")
-        for number in range(piece_count):
+    def _put_pieces(self, key: bytes, index: Index, first: int, pieces: Iterable[bytes]) -> Iterator[None]:
+        """Writes pieces from a number on, in batches of their own if they are many, behind a note that says so."""
+        note = _note_key(key, index)
+        self._add(note, seal(note, first.to_bytes(_PIECE_NUMBER_BYTES, "big")) if first else b"")
+        for number, piece in enumerate(pieces, first):
             piece_key = _piece_key(key, index, number)
-            self._add(piece_key, seal(piece_key, value[number * PIECE_BYTES_MAX : (number + 1) * PIECE_BYTES_MAX]))
+            self._add(piece_key, seal(piece_key, piece))
             self._close_if_full()
             yield
 
@@ -324,7 +374,7 @@ class CheckpointWriter:
         """Those of the row before."""
         if older is not None:
             for number in range(older[1]):
-                self._add(_piece_key(key, older[0], number), None)
+                self._switch(_piece_key(key, older[0], number), None)
 
     def purge_tombstones(self, replay_after: int) -> None:
         """Deletes the tombstones that replay cannot meet any more, because it begins after them."""
@@ -337,7 +387,14 @@ class CheckpointWriter:
     def _add_row(self, key: bytes, header: bytes, body: bytes) -> None:
         """`header` has room for the checksum, which is filled in."""
         rest = header[_CHECKSUM_BYTES:] + body
-        self._add(key, crc32(rest, crc32(key)).to_bytes(_CHECKSUM_BYTES, "big") + rest)
+        self._switch(key, crc32(rest, crc32(key)).to_bytes(_CHECKSUM_BYTES, "big") + rest)
+
+    def _switch(self, key: bytes, value: bytes | None) -> None:
+        """Adds what changes the value of a key on the disk."""
+        if self._held is None:
+            self._add(key, value)
+        else:
+            self._held.append((key, value))
 
     def _add(self, key: bytes, value: bytes | None) -> None:
         self._ops.append((key, value))
@@ -362,6 +419,16 @@ def _note_key(row_key: bytes, index: int) -> bytes:
 def _piece_key(row_key: bytes, index: int, number: int) -> bytes:
     """Where a piece is. Keys of equal length have equal lengths of user key, so no two rows' pieces meet."""
     return b"p" + row_key[1:] + _PIECE.pack(index, number)
+
+
+def _pieces(reader: Reader, row_key: bytes, index: int, count: int) -> Iterator[bytes]:
+    """Raises: Damaged."""
+    for number in range(count):
+        key = _piece_key(row_key, index, number)
+        piece = reader.get(key)
+        if piece is None:
+            raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"piece {number} of {count} is missing")
+        yield unseal(key, piece, reader.place)
 
 
 def _delete_rows(reader: Reader, start: bytes, stop: bytes, *, key_bytes: int | None = None) -> Iterator[Ops]:

@@ -103,8 +103,9 @@ class Journals:
         """These effects were applied."""
         for effect in effects:
             key = effect.key
-            if key is None:
-                continue
+            if key is None:  # whole databases may have changed
+                self.clear()
+                return
             journal = self.get(effect.db, key)
             if journal is None or ts <= journal.ts:
                 continue

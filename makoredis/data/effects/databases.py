@@ -19,7 +19,10 @@ class FlushDatabase(Wire, tag=70):
     def apply(self, space: Keyspace) -> Undo:
         old = Database(self.db)
         old.make_room()
-        space.by_id[self.db].exchange(old)
+        database = space.by_id[self.db]
+        database.exchange(old)
+        if database.disposal is not None:
+            database.disposal.add(old)
         return _PutBackDatabase(old)
 
 

@@ -1,6 +1,5 @@
 """How strings get into the keyspace. Compiled, unlike the effects themselves: every SET comes here on every replica."""
 
-from collections.abc import Mapping
 from typing import Final
 
 from makoredis.data.effects.base import Forget, PutBack, Undo
@@ -15,22 +14,10 @@ def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -
     deadline = database.expires.get(key, 0) if database.expires else 0
     slot = database.slots[slot_of(key)]
     old = slot.get(key)
-    if old is None:
+    if type(old) is not bytes:
         database.put(key, value)
     else:
         slot[key] = value  # what `put` would do with a string, without the call
     if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:
         database.set_deadline(key, deadline_ms)
     return Forget(database.id, key) if old is None else PutBack(database.id, key, old, deadline)
-
-
-def put_strings(database: Database, values: Mapping[bytes, bytes]) -> None:
-    """The same for keys without deadlines, for when neither the effect nor its inverse is needed."""
-    slots = database.slots
-    for key, value in values.items():
-        slot = slots[slot_of(key)]
-        if key in slot:
-            slot[key] = value
-        else:
-            database.put(key, value)
-            slots = database.slots

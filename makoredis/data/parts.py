@@ -1,0 +1,217 @@
+"""Large collections ⇄ parts of bounded size, so that neither writing nor loading one blocks a node (docs/adr/0095).
+
+A part is a letter and MessagePack; the letters are a file format. The first part has the type, and the following ones
+have elements. These are the *base*. Behind it come the effects since then (`makoredis.txn.journal`).
+
+`freeze` gives the base of one moment, however the collection changes while the parts are made. Lists, sorted sets,
+streams and sets are copied on write. A dict cannot be iterated while it changes, so the references in a hash and in a
+stream's pending entries are copied at once. That takes less time than the dict took when it last grew.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
+from typing import Any
+
+import msgspec
+
+from makoredis.data.effects import decode_effects
+from makoredis.data.encoding_stream import decode_node, decode_pending, encode_node, encode_outline, encode_pending
+from makoredis.data.encoding_stream import decode_stream as decode_outline
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values.frozen import FrozenBlocks, FrozenItems
+from makoredis.data.values.stream_node import Node
+
+LARGE_LENGTH = 1024
+LARGE_BYTES = 256 << 10
+"""A collection is large with so many elements, or so many bytes in them."""
+PART_LENGTH = 1024
+PART_BYTES = 64 << 10
+"""About what a part holds at most, unless a single element is longer."""
+
+EFFECTS = b"+"
+"""The letter of a part of a journal."""
+_ELEMENTS, _DEADLINES, _PENDING = b"=", b"d", b"p"
+
+_pack = msgspec.msgpack.Encoder().encode
+_unpack_length = msgspec.msgpack.Decoder(int).decode
+_unpack_texts = msgspec.msgpack.Decoder(tuple[list[bytes]]).decode
+_unpack_pairs = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]]).decode
+_unpack_scores = msgspec.msgpack.Decoder(tuple[list[bytes], list[float]]).decode
+_unpack_deadlines = msgspec.msgpack.Decoder(tuple[list[bytes], list[int]]).decode
+_unpack_nodes = msgspec.msgpack.Decoder(list[bytes]).decode
+
+
+def length_of(value: Value) -> int:
+    """How many elements there are to store."""
+    if isinstance(value, Stream):
+        return len(value) + sum([len(group.pending) for group in value.groups.values()])
+    return len(value)
+
+
+def is_large(value: Value) -> bool:
+    """Whether it is a collection that is stored in parts."""
+    if isinstance(value, List | Set | SortedSet):
+        return len(value) >= LARGE_LENGTH or sum(map(len, value)) >= LARGE_BYTES
+    if isinstance(value, Hash):
+        return len(value) >= LARGE_LENGTH or (value.packed_bytes or sum(map(len, value.flat()))) >= LARGE_BYTES
+    if isinstance(value, Stream):
+        return length_of(value) >= LARGE_LENGTH or sum([len(node.data) for node in value.nodes.values()]) >= LARGE_BYTES
+    return False
+
+
+# -- writing
+
+
+def freeze(value: Value) -> Iterator[bytes]:
+    """The parts of a large collection as it is now. It is released when the iterator ends or is dropped."""
+    parts = _WRITERS[type(value)](value)
+    return chain([next(parts)], parts)  # each writer takes its view before its first part
+
+
+def _sliced(letter: bytes, *columns: Sequence[Any]) -> Iterator[bytes]:
+    """Parts of parallel lists that nobody changes."""
+    for start in range(0, len(columns[0]), PART_LENGTH):
+        yield from _halved(letter, [column[start : start + PART_LENGTH] for column in columns])
+
+
+def _halved(letter: bytes, columns: list[Sequence[Any]]) -> Iterator[bytes]:
+    half = len(columns[0]) // 2
+    if half and sum([sum(map(len, column)) for column in columns if type(column[0]) is bytes]) > PART_BYTES:
+        yield from _halved(letter, [column[:half] for column in columns])
+        yield from _halved(letter, [column[half:] for column in columns])
+    else:
+        yield letter + _pack(columns)
+
+
+def _release(owner: Any, frozen: object) -> None:
+    if owner.frozen is frozen:
+        owner.frozen = None
+
+
+def _write_list(value: List) -> Iterator[bytes]:
+    frozen = value.frozen = FrozenBlocks(value.blocks, list.copy)
+    try:
+        yield b"l"
+        while (block := frozen.take()) is not None:
+            yield from _sliced(_ELEMENTS, block.copy())
+    finally:
+        _release(value, frozen)
+
+
+def _write_set(value: Set) -> Iterator[bytes]:
+    frozen = value.frozen = FrozenItems(value.members)
+    try:
+        yield b"e"
+        while (members := frozen.take(PART_LENGTH)) is not None:
+            yield from _sliced(_ELEMENTS, members)
+    finally:
+        _release(value, frozen)
+
+
+def _write_sorted_set(value: SortedSet) -> Iterator[bytes]:
+    head, ranking = b"z" + _pack(len(value)), value.ranking
+    if ranking is None:
+        columns = value.members(0, len(value)), value.scores(0, len(value))
+        yield head
+        yield from _sliced(_ELEMENTS, *columns)
+        return
+    frozen = ranking.freeze()
+    try:
+        yield head
+        while (members := frozen.take()) is not None:
+            scores: Any = frozen.take()
+            yield from _sliced(_ELEMENTS, members.copy(), scores.tolist())
+    finally:
+        _release(ranking, frozen)
+
+
+def _write_hash(value: Hash) -> Iterator[bytes]:
+    fields, deadlines = value.fields, {} if value.deadlines is None else value.deadlines.by_name
+    elements = _sliced(_ELEMENTS, list(fields), list(fields.values()))
+    expiring = _sliced(_DEADLINES, list(deadlines), list(deadlines.values()))
+    return chain([b"h"], elements, expiring)
+
+
+def _write_stream(value: Stream) -> Iterator[bytes]:
+    frozen = value.frozen = FrozenBlocks(list(dict.values(value.nodes)), Node.copy)  # sorting is left to the reader
+    groups = [(name, group.pending.entries) for name, group in value.groups.items()]
+    pending = [(name, list(entries), list(entries.values())) for name, entries in groups]
+    try:
+        yield b"x" + encode_outline(value)
+        nodes, size = [], 0
+        while (node := frozen.take()) is not None:
+            nodes.append(encode_node(node))
+            size += len(nodes[-1])
+            if size >= PART_BYTES:
+                yield _ELEMENTS + _pack(nodes)
+                nodes, size = [], 0
+        if nodes:
+            yield _ELEMENTS + _pack(nodes)
+    finally:
+        _release(value, frozen)
+    for name, ids, entries in pending:
+        for at in range(0, len(ids), PART_LENGTH):
+            yield _PENDING + encode_pending(name, ids[at : at + PART_LENGTH], entries[at : at + PART_LENGTH])
+
+
+_WRITERS: dict[type, Callable[[Any], Iterator[bytes]]] = {
+    List: _write_list,
+    Set: _write_set,
+    SortedSet: _write_sorted_set,
+    Hash: _write_hash,
+    Stream: _write_stream,
+}
+
+
+# -- loading
+
+_EMPTY: dict[bytes, Callable[[bytes], Value]] = {
+    b"l": lambda body: List(),
+    b"e": lambda body: Set(),
+    b"z": lambda body: SortedSet.with_room(_unpack_length(body)),
+    b"h": lambda body: Hash(),
+    b"x": decode_outline,
+}
+
+
+def load_first(part: bytes) -> Value:
+    """The collection that the following parts fill."""
+    return _EMPTY[part[:1]](part[1:])
+
+
+def load_next(space: Keyspace, db: int, key: bytes, part: bytes) -> int:
+    """Adds a part to a key's value. Returns how many effects it had: 0 for a part of the base."""
+    letter, body = part[:1], part[1:]
+    if letter == EFFECTS:
+        effects = decode_effects(body)
+        for effect in effects:
+            effect.apply(space)
+        return len(effects)
+    database = space.by_id[db]
+    value = database.get(key)
+    if letter == _DEADLINES:
+        assert isinstance(value, Hash)
+        fields, deadlines = _unpack_deadlines(body)
+        for field, deadline_ms in zip(fields, deadlines):
+            value.set_deadline(field, deadline_ms)
+        database.schedule_fields(key, min(deadlines))
+    elif letter == _PENDING:
+        assert isinstance(value, Stream)
+        decode_pending(value, body)
+    else:
+        _extend(value, body)
+    return 0
+
+
+def _extend(value: Value | None, body: bytes) -> None:
+    if isinstance(value, List | Set):
+        value.extend(*_unpack_texts(body))
+    elif isinstance(value, SortedSet):
+        value.extend(*_unpack_scores(body))
+    elif isinstance(value, Hash):
+        value.extend(dict(zip(*_unpack_pairs(body))))
+    else:
+        assert isinstance(value, Stream)
+        for node in _unpack_nodes(body):
+            value.add_node(decode_node(node))
