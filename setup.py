@@ -28,20 +28,23 @@ HOT = {
     "cuckoo_buckets centroids stream_node frozen",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
     "support",
-    "makoredis/txn": "gate request_table participant pending in_place follower vectors proposals held "
-    "write_times coordinator two_phase output locks knowledge replica history awaited journal",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "table geohash streams streams_read streams_groups stream_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store",
-    "makoredis/cluster": "host log_size node inbox outbox transport callers gathering replica shards announcer "
-    "joint_disk slots moving leaders",
-    "makoredis/server": "server timer reactor session dispatch routes scripting latencies oversize clock clients "
-    "conditions handlers stats",
-    "makoredis/server/batching": "request batcher leader execute waiters multi_shard",
-    "makoredis/server/shards": "router jobs requests scratch parts waiting accounts keys performing job combining "
-    "borrowing bundles solo exec pipelines scripts snapshot_reads",
+    "makoredis/txn": "gate commit/coordinator commit/two_phase dedup/table shard/awaited shard/held shard/history "
+    "shard/in_place shard/locks shard/output shard/participant shard/pending shard/proposals shard/write_times "
+    "state/follower state/journal state/replica watermark/tracker watermark/vectors",
+    "makoredis/cluster": "node shards directory/leaders directory/slot_migration directory/slots group/batched_disk "
+    "group/commit_delay group/log_owner group/log_size group/replica net/inbound net/inbox net/outbox net/transport "
+    "watermark/announcer",
+    "makoredis/server": "clock conditions routes server timer info/latencies info/stats net/clients net/reactor "
+    "net/session request/accounts request/dispatch request/handlers request/in_flight request/keys request/oversize "
+    "request/router scripts/bounds scripts/scripting",
+    "makoredis/server/batching": "batcher execute leader multi_shard request waiters waiting",
+    "makoredis/server/jobs": "job jobs performing pipelines snapshot_reads transactions",
+    "makoredis/server/crossshard": "combining delta_fetch group_commit parts solo workspace",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"
@@ -69,7 +72,7 @@ def can_compile() -> bool:
 
 
 def extensions() -> list[Extension]:
-    """One per folder, so that they compile side by side, and after a change only what it concerns."""
+    """One per entry of `HOT`, so that they compile side by side, and after a change only what it concerns."""
     if "bdist_wheel" not in sys.argv:
         return []  # metadata alone is asked for, or an editable installation, which runs the sources
     if os.environ.get("MAKOREDIS_PLAIN"):

@@ -42,20 +42,20 @@ from makoredis.base.config import (
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import BadTls
-from makoredis.cluster.messages import PROTOCOL_VERSION
-from makoredis.cluster.names import wait_for_own_name
+from makoredis.cluster.net.messages import PROTOCOL_VERSION
+from makoredis.cluster.net.names import wait_for_own_name
+from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node, open_node
-from makoredis.cluster.own_address import OwnAddress
 from makoredis.cluster.settings import Announced, NodeSettings
 from makoredis.consensus.core import ElectionRule
-from makoredis.server.admission import room_for_clients
-from makoredis.server.config import Config
-from makoredis.server.config_file import understood
-from makoredis.server.info_cluster import warnings
-from makoredis.server.listeners import Listeners, Places
-from makoredis.server.memory import MemoryMeter
-from makoredis.server.parameters import BadValue, ParameterTable
-from makoredis.server.redis_conf import RedisConf, is_redis_conf, split_command_line
+from makoredis.server.config.config import Config
+from makoredis.server.config.config_file import understood
+from makoredis.server.config.parameters import BadValue, ParameterTable
+from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
+from makoredis.server.info.cluster import warnings
+from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.net.admission import room_for_clients
+from makoredis.server.net.listeners import Listeners, Places
 from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory
 from makoredis.storage.errors import Damaged

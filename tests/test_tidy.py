@@ -54,11 +54,12 @@ IMPURE_MODULES = {
 """What a pure package does not import: clocks, disks, sockets, threads, chance."""
 
 CYCLE_FILES_MAX = 5
+FOLDER_FILES_MAX = 20
 FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LONG_FUNCTIONS = {
     "makoredis/consensus/state.py:__init__": "declares every field of a replica's state, each with what it means",
-    "makoredis/server/session.py:__init__": "declares every field of a connection's state, likewise",
+    "makoredis/server/net/session.py:__init__": "declares every field of a connection's state, likewise",
 }
 """Functions that may be longer, each with its reason."""
 
@@ -293,7 +294,13 @@ def test_what_the_architecture_names_is_there() -> None:
     assert not missing, sorted(missing)
 
 
-def test_the_largest_package_names_all_its_files() -> None:
-    package = ROOT / "makoredis/server"
-    text = ast.get_docstring(_tree(package / "__init__.py")) or ""
-    assert {path.stem for path in package.glob("[a-z]*.py")} <= set(re.findall(r"`(\w+)`", text))
+@pytest.mark.parametrize("package", ["server", "cluster", "txn"])
+def test_folders_stay_small_and_name_all_their_files(package: str) -> None:
+    for index in (ROOT / "makoredis" / package).rglob("__init__.py"):
+        folder = index.parent
+        names = {path.stem for path in folder.glob("[a-z]*.py")} | {
+            path.parent.name for path in folder.glob("*/__init__.py")
+        }
+        assert len(names) <= FOLDER_FILES_MAX, _name(folder)
+        if folder.name != "commands":  # one file per family of commands
+            assert not names - set(re.findall(r"`(\w+)`", ast.get_docstring(_tree(index)) or "")), _name(index)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from makoredis.base.config import FileConfig, NodeConfig
-from makoredis.server.parameters import ALIASES, PARAMETERS, Parameter
+from makoredis.server.config.parameters import ALIASES, PARAMETERS, Parameter
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "configuration.md"
 

@@ -15,7 +15,7 @@ from random import Random
 from typing import Any
 
 from makoredis.base.ids import NodeId
-from makoredis.server.session import Session, Work
+from makoredis.server.net.session import Session, Work
 from tests.sim.cluster.chaos import Socket
 from tests.sim.cluster.node import Process
 from tests.sim.consensus.network import Clock

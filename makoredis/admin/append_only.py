@@ -9,7 +9,7 @@ from pathlib import Path
 from makoredis.admin.replay import Replay, history_parser
 from makoredis.admin.wire import READ_BYTES, Failed
 from makoredis.data.rdb.file import HEAD_BYTES, MAGICS
-from makoredis.server.redis_files import RedisFiles
+from makoredis.server.transfer.redis_files import RedisFiles
 from resp.inline import split_words
 
 _BASE, _INCREMENT, _HISTORY = b"b", b"i", b"h"

@@ -1,4 +1,4 @@
-"""Reads a backup file back into one keyspace. `makoredis.cluster.backup` describes the file.
+"""Reads a backup file back into one keyspace. `makoredis.cluster.state.backup` describes the file.
 
 Nothing of a file is used before its checksum is verified.
 """
@@ -10,13 +10,13 @@ from zlib import crc32
 import msgspec
 
 from makoredis.base.record import wire_decoder
-from makoredis.cluster.backup import END, FORMAT_VERSION, FRAME, MAGIC, NUMBER, BackupHead, FrameKind, ShardPart
-from makoredis.cluster.shard_loading import ShardLoader
+from makoredis.cluster.state.backup import END, FORMAT_VERSION, FRAME, MAGIC, NUMBER, BackupHead, FrameKind, ShardPart
+from makoredis.cluster.state.loading import ShardLoader
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.state import Row, decode_row
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.replica import Replica
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade import format2
 
 FRAME_BYTES_MAX = 1 << 30

@@ -28,7 +28,7 @@ from makoredis.admin.wire import (
     database_sizes,
     error_text,
 )
-from makoredis.cluster.backup import BackupHead
+from makoredis.cluster.state.backup import BackupHead
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump

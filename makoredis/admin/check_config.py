@@ -5,8 +5,8 @@ from dataclasses import asdict
 import yaml
 
 from makoredis.base.config import OWN_KEYS, SECRET_PARAMETERS, FileConfig, NodeConfig
-from makoredis.server.config import Config
-from makoredis.server.parameters import ALIASES
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ALIASES
 
 MASK = "********"
 

@@ -6,7 +6,7 @@ from makoredis.base import console, scalars
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId
-from makoredis.cluster.groups import stored_set, stored_shards
+from makoredis.cluster.group.loader import stored_set, stored_shards
 from makoredis.storage.directory import IDENTITY_FILE, OtherNode
 from makoredis.storage.store import open_store
 

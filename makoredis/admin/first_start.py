@@ -27,10 +27,10 @@ from makoredis.base.config import DEFAULT_DIRECTORY
 from makoredis.base.errors import Fatal
 from makoredis.base.files import sync_directory
 from makoredis.cluster.settings import NodeSettings
-from makoredis.server.config import Config
-from makoredis.server.parameters import PARAMETERS
-from makoredis.server.redis_conf import RedisConf, directive_line
-from makoredis.server.redis_files import KNOWN_FILE, RedisFiles, fingerprint, is_known, write_known
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import PARAMETERS
+from makoredis.server.config.redis_conf import RedisConf, directive_line
+from makoredis.server.transfer.redis_files import KNOWN_FILE, RedisFiles, fingerprint, is_known, write_known
 from makoredis.storage.directory import IDENTITY_FILE, DataDirectory, Identity
 from makoredis.storage.layout import FORMAT_VERSION
 

@@ -18,8 +18,8 @@ import trio
 from makoredis.base import console
 from makoredis.base.tls import HANDSHAKE_SECONDS, READABLE, RECORD_BYTES_MAX, TlsSocket
 from makoredis.commands.table import TABLE
-from makoredis.server.config import Config
-from makoredis.server.doors import Doors, tune
+from makoredis.server.config.config import Config
+from makoredis.server.net.acceptor import Doors, tune
 from resp.parser import RequestParser
 
 LOADING = b"-LOADING Redis is loading the dataset in memory\r\n"

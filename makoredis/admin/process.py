@@ -10,7 +10,7 @@ from pathlib import Path
 from makoredis.base import console
 from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
-from makoredis.server.config import Config, set_log_level
+from makoredis.server.config.config import Config, set_log_level
 
 _PROCESSORS = re.compile(r"(\d+)(?:-(\d+)(?::(\d+))?)?")
 

@@ -43,7 +43,7 @@ from makoredis.data.values import Value
 from makoredis.search.catalog import definitions, dictionaries
 from makoredis.search.rdb.decode import read_section
 from makoredis.search.rdb.encode import sections
-from makoredis.server.full_copy import dumps
+from makoredis.server.transfer.full_copy import dumps
 from makoredis.version import VERSION
 from resp.replies import Error
 

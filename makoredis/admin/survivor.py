@@ -17,9 +17,9 @@ from makoredis.base import console
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.groups import stored_set, stored_shards
-from makoredis.cluster.members import located, notes_of, numbered, with_shards
-from makoredis.cluster.shard_set import METADATA, refounded
+from makoredis.cluster.directory.shard_set import METADATA, refounded
+from makoredis.cluster.group.loader import stored_set, stored_shards
+from makoredis.cluster.membership.members import located, notes_of, numbered, with_shards
 from makoredis.consensus.types import (
     Configuration,
     Entry,

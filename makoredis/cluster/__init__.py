@@ -1,4 +1,13 @@
-"""One node: the shards it hosts, their disk, and (with more than one node) their peers.
+"""One node: drives its consensus groups, its disk and its connections to the other nodes.
 
-Reading order: `host` (one shard's replica on this node) → `node` (all of them, and start-up) → `checkpointer`.
+`node` starts and ticks everything, by its `settings`, after the `start_checks`. `shards` drives the participants and
+the coordinator. Beside these: `sessions` (reports closed ones to the shards), `full_disk`, `data_format`, and
+`reports` (log lines for operators).
+
+* `group`: one replica of one consensus group
+* `directory`: slot → shard → leader, and changes of that
+* `watermark`: how current this node's replicas are
+* `state`: checkpoints, snapshots and backups
+* `membership`: the nodes of the cluster
+* `net`: connections and messages between nodes
 """

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId
-from makoredis.cluster.members import in_format, notes_of
+from makoredis.cluster.membership.members import in_format, notes_of
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 from makoredis.data.config import DataConfig

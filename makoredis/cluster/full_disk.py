@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.membership import Group
+from makoredis.cluster.membership.driver import Group
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability

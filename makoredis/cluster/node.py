@@ -11,31 +11,31 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
-from makoredis.cluster.ahead import LongValues
-from makoredis.cluster.clocks import PeerClocks
-from makoredis.cluster.connectivity import Connectivity
 from makoredis.cluster.data_format import DataFormat
+from makoredis.cluster.directory.resizing import Resizer
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.full_disk import FullDisk
-from makoredis.cluster.groups import GroupLoader, stored_shards
-from makoredis.cluster.host import Token
-from makoredis.cluster.inbox import Inbox
-from makoredis.cluster.joint_disk import JointDisk
-from makoredis.cluster.keepers import Keepers
-from makoredis.cluster.loading import PROGRESS_SECONDS, Progress
-from makoredis.cluster.local_replicas import LocalReplicas
-from makoredis.cluster.membership import Membership
-from makoredis.cluster.messages import PROTOCOL_VERSION, Followed, Hello, PeerMessage
-from makoredis.cluster.outbox import BYTE_SECONDS, Outbox
-from makoredis.cluster.quiescence import Quiescence
-from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.group.batched_disk import JointDisk
+from makoredis.cluster.group.loader import GroupLoader, stored_shards
+from makoredis.cluster.group.local_replicas import LocalReplicas
+from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.quiescence import Quiescence
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.membership.connectivity import Connectivity
+from makoredis.cluster.membership.driver import Membership
+from makoredis.cluster.net.clocks import PeerClocks
+from makoredis.cluster.net.inbox import Inbox
+from makoredis.cluster.net.long_values import LongValues
+from makoredis.cluster.net.messages import PROTOCOL_VERSION, Followed, Hello, PeerMessage
+from makoredis.cluster.net.outbox import BYTE_SECONDS, Outbox
+from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.reports import CatchingUp, GroupReports
-from makoredis.cluster.resizing import Resizer
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.shard_set import METADATA
 from makoredis.cluster.shards import Shards
-from makoredis.cluster.slots import SlotMap
 from makoredis.cluster.start_checks import check_members, moved_address
-from makoredis.cluster.transport import Transport
+from makoredis.cluster.state.keepers import Keepers
+from makoredis.cluster.state.row_loading import PROGRESS_SECONDS, Progress
 from makoredis.consensus.raft import Raft
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
@@ -44,7 +44,7 @@ from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
-from makoredis.txn.checkpoint import decode_checkpoint
+from makoredis.txn.state.checkpoint import decode_checkpoint
 from makoredis.upgrade.migration import migrate
 
 LOOK_SECONDS = 0.2
@@ -56,7 +56,7 @@ and what commands make of that; the disk thread refuses more than 256 MiB."""
 
 
 class Clients(Protocol):
-    """What the node needs of the layer that serves clients (`makoredis.server.shards.router`)."""
+    """What the node needs of the layer that serves clients (`makoredis.server.request.router`)."""
 
     def peer_message(self, sender: NodeId, message: PeerMessage) -> None: ...
 
@@ -65,7 +65,7 @@ class Clients(Protocol):
     def peer_gone(self, node: NodeId) -> None: ...
 
     def run_part(self, access: Access, operation: bytes) -> bytes:
-        """Runs what a shard has to do for a transaction (`txn.messages.Part`)."""
+        """Runs what a shard has to do for a transaction (`txn.commit.messages.Part`)."""
         ...
 
 

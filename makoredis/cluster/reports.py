@@ -12,7 +12,7 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.shard_set import METADATA
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 

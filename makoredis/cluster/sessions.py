@@ -1,4 +1,5 @@
-"""Telling the shards which sessions of a node are gone, so that they drop the answers kept for them (`txn.sessions`).
+"""Telling the shards which sessions of a node are gone, so that they drop the answers kept for them
+(`txn.dedup.sessions`).
 
 A shard's leader is told by the same connection as it is asked by, so after all requests of the session, and for the
 leadership that this node knows. Had a later one been asked meanwhile, nothing of the earlier one would be chosen any
@@ -12,8 +13,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.messages import CloseSessions, SessionsClosed
-from makoredis.txn.sessions import ALL_SESSIONS, Intervals
+from makoredis.cluster.net.messages import CloseSessions, SessionsClosed
+from makoredis.txn.dedup.sessions import ALL_SESSIONS, Intervals
 
 if TYPE_CHECKING:
     from makoredis.cluster.shards import Shards

@@ -7,7 +7,7 @@ transactions over several shards.
 The pure machines in `makoredis.txn` say what to do; here it is done. Invariants:
 * After `end_turn` no machine wants anything: what one of them says to another on this node has been heard.
 * A request of a client is at most once in progress at a leader. That a later leader does not execute it again is the
-  matter of the table of requests (`makoredis.txn.requests`).
+  matter of the table of requests (`makoredis.txn.dedup.records`).
 """
 
 from collections.abc import Callable, Hashable, Iterable
@@ -16,11 +16,13 @@ from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import record, wire_encode
-from makoredis.cluster.announcer import Announcer
-from makoredis.cluster.freshness import Freshness
-from makoredis.cluster.host import nothing
-from makoredis.cluster.leaders import SILENT_SECONDS_MIN, Leaders
-from makoredis.cluster.messages import (
+from makoredis.cluster.directory.leaders import SILENT_SECONDS_MIN, Leaders
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
+from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.net.messages import (
     Advance,
     Announced,
     AskReplicas,
@@ -36,21 +38,14 @@ from makoredis.cluster.messages import (
     ToShard,
     TurnedAway,
 )
-from makoredis.cluster.moving import Mover, MoveTicket
-from makoredis.cluster.replica import ShardReplica
-from makoredis.cluster.replicated import Replicated
 from makoredis.cluster.sessions import ClosedSessions
-from makoredis.cluster.shard_set import METADATA, ShardSet
-from makoredis.cluster.slots import SlotMap
+from makoredis.cluster.watermark.announcer import Announcer
+from makoredis.cluster.watermark.freshness import Freshness
+from makoredis.cluster.watermark.replicated import Replicated
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SlotTable
-from makoredis.txn.coordinator import Coordinator, Finished
-from makoredis.txn.entries import TransactionRecord
-from makoredis.txn.follower import Snapshot
-from makoredis.txn.gate import Gate
-from makoredis.txn.handover import moved
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import (
+from makoredis.txn.commit.coordinator import Coordinator, Finished
+from makoredis.txn.commit.messages import (
     Answer,
     CoordinatorMessage,
     Fate,
@@ -64,11 +59,16 @@ from makoredis.txn.messages import (
     decode_coordinator_message,
     decode_shard_message,
 )
-from makoredis.txn.output import Output, Reply, Turned
-from makoredis.txn.participant import RESOLVE_AFTER_US, Participant
-from makoredis.txn.pending import PendingTransaction
-from makoredis.txn.replica import Replica
-from makoredis.txn.requests import JointAnswers, RequestRecord
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.entries import TransactionRecord
+from makoredis.txn.gate import Gate
+from makoredis.txn.shard.output import Output, Reply, Turned
+from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
+from makoredis.txn.shard.pending import PendingTransaction
+from makoredis.txn.shard.slot_migration import moved
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 
 AUTHORS_KEEP_US = 1_000_000
 """The author of a transaction is known until the snapshot is so far past it: it has been reported by then."""

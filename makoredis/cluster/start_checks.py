@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from makoredis.base.addresses import address_text
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.cluster.members import Address, notes_of
+from makoredis.cluster.membership.members import Address, notes_of
 from makoredis.consensus.types import Configuration
 
 

@@ -24,7 +24,7 @@ from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Value
 POOL_MAX = 16
 """Candidates that are remembered from one choice to the next."""
 SMALL_OBJECT_BYTES = 78
-"""What a small object takes on average; see `makoredis.server.memory`."""
+"""What a small object takes on average; see `makoredis.server.memory.meter`."""
 _SMALL_MAX = 512
 _TABLE_ENTRY_BYTES = 104
 _SAMPLES = 5

@@ -37,12 +37,12 @@ from makoredis.data.access import Access
 from makoredis.library.errors import DatabaseError
 from makoredis.library.transport import CommandTransport
 from makoredis.library.views import Stored
-from makoredis.server.admission import room_for_clients
-from makoredis.server.config import Config
-from makoredis.server.config_file import understood
-from makoredis.server.listeners import Places
-from makoredis.server.parameters import BadValue
-from makoredis.server.redis_conf import RedisConf
+from makoredis.server.config.config import Config
+from makoredis.server.config.config_file import understood
+from makoredis.server.config.parameters import BadValue
+from makoredis.server.config.redis_conf import RedisConf
+from makoredis.server.net.admission import room_for_clients
+from makoredis.server.net.listeners import Places
 from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory
 

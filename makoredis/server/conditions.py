@@ -10,11 +10,11 @@ from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
 from makoredis.data import events
 from makoredis.server.clock import TurnClock
-from makoredis.server.config import Config
-from makoredis.server.monitors import Monitors
-from makoredis.server.oversize import Oversize
+from makoredis.server.config.config import Config
+from makoredis.server.net.session import Session
+from makoredis.server.notify.monitors import Monitors
+from makoredis.server.request.oversize import Oversize
 from makoredis.server.routes import Route
-from makoredis.server.session import Session
 from makoredis.server.topology import live_peers
 
 OUT_OF_MEMORY: Final = ClientError("OOM command not allowed when used memory > 'maxmemory'.")

@@ -13,7 +13,7 @@ from makoredis.data.access import Access
 from makoredis.search.catalog import definitions
 from makoredis.search.definition import Definition
 from makoredis.server.clock import TurnClock
-from makoredis.server.stats import Stats
+from makoredis.server.info.stats import Stats
 
 SECONDS_AT_ONCE = 0.003
 PAUSE_MS = 6

@@ -17,9 +17,9 @@ from makoredis.commands.registry import COMMANDS, SERIES, load
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
 from makoredis.server import commands
-from makoredis.server.latencies import no_latencies, record_latency
-from makoredis.server.reach import Reach, reach_of
-from makoredis.server.stats import Stats
+from makoredis.server.info.latencies import no_latencies, record_latency
+from makoredis.server.info.stats import Stats
+from makoredis.server.request.reach import Reach, reach_of
 from resp.replies import Raw, Reply
 
 NO_REPLY: Final = Raw(b"")

@@ -10,48 +10,48 @@ import socket
 import trio
 
 from makoredis.base import console
-from makoredis.cluster.backup import Backup
 from makoredis.cluster.node import Node
-from makoredis.server.acl import AccessControl
-from makoredis.server.acl_log import AclLog
-from makoredis.server.acl_user import User
-from makoredis.server.client_info import ClientInfo
-from makoredis.server.clients import ClientTable
+from makoredis.cluster.state.backup import Backup
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.acl.log import AclLog
+from makoredis.server.acl.user import User
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
-from makoredis.server.config import Config
-from makoredis.server.config_hooks import install_hooks
-from makoredis.server.dispatch import Dispatcher
-from makoredis.server.eviction import Eviction
-from makoredis.server.expiry import ActiveExpiry
-from makoredis.server.feed import Feed
-from makoredis.server.full_copy import FullCopies
-from makoredis.server.handlers import Handlers
+from makoredis.server.config.config import Config
+from makoredis.server.config.hooks import install_hooks
+from makoredis.server.config.persistence import Persistence
 from makoredis.server.indexing import Indexing
-from makoredis.server.interests import OWN_EVENTS
-from makoredis.server.latency import LatencyMonitor
-from makoredis.server.listeners import Listeners
-from makoredis.server.long_requests import LongRequests
-from makoredis.server.memory import MemoryMeter
-from makoredis.server.monitors import Monitors
-from makoredis.server.pause import Pause
-from makoredis.server.persistence import Persistence
-from makoredis.server.pubsub import PubSub
-from makoredis.server.rates import Rates
-from makoredis.server.reactor import Reactor
-from makoredis.server.reclaimer import Reclaimer
+from makoredis.server.info.client_info import ClientInfo
+from makoredis.server.info.latency import LatencyMonitor
+from makoredis.server.info.rates import Rates
+from makoredis.server.info.slowlog import SlowLog
+from makoredis.server.info.stats import Stats
+from makoredis.server.memory.eviction import Eviction
+from makoredis.server.memory.expiry import ActiveExpiry
+from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.reclaimer import Reclaimer
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.listeners import Listeners
+from makoredis.server.net.reactor import Reactor
+from makoredis.server.net.session import Session, Wait
+from makoredis.server.notify.feed import Feed
+from makoredis.server.notify.interests import OWN_EVENTS
+from makoredis.server.notify.monitors import Monitors
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.notify.switches import Switches
+from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.dispatch import Dispatcher
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.long_requests import LongRequests
+from makoredis.server.request.pause import Pause
+from makoredis.server.request.router import Router
+from makoredis.server.request.waits import Waits
 from makoredis.server.routes import Routes
-from makoredis.server.saves import Saves
-from makoredis.server.scripting import Scripting
-from makoredis.server.session import Session, Wait
-from makoredis.server.shards.accounts import Accounts
-from makoredis.server.shards.router import Router
-from makoredis.server.slowlog import SlowLog
-from makoredis.server.stats import Stats
-from makoredis.server.switches import Switches
+from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.timer import IDLE_TICK_SECONDS, Timer
-from makoredis.server.tracking import TrackingTable
-from makoredis.server.waits import Waits
+from makoredis.server.transfer.full_copy import FullCopies
+from makoredis.server.transfer.saves import Saves
 
 
 class Server:

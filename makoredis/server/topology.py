@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
-from makoredis.cluster.replica import ShardReplica
-from makoredis.server.session import Session
+from makoredis.server.net.session import Session
 
 
 def shows_cluster(node: Node) -> bool:

@@ -40,7 +40,7 @@ FORMAT_VERSION = 3
 FORMAT_WITH_MODULE_TYPES = 2
 """The first that has values of modules' types, and effects on them. Else it is as format 1."""
 FORMAT_WITH_SHARD_SET = 3
-"""The first in which the metadata group says which shards there are (`cluster.shard_set`)."""
+"""The first in which the metadata group says which shards there are (`cluster.directory.shard_set`)."""
 FORMAT_WITH_LARGE_VALUES = 3
 """The first with collections that are stored in parts (`state.py`), and with the effect `MoveValue`."""
 

@@ -1,7 +1,10 @@
-"""Transactions: speculative execution on a shard's leader, and replies that wait until nothing can be lost (pure).
+"""Transactions: speculative execution at a shard's leader, and replies that wait until nothing can be lost (pure).
 
-Reading order: `entries` (what the log carries) → `gate` (what a reply waits for) → `executor` (runs in the server).
-Over several shards, in its place: `vectors` → `knowledge` → `locks` → `messages` → `pending` →
-`replica` → `output` → `participant` → `two_phase` → `resolution` → `coordinator` → `recovery` → `follower`; see
-docs/protocol.md.
+docs/protocol.md explains the protocol. `entries` are what the log carries, and a `gate` is what a reply waits for.
+
+* `watermark`: when a transaction is final
+* `shard`: a shard's leader
+* `commit`: two-phase commit
+* `state`: a replica, its checkpoint, and the snapshot over all shards
+* `dedup`: exactly-once execution
 """

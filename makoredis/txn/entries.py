@@ -8,8 +8,8 @@ from msgspec import EncodeError
 from makoredis.base.errors import ClientError
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.data.effects import Effect
-from makoredis.txn.requests import JointAnswers, RequestRecord
-from makoredis.txn.sessions import SessionRange
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.dedup.sessions import SessionRange
 
 
 class CrossShard(Wire):

@@ -17,7 +17,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.state import TOMBSTONE, Row
-from makoredis.txn.rows import apply_unless_included
+from makoredis.txn.state.rows import apply_unless_included
 
 
 class StateBlob(Wire):

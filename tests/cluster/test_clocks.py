@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.makoctl import main
-from makoredis.cluster.messages import PROTOCOL_VERSION, Clock, Hello, encode_peer_message
+from makoredis.cluster.net.messages import PROTOCOL_VERSION, Clock, Hello, encode_peer_message
 from makoredis.storage.layout import FORMAT_VERSION
 from resp.encode import encode_command
 from tests.cluster.processes import Cluster, Node, wait_for

@@ -16,7 +16,7 @@ from makoredis.data.rdb.file import Entry, Library, Section, read_file
 from makoredis.data.rdb.payload import restore
 from makoredis.search.catalog import definitions
 from makoredis.search.rdb.decode import read_section
-from makoredis.server.full_copy import dumps
+from makoredis.server.transfer.full_copy import dumps
 from tests.compat.conftest import RunningServer
 
 FAR_MS = 9_999_999_999_999

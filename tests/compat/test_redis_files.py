@@ -12,8 +12,8 @@ import redis
 
 from makoredis.admin.first_start import take_place_of_redis
 from makoredis.data.rdb.file import Entry, read_file
-from makoredis.server.config import Config
-from makoredis.server.redis_conf import RedisConf
+from makoredis.server.config.config import Config
+from makoredis.server.config.redis_conf import RedisConf
 from resp.encode import encode_command
 from tests.cluster.processes import wait_for
 from tests.compat.test_follow_completeness import LATE, VALKEY

@@ -20,8 +20,8 @@ from makoredis.admin.web.protocol import Connection, HttpError, Request, Respons
 from makoredis.admin.web.session import CommandError
 from makoredis.base import console
 from makoredis.base.addresses import address_text
-from makoredis.server.config import Config
-from makoredis.server.listeners import open_listeners
+from makoredis.server.config.config import Config
+from makoredis.server.net.listeners import open_listeners
 from makoredis.server.server import Server
 
 CONNECTIONS_MAX = 128

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, cast
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
-from makoredis.server.info import Lines, section
-from makoredis.server.info_cluster import unserved_groups
-from makoredis.server.info_shards import watermark_lags_us
-from makoredis.server.latencies import Latencies, upper_us
+from makoredis.server.info.cluster import unserved_groups
+from makoredis.server.info.latencies import Latencies, upper_us
+from makoredis.server.info.sections import Lines, section
+from makoredis.server.info.shards import watermark_lags_us
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server

@@ -21,8 +21,8 @@ from makoredis.admin.wire import plain
 from makoredis.base.ids import ShardId
 from makoredis.cluster.reports import group_name
 from makoredis.server.commands.mako import local_status
-from makoredis.server.info import section
-from makoredis.server.info_cluster import unserved_groups
+from makoredis.server.info.cluster import unserved_groups
+from makoredis.server.info.sections import section
 from makoredis.server.server import Server
 
 SHOWN_SECTIONS = ("server", "clients", "memory", "stats", "persistence", "replication", "mako", "keyspace")

@@ -17,7 +17,7 @@ from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request
 from makoredis.admin.wire import error_text
 from makoredis.base.addresses import address_text
-from makoredis.server.admission import refuse_connection
+from makoredis.server.net.admission import refuse_connection
 from makoredis.server.server import Server
 from resp.decode import ReplyParser
 from resp.encode import encode_command

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from math import inf
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.batch_messages import Result, Stop
+from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.server.batching import request as limits
 from makoredis.server.batching.leader import Batch, Leader, message_of
@@ -27,14 +27,14 @@ from makoredis.server.batching.request import (
     Request,
 )
 from makoredis.server.conditions import Conditions
-from makoredis.server.config import Config
-from makoredis.server.scripting import Scripting
-from makoredis.server.session import Session
-from makoredis.server.shards.keys import MESSAGE_KEY
-from makoredis.server.shards.pipelines import Pipelines
-from makoredis.server.shards.requests import SEVERAL, Outstanding, Requests
-from makoredis.server.shards.scripts import is_unknown, text_of
-from makoredis.txn.messages import WatchedKey
+from makoredis.server.config.config import Config
+from makoredis.server.jobs.pipelines import Pipelines
+from makoredis.server.net.session import Session
+from makoredis.server.request.in_flight import SEVERAL, Outstanding, Requests
+from makoredis.server.request.keys import MESSAGE_KEY
+from makoredis.server.scripts.bounds import is_unknown, text_of
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.txn.commit.messages import WatchedKey
 
 CAUTION_SECONDS = 1.0
 """For this long after a step was declined, the client's scripts are jobs; after a pipeline was split, its requests keep

@@ -13,18 +13,18 @@ from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
-from makoredis.cluster.batch_messages import Blocked, Result, Stop
+from makoredis.cluster.net.batch_messages import Blocked, Result, Stop
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.server.batching import request as limits
 from makoredis.server.batching.request import BLOCKING, EXEC, MULTI, SCRIPT, TIED, WATCH, Batchable, Request
 from makoredis.server.batching.waiters import Waiter, Waiters
-from makoredis.server.handlers import Handlers
-from makoredis.server.request import ARGUMENTS_MANY
-from makoredis.server.shards.keys import Name
-from makoredis.server.shards.scripts import Bounds, with_text
+from makoredis.server.request.constants import ARGUMENTS_MANY
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.keys import Name
+from makoredis.server.scripts.bounds import Bounds, with_text
 from makoredis.txn.gate import Gate
-from makoredis.txn.participant import Participant
+from makoredis.txn.shard.participant import Participant
 from resp.encode import encode, encode_runs, encoder_table
 from resp.replies import NULL_ARRAY, OK, QUEUED
 

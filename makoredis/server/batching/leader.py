@@ -12,7 +12,7 @@ from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.batch_messages import (
+from makoredis.cluster.net.batch_messages import (
     AwaitKeys,
     BatchAnswered,
     BatchMessage,
@@ -30,17 +30,17 @@ from makoredis.server.batching.request import SCRIPT, Request, batchable_command
 from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
-from makoredis.server.handlers import Handlers
-from makoredis.server.pubsub import PubSub
-from makoredis.server.shards.accounts import Accounts
-from makoredis.server.shards.keys import locks_on
-from makoredis.server.shards.operations import RunRequest
-from makoredis.server.shards.scripts import library_digests
+from makoredis.server.jobs.operations import RunRequest
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.keys import locks_on
+from makoredis.server.scripts.bounds import library_digests
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate
-from makoredis.txn.messages import Part
-from makoredis.txn.participant import Participant
-from makoredis.txn.pending import NO_SHARDS
-from makoredis.txn.requests import JointAnswers, RequestRecord
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.pending import NO_SHARDS
 
 VECTOR_SLOW_SECONDS_MIN: Final = 0.001
 """Equal commands are timed together, so a lower threshold of the slow log needs them one by one."""

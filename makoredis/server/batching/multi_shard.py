@@ -12,16 +12,16 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 
 from makoredis.base.record import wire_encode
-from makoredis.cluster.batch_messages import Result, Stop
+from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
-from makoredis.server.request import INTERNAL_ERROR
-from makoredis.server.shards.accounts import NULLS
-from makoredis.server.shards.keys import Name, locks_on
-from makoredis.server.shards.operations import Command, Ran, Run, decode_ran
-from makoredis.server.shards.requests import Outstanding, Requests, SharedTicket
-from makoredis.txn.coordinator import Finished, Verdict
-from makoredis.txn.messages import Part
+from makoredis.server.jobs.operations import Command, Ran, Run, decode_ran
+from makoredis.server.request.accounts import NULLS
+from makoredis.server.request.constants import INTERNAL_ERROR
+from makoredis.server.request.in_flight import Outstanding, Requests, SharedTicket
+from makoredis.server.request.keys import Name, locks_on
+from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.commit.messages import Part
 from resp.encode import encode
 
 GROUP_COMMANDS_MAX = 1024

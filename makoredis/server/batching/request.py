@@ -10,11 +10,11 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.cluster.batch_messages import BatchedRequest, Result
-from makoredis.server.reach import Reach
+from makoredis.cluster.net.batch_messages import BatchedRequest, Result
+from makoredis.server.request.keys import MESSAGE_KEY, OTHER_DATABASES, Name
+from makoredis.server.request.reach import Reach
 from makoredis.server.routes import Route, Routes
-from makoredis.server.shards.keys import MESSAGE_KEY, OTHER_DATABASES, Name
-from makoredis.txn.messages import WatchedKey
+from makoredis.txn.commit.messages import WatchedKey
 from resp.replies import OK, QUEUED
 
 COMMANDS_MAX = 256

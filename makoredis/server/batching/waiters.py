@@ -16,14 +16,14 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.batch_messages import Stop, WakeWaiter
+from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
 from makoredis.commands.table import CommandRow
 from makoredis.data.values import List, SortedSet, Stream
 from makoredis.server.batching.request import Request
-from makoredis.server.shards.keys import Name
+from makoredis.server.request.keys import Name
+from makoredis.txn.dedup.records import Origin
 from makoredis.txn.gate import Gate
-from makoredis.txn.participant import Participant
-from makoredis.txn.requests import Origin
+from makoredis.txn.shard.participant import Participant
 
 LIST: Final = "list"
 SORTED_SET: Final = "sorted_set"

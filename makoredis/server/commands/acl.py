@@ -8,13 +8,13 @@ from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import int64, wrong_arity
 from makoredis.commands.help import help_reply
 from makoredis.commands.table import TABLE
-from makoredis.server.acl import DEFAULT, user_name
-from makoredis.server.acl_categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
-from makoredis.server.acl_log import LogEntry
-from makoredis.server.acl_selector import CONTAINERS, Selector
-from makoredis.server.acl_user import Denied, User
+from makoredis.server.acl.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
+from makoredis.server.acl.control import DEFAULT, user_name
+from makoredis.server.acl.log import LogEntry
+from makoredis.server.acl.selector import CONTAINERS, Selector
+from makoredis.server.acl.user import Denied, User
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from resp.replies import OK, Double, Map, Reply, SetReply
 
 if TYPE_CHECKING:

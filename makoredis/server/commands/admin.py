@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, double, int64
 from makoredis.commands.help import help_reply
-from makoredis.server.info import info_text
-from makoredis.server.info_cluster import role_reply
-from makoredis.server.latencies import histogram
-from makoredis.server.memory import STARTUP_BYTES, resident_bytes
+from makoredis.server.info.cluster import role_reply
+from makoredis.server.info.latencies import histogram
+from makoredis.server.info.sections import info_text
+from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
+from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
 from makoredis.version import VERSION
 from resp.replies import OK, Double, Map, Reply, Simple, Verbatim
 

@@ -7,9 +7,9 @@ disk, so that a follower can spare the leader the work.
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, StorageError
-from makoredis.cluster.backup import Backup, open_backup
+from makoredis.cluster.state.backup import Backup, open_backup
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from makoredis.version import VERSION
 from resp.replies import OK, Map, Reply
 

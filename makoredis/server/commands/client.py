@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, int64, timeout_in_ms
 from makoredis.commands.help import help_reply
-from makoredis.server.acl import user_name
-from makoredis.server.client_info import client_type
+from makoredis.server.acl.control import user_name
 from makoredis.server.commands.connection import checked_name
+from makoredis.server.info.client_info import client_type
+from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
 from resp.numbers import parse_integer
 from resp.replies import OK, Reply, Verbatim
 

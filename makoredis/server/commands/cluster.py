@@ -5,12 +5,12 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId
-from makoredis.cluster.slots import count_slots
+from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.commands.help import help_reply
 from makoredis.data.slots import slot_of
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from makoredis.server.topology import ShownShard, alive_nodes, shown_shards, shows_cluster
 from resp.replies import OK, Map, Reply, Verbatim
 

@@ -6,10 +6,10 @@ from makoredis.base.config import ConfigError
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.help import help_reply
-from makoredis.server import redis_conf
-from makoredis.server.config_file import rewrite
+from makoredis.server.config import redis_conf
+from makoredis.server.config.config_file import rewrite
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:

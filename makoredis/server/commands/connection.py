@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number
 from makoredis.server.commands.modules import built_in
-from makoredis.server.info_cluster import is_slave
+from makoredis.server.info.cluster import is_slave
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from makoredis.server.topology import shows_cluster
 from resp.numbers import parse_integer
 from resp.replies import OK, Map, Reply, Simple

@@ -8,9 +8,9 @@ from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.glob import matches
 from makoredis.commands.help import help_reply
 from makoredis.commands.table import TABLE, CommandRow, KeySpec, documents
-from makoredis.server.acl_categories import ALL_CATEGORIES, categories_of
+from makoredis.server.acl.categories import ALL_CATEGORIES, categories_of
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from resp.replies import Map, Reply, SetReply, Simple
 
 if TYPE_CHECKING:

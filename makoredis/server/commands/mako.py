@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 from makoredis.base.addresses import address_text, read_address
 from makoredis.base.errors import Busy, ClientError, NotLeader, printable
 from makoredis.base.ids import NODE_ID_MAX, NodeId
-from makoredis.cluster.members import (
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet, draining, grown
+from makoredis.cluster.membership.members import (
     Address,
     added,
     drained,
@@ -22,14 +23,13 @@ from makoredis.cluster.members import (
     spread_pins,
     with_shards,
 )
-from makoredis.cluster.shard_set import METADATA, ShardSet, draining, grown
 from makoredis.commands.help import help_reply
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
-from makoredis.server.info_cluster import is_link_up, warnings
-from makoredis.server.info_shards import member_status, shards_status
+from makoredis.server.info.cluster import is_link_up, warnings
+from makoredis.server.info.shards import member_status, shards_status
+from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Map, Reply
 
@@ -276,7 +276,8 @@ def mako_removeshard(server: "Server", session: Session, word: bytes) -> Reply:
 def _change_shards(
     server: "Server", session: Session, argv: list[bytes], target_of: Callable[[ShardSet, Configuration, int], ShardSet]
 ) -> Reply:
-    """Begins a change of the shard set, for the shard that the last word names. `cluster.resizing` finishes it."""
+    """Begins a change of the shard set, for the shard that the last word names. `cluster.directory.resizing` finishes
+    it."""
     if server.node.durability is Durability.MEMORY:
         raise ClientError("ERR durability 'memory' allows only one shard; restart with 'interval' or 'sync'")
     if not argv[-1].isdigit() or len(argv[-1]) > 9:

@@ -1,8 +1,8 @@
 """MAKO MOVE and MAKO SLOTS: which shard has which slots, where there are several.
 
 MOVE says what is to be, in one transaction over all shards; it is answered when that is final. The leaders of the
-shards see to it from then on (`makoredis.cluster.moving`), whoever asked for it. Said again, it goes on with what is
-left.
+shards see to it from then on (`makoredis.cluster.directory.slot_migration`), whoever asked for it. Said again, it goes
+on with what is left.
 """
 
 from functools import partial
@@ -12,16 +12,16 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import SlotTable
+from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
-from makoredis.txn.coordinator import Finished
-from makoredis.txn.handover import aim, decode_described, describe
+from makoredis.txn.commit.coordinator import Finished
+from makoredis.txn.shard.slot_migration import aim, decode_described, describe
 from resp.encode import encode
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:
+    from makoredis.server.request.router import Router
     from makoredis.server.server import Server
-    from makoredis.server.shards.router import Router
 
 _SYNTAX = ClientError("ERR syntax error, MAKO MOVE SLOTS <first-slot> <last-slot> TO <shard> or MAKO MOVE STOP")
 

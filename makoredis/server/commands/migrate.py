@@ -1,4 +1,4 @@
-"""MIGRATE: moves or copies keys to another server (`makoredis.server.migration`)."""
+"""MIGRATE: moves or copies keys to another server (`makoredis.server.transfer.migration`)."""
 
 import select
 import socket
@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
-from makoredis.server.migration import Bell, Migration, Order
+from makoredis.server.net.session import Session, Wait
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session, Wait
+from makoredis.server.transfer.migration import Bell, Migration, Order
 from resp.replies import Reply
 
 if TYPE_CHECKING:

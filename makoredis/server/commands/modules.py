@@ -4,8 +4,8 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.help import help_reply
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from makoredis.version import MODULES
 from resp.replies import Map, Reply
 

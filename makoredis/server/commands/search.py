@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Any, Final
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.search.words import MISSING, NOT_CONVERTIBLE, OUT_OF_BOUNDS
-from makoredis.server.parameters import PARAMETERS
+from makoredis.server.config.parameters import PARAMETERS
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from resp.numbers import parse_integer
 from resp.replies import Map, Reply, Simple
 

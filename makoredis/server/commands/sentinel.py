@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.cluster.members import notes_of
-from makoredis.cluster.own_address import announced
+from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.net.own_address import announced
 from makoredis.commands.help import help_reply
 from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
-from makoredis.server.info_cluster import leads_any
+from makoredis.server.info.cluster import leads_any
+from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
-from makoredis.server.session import Session
 from makoredis.server.topology import alive_nodes, shown_leader, shows_cluster
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 

@@ -6,8 +6,8 @@ WATCH remembers a timestamp for each key, and the key's leader compares it with 
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
+from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.session import Session
 from resp.replies import OK, Reply
 
 if TYPE_CHECKING:

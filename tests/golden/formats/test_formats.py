@@ -16,7 +16,12 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
-from makoredis.cluster import backup, lanes, loading, members, messages, shard_backup, snapshot_stream
+from makoredis.cluster import shard_backup
+from makoredis.cluster.membership import members
+from makoredis.cluster.net import chunked_stream as lanes
+from makoredis.cluster.net import messages
+from makoredis.cluster.state import backup, snapshot_stream
+from makoredis.cluster.state import row_loading as loading
 from makoredis.commands.registry import load
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.consensus import messages as consensus_messages
@@ -28,11 +33,13 @@ from makoredis.data.values.stream_group import Consumer, Group, Pending
 from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.search.definition import Definition
-from makoredis.server.request import ForwardKind
-from makoredis.server.shards import operations
+from makoredis.server.jobs import operations
+from makoredis.server.request.constants import ForwardKind
 from makoredis.storage import layout, log, state
-from makoredis.txn import checkpoint, entries, handover
-from makoredis.txn import messages as txn_messages
+from makoredis.txn import entries
+from makoredis.txn.commit import messages as txn_messages
+from makoredis.txn.shard import slot_migration as handover
+from makoredis.txn.state import checkpoint
 from tests.golden.formats.shapes import are_only_longer, shapes
 from tests.unit.storage.conftest import open_test_store
 

@@ -7,7 +7,7 @@ from typing import Any
 import hiredis
 
 from makoredis.base.ids import NodeId
-from makoredis.server.session import Session
+from makoredis.server.net.session import Session
 from tests.sim.cluster.checker import Operation, check
 from tests.sim.cluster.node import Process
 from tests.sim.consensus.network import Clock

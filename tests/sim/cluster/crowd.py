@@ -12,8 +12,8 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.server.shards import borrowing
-from makoredis.server.shards.combining import Combining
+from makoredis.server.crossshard import delta_fetch as borrowing
+from makoredis.server.crossshard.combining import Combining
 from tests.sim.cluster import foretold
 from tests.sim.cluster.chaos import MS
 from tests.sim.cluster.foretold import MOMENT_US, Connection

@@ -17,9 +17,9 @@ from unittest.mock import patch
 
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId
-from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.consensus.types import Configuration
-from makoredis.server.session import Session
+from makoredis.server.net.session import Session
 from resp.encode import encode_command
 from tests.sim.cluster import chaos
 from tests.sim.cluster.all_requests import AllRequests
@@ -38,10 +38,10 @@ READ, WRITE = 1, 4
 NILS = (b"*-1\r\n", b"_\r\n")
 PUSH_ONCE = b"if redis.call('SETNX', KEYS[2], 1) == 1 then redis.call(unpack(ARGV)) end return 1"
 LIMITS: dict[str, tuple[float, ...]] = {
-    "cluster.distance.FAR_SECONDS": (0,),
-    "cluster.distance.SAMPLES": (1,),
-    "cluster.moving.BATCH_KEYS": (1, 3),
-    "cluster.replica.ENTRY_TRANSACTIONS_WAIT": (1, 4),
+    "cluster.group.distance.FAR_SECONDS": (0,),
+    "cluster.group.distance.SAMPLES": (1,),
+    "cluster.directory.slot_migration.BATCH_KEYS": (1, 3),
+    "cluster.group.replica.ENTRY_TRANSACTIONS_WAIT": (1, 4),
     "server.batching.batcher.CAUTION_SECONDS": (0.01,),
     "server.batching.multi_shard.CONTENDED_SECONDS": (0,),
     "server.batching.multi_shard.GROUP_BYTES_MAX": (100, 1000),
@@ -52,33 +52,33 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "server.batching.request.REPLY_BYTES_MAX": (10, 200),
     "server.batching.request.REQUEST_BYTES_MAX": (40, 300),
     "server.batching.request.SECONDS_MAX": (-1,),
-    "server.reactor.OUTPUT_BYTES_PAUSE": (10, 300),
-    "server.reactor.READ_BYTES": (20, 200),
-    "server.reactor.REMOTE_BYTES_MAX": (100, 3000),
-    "server.reactor.REQUESTS_PER_LOOK": (1, 3),
-    "server.shards.borrowing.ELEMENTS_PER_CHANGE": (0,),
-    "server.shards.borrowing.WEIGHT_MIN": (0, 2),
-    "server.shards.bundles.GROWTHS_MAX": (0, 1),
-    "server.shards.bundles.NAMES_MAX": (2, 8),
-    "server.shards.bundles.SECONDS_MAX": (-1,),
-    "server.shards.bundles.SETBACKS_MAX": (0, 2),
-    "server.shards.bundles.WAVE_PATIENCE": (0,),
-    "server.shards.pipelines.BYTES_MAX": (40, 300),
-    "server.shards.pipelines.SECONDS_MAX": (-1,),
-    "server.shards.pipelines.STEPS_FIRST": (2, 4),
-    "server.shards.performing.CUT_BYTES": (10, 200),
-    "server.shards.requests.REDIRECTIONS_MAX": (0, 1),
-    "server.shards.router.RUNS_MAX": (1, 2),
-    "server.shards.router._NAMES_PER_TURN": (1, 5),
-    "server.shards.scratch.WEIGHT_MIN": (0, 2),
-    "txn.handover.SCAN_KEYS": (1, 3),
-    "txn.history.CHANGES_MAX": (1, 5),
-    "txn.history.KEYS_MAX": (1, 3),
-    "txn.history.LAG_MAX_US": (0,),
-    "txn.participant.LAG_MAX_US": (0,),
-    "txn.two_phase.REFUSED_MAX": (2, 10),
-    "txn.replica.STEP_EFFECTS": (1, 5),
-    "txn.write_times.WRITES_MAX": (2, 20),
+    "server.net.reactor.OUTPUT_BYTES_PAUSE": (10, 300),
+    "server.net.reactor.READ_BYTES": (20, 200),
+    "server.net.reactor.REMOTE_BYTES_MAX": (100, 3000),
+    "server.net.reactor.REQUESTS_PER_LOOK": (1, 3),
+    "server.crossshard.delta_fetch.ELEMENTS_PER_CHANGE": (0,),
+    "server.crossshard.delta_fetch.WEIGHT_MIN": (0, 2),
+    "server.crossshard.group_commit.GROWTHS_MAX": (0, 1),
+    "server.crossshard.group_commit.NAMES_MAX": (2, 8),
+    "server.crossshard.group_commit.SECONDS_MAX": (-1,),
+    "server.crossshard.group_commit.SETBACKS_MAX": (0, 2),
+    "server.crossshard.group_commit.WAVE_PATIENCE": (0,),
+    "server.jobs.pipelines.BYTES_MAX": (40, 300),
+    "server.request.constants.PIPELINE_SECONDS_MAX": (-1,),
+    "server.jobs.pipelines.STEPS_FIRST": (2, 4),
+    "server.jobs.performing.CUT_BYTES": (10, 200),
+    "server.request.in_flight.REDIRECTIONS_MAX": (0, 1),
+    "server.jobs.jobs.RUNS_MAX": (1, 2),
+    "server.jobs.jobs._NAMES_PER_TURN": (1, 5),
+    "server.crossshard.workspace.WEIGHT_MIN": (0, 2),
+    "txn.shard.slot_migration.SCAN_KEYS": (1, 3),
+    "txn.shard.history.CHANGES_MAX": (1, 5),
+    "txn.shard.history.KEYS_MAX": (1, 3),
+    "txn.shard.history.LAG_MAX_US": (0,),
+    "txn.shard.participant.LAG_MAX_US": (0,),
+    "txn.commit.two_phase.REFUSED_MAX": (2, 10),
+    "txn.state.replica.STEP_EFFECTS": (1, 5),
+    "txn.shard.write_times.WRITES_MAX": (2, 20),
 }
 """What may be much lower in a run, so that it is reached."""
 

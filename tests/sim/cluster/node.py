@@ -5,12 +5,15 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any, ClassVar
 
+from makoredis.txn.executor import Executor
+
 from makoredis.base.ids import Index, NodeId, ShardId
-from makoredis.cluster.ahead import LongValues
-from makoredis.cluster.batch_messages import SubmitBatch
-from makoredis.cluster.host import ShardHost, Token
-from makoredis.cluster.inbox import Inbox
-from makoredis.cluster.messages import (
+from makoredis.cluster.group.log_owner import ShardHost, Token
+from makoredis.cluster.group.quiescence import Quiescence
+from makoredis.cluster.net.batch_messages import SubmitBatch
+from makoredis.cluster.net.inbox import Inbox
+from makoredis.cluster.net.long_values import LongValues
+from makoredis.cluster.net.messages import (
     Answers,
     Clock,
     PeerMessage,
@@ -19,21 +22,19 @@ from makoredis.cluster.messages import (
     encode_peer_message,
     lane_of,
 )
+from makoredis.cluster.net.outbox import Outbox
 from makoredis.cluster.node import Node
-from makoredis.cluster.outbox import Outbox
-from makoredis.cluster.quiescence import Quiescence
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import CoreConfig
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, HardState
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.config import Config
-from makoredis.server.reactor import Reactor
+from makoredis.server.config.config import Config
+from makoredis.server.net.reactor import Reactor
 from makoredis.server.server import Server
 from makoredis.storage.disk import Durability
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, load_hard_states, load_log
-from makoredis.txn.executor import Executor
 
 SHARD = ShardId(0)
 EPOCH_US = 1_700_000_000_000_000
@@ -120,7 +121,7 @@ class SimulatedDisk:
 
 class SimulatedTransport:
     """Connections that deliver in order and without gaps until they break; but long messages take their time, and only
-    what is in the same lane waits for them (`makoredis.cluster.lanes`)."""
+    what is in the same lane waits for them (`makoredis.cluster.net.chunked_stream`)."""
 
     def __init__(self, process: "Process", peers: list[NodeId]) -> None:
         self.process = process

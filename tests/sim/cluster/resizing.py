@@ -9,11 +9,11 @@ from types import SimpleNamespace
 from typing import Any, ClassVar
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.groups import SOLE_SHARD, GroupLoader
-from makoredis.cluster.keepers import Keepers
-from makoredis.cluster.loading import load_table
-from makoredis.cluster.membership import Membership
+from makoredis.cluster.group.loader import SOLE_SHARD, GroupLoader
+from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.state.keepers import Keepers
+from makoredis.cluster.state.row_loading import load_table
 from makoredis.storage.disk import DiskState, Durability
 from makoredis.storage.layout import key_shard
 from makoredis.storage.state import StateTable

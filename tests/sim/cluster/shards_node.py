@@ -4,11 +4,11 @@ from random import Random
 from typing import Any, ClassVar
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.joint_disk import JointDisk
-from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.group.batched_disk import JointDisk
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
-from makoredis.cluster.slots import SlotMap
 from makoredis.data.keyspace import Keyspace
 from resp.encode import encode_command
 from tests.sim.cluster.chaos import Socket

@@ -6,8 +6,8 @@ from typing import Any
 import hiredis
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.server import info_shards
-from makoredis.txn.participant import Participant
+from makoredis.server.info import shards as info_shards
+from makoredis.txn.shard.participant import Participant
 from tests.sim.cluster.shards_node import Client, ShardsWorld
 
 

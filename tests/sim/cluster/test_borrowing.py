@@ -4,9 +4,9 @@ import pytest
 
 from makoredis.data.effects import ListPush
 from makoredis.data.encoding import encode_value
-from makoredis.server.shards.operations import Difference, Fetched
+from makoredis.server.jobs.operations import Difference, Fetched
 from makoredis.txn.entries import ClosedEpochs, TransactionRecord
-from makoredis.txn.pending import PendingTransaction
+from makoredis.txn.shard.pending import PendingTransaction
 from tests.sim.cluster.spread import SpreadWorld
 
 NUMBERS = [str(number) for number in range(300)]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.txn.messages import KeyLock
+from makoredis.txn.commit.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 
 CREATE = "local id = redis.call('INCR', KEYS[1]) redis.call('SET', 'job:' .. id, id) return id"

@@ -3,10 +3,10 @@
 from typing import Any
 
 import pytest
-
 from makoredis.server.equal_requests import Series
 from makoredis.server.series import SeriesRunner
-from makoredis.txn.requests import JointAnswers
+
+from makoredis.txn.dedup.records import JointAnswers
 from tests.sim.cluster.chaos import World
 from tests.sim.cluster.checker import Inconsistent, Operation, check
 

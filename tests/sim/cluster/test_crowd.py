@@ -6,19 +6,19 @@ from typing import Any
 
 import pytest
 
-from makoredis.cluster.batch_messages import Result
+from makoredis.cluster.net.batch_messages import Result
 from makoredis.data.access import Access
 from makoredis.server.batching.batcher import Batcher
 from makoredis.server.batching.execute import Execution
 from makoredis.server.batching.leader import Answer, Leader
-from makoredis.server.shards.borrowing import Borrowing
-from makoredis.server.shards.bundles import Bundles
-from makoredis.server.shards.requests import Requests
-from makoredis.server.shards.scratch import Scratch
-from makoredis.server.shards.scripts import Bounds
-from makoredis.txn.coordinator import Coordinator, Verdict
-from makoredis.txn.history import History
-from makoredis.txn.locks import LockTable
+from makoredis.server.crossshard.delta_fetch import Borrowing
+from makoredis.server.crossshard.group_commit import Bundles
+from makoredis.server.crossshard.workspace import Scratch
+from makoredis.server.request.in_flight import Requests
+from makoredis.server.scripts.bounds import Bounds
+from makoredis.txn.commit.coordinator import Coordinator, Verdict
+from makoredis.txn.shard.history import History
+from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.crowd import Tagged, Throng, World
 
 SEEDS_MAX = 60

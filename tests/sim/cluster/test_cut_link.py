@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster import connectivity
-from makoredis.cluster.connectivity import AVOID_SECONDS, Connectivity
-from makoredis.cluster.membership import Membership, ShardMembership
+from makoredis.cluster.membership import connectivity
+from makoredis.cluster.membership.connectivity import AVOID_SECONDS, Connectivity
+from makoredis.cluster.membership.driver import Membership, ShardMembership
 from makoredis.cluster.node import LOOK_SECONDS
 from makoredis.cluster.settings import NodeSettings
 from tests.sim.cluster.shards_node import ShardsNode, ShardsProcess

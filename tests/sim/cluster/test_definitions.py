@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from makoredis.cluster.messages import Leads
-from makoredis.server.shards.definitions import PATIENCE_SECONDS
+from makoredis.cluster.net.messages import Leads
+from makoredis.server.jobs.definitions import PATIENCE_SECONDS
 from tests.sim.cluster.spread import SpreadWorld, replies
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"

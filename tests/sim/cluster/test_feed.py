@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from makoredis.server.feed import Feed
-from makoredis.server.interests import Interests
+from makoredis.server.notify.feed import Feed
+from makoredis.server.notify.interests import Interests
 from resp.encode import encode
 from tests.feed_history import Cache, History, Publication, Subscriber
 from tests.sim.cluster import listening

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 
 import pytest
+from makoredis.server.equal_requests import MESSAGE_BYTES_MAX
 
 from makoredis.base.ids import NodeId
-from makoredis.server.equal_requests import MESSAGE_BYTES_MAX
 from tests.sim.cluster.chaos import World, encode_request
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.test_blocking import Waiter

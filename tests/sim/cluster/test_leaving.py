@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from makoredis.server.session import Session
+from makoredis.server.net.session import Session
 from tests.sim.cluster.shards_node import ShardsWorld
 from tests.sim.cluster.test_blocking import Waiter, World
 

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import ShardId
-from makoredis.server.shards import bundles, solo
-from makoredis.txn.messages import KeyLock
+from makoredis.server.crossshard import group_commit as bundles
+from makoredis.server.crossshard import solo
+from makoredis.txn.commit.messages import KeyLock
 from tests.sim.cluster.shards_node import Client, ShardsProcess
 from tests.sim.cluster.spread import SpreadWorld, replies
 

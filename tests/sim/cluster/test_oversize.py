@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster import moving
+from makoredis.cluster.directory import slot_migration as moving
 from makoredis.consensus.core import Limits
 from makoredis.data.slots import slot_of
 from tests.sim.cluster.shards_node import Client, ShardsWorld

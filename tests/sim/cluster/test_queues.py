@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.txn.in_place import InPlace
-from makoredis.txn.request_table import AskedLast
+from makoredis.txn.dedup.table import AskedLast
+from makoredis.txn.shard.in_place import InPlace
 from tests.sim.cluster.spread import SpreadWorld, replies
 
 QUEUES = ("a", "{a}2", "c")

@@ -5,7 +5,7 @@ from random import Random
 from typing import Any, ClassVar
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.group.replica import ShardReplica
 from tests.sim.cluster.shards_node import SHARDS, Client, ShardsNode, ShardsProcess, ShardsWorld
 
 

@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.messages import ShardSetNews
-from makoredis.cluster.resizing import Resizer
-from makoredis.cluster.shard_set import first_set, grown
+from makoredis.cluster.directory.resizing import Resizer
+from makoredis.cluster.directory.shard_set import first_set, grown
+from makoredis.cluster.net.messages import ShardSetNews
 from makoredis.cluster.shards import Shards
 from makoredis.consensus.types import Configuration
-from makoredis.txn.follower import Snapshot
-from makoredis.txn.handover import elsewhere
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.participant import Participant
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.slot_migration import elsewhere
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.watermark.tracker import Knowledge
 from resp.replies import OK
 from tests.sim.cluster.resizing import ACCOUNTS, COUNTERS, ResizingWorld, Violation, check
 from tests.sim.cluster.shards_node import Client

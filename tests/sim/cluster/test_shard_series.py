@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.txn.messages import KeyLock
+from makoredis.txn.commit.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 
 HERE_AND_ELSEWHERE = pytest.mark.parametrize("node", [3, 1])

@@ -4,7 +4,7 @@ from hashlib import sha1
 
 import pytest
 
-from makoredis.server.shards import pipelines
+from makoredis.server.jobs import pipelines
 from tests.sim.cluster.shards_node import Client, ShardsWorld
 
 LIBRARY = b"#!lua name=l\nredis.register_function('f', function() return 1 end)"

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.cluster.full_disk import DISK_FULL_TEXT
-from makoredis.server.shards import pipelines
+from makoredis.server.jobs import pipelines
 from tests.sim.cluster.spread import SpreadWorld, replies
 
 COUNT = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"]

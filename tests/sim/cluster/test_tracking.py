@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from makoredis.server.session import Session
+from makoredis.server.net.session import Session
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.test_blocking import Waiter, World
 

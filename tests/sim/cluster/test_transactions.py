@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.request import ForwardKind
+from makoredis.server.request.constants import ForwardKind
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.shards_node import ShardsWorld
 from tests.sim.cluster.test_blocking import Waiter, World, transfer

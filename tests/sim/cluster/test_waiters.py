@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.shards.waiting import Waiting
-from makoredis.txn.messages import KeyLock
+from makoredis.server.batching.waiting import Waiting
+from makoredis.txn.commit.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld, replies
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, last_replies
 

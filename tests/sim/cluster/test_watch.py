@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.base.ids import Term
-from makoredis.cluster.messages import Leads
+from makoredis.cluster.net.messages import Leads
 from tests.sim.cluster.test_blocking import Waiter, World
 from tests.sim.cluster.test_own_order import replies, say
 

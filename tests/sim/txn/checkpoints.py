@@ -1,6 +1,6 @@
 """Checkpoints of simulated nodes: written key by key while transactions go on, and all that survives a crash.
 
-As in `makoredis.cluster.shard_checkpointer` there are full ones and incremental ones.
+As in `makoredis.cluster.state.checkpointer` there are full ones and incremental ones.
 """
 
 from dataclasses import dataclass, field
@@ -10,9 +10,9 @@ from typing import Any
 from makoredis.base.record import wire_encode
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.checkpoint import decode_checkpoint, finish, is_settled, tell_known
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.replica import Replica
+from makoredis.txn.state.checkpoint import decode_checkpoint, finish, is_settled, tell_known
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 
 Rows = dict[bytes, tuple[int, bytes | None]]
 """Timestamp and encoded value by key; None: deleted."""

@@ -11,27 +11,34 @@ from typing import Any
 
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.host import nothing
-from makoredis.cluster.joint_disk import JointDisk
-from makoredis.cluster.messages import Clock, Consensus, PeerMessage, Submit, decode_peer_message, encode_peer_message
-from makoredis.cluster.quiescence import Quiescence
-from makoredis.cluster.replica import ShardReplica
-from makoredis.cluster.shard_checkpointer import ShardCheckpointer
-from makoredis.cluster.shard_loading import load_replica
+from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.group.batched_disk import JointDisk
+from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.group.quiescence import Quiescence
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.net.messages import (
+    Clock,
+    Consensus,
+    PeerMessage,
+    Submit,
+    decode_peer_message,
+    encode_peer_message,
+)
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
-from makoredis.cluster.slots import SlotMap
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.loading import load_replica
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.messages import decode_message, encode_message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, EntryKind, HardState, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import load_hard_states, load_log
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.messages import Part
-from makoredis.txn.output import Reply
-from makoredis.txn.participant import Participant
-from makoredis.txn.replica import Replica as TxnReplica
-from makoredis.txn.requests import RequestRecord
+from makoredis.txn.shard.output import Reply
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.replica import Replica as TxnReplica
 from tests.sim.cluster.node import Rows, SimulatedDisk
 from tests.sim.txn.in_place import ask_again
 from tests.sim.txn.keepers import EarlyCheckpointer, Keeper, open_table, sweep

@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate
-from makoredis.txn.messages import Part
-from makoredis.txn.participant import Participant
-from makoredis.txn.requests import JointAnswers, RequestRecord
+from makoredis.txn.shard.participant import Participant
 from tests.sim.txn.workload import program
 
 

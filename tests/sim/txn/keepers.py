@@ -5,11 +5,11 @@ from io import BytesIO
 from random import Random
 from typing import Any
 
-from makoredis.cluster.loading import leftovers
-from makoredis.cluster.pace import Pace
-from makoredis.cluster.replica import ShardReplica
-from makoredis.cluster.shard_checkpointer import ShardCheckpointer
-from makoredis.cluster.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.state.row_loading import leftovers
+from makoredis.cluster.state.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.storage.state import StateTable
 from tests.sim.cluster.node import Rows

@@ -13,9 +13,9 @@ from typing import Any
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.slot_goals import Goal
-from makoredis.txn.handover import aim, decode_moved, is_moved
-from makoredis.txn.messages import KeyLock, Part
-from makoredis.txn.requests import RequestRecord
+from makoredis.txn.commit.messages import KeyLock, Part
+from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.shard.slot_migration import aim, decode_moved, is_moved
 from tests.sim.txn.cluster import ClusterWorld, Process
 from tests.sim.txn.workload import contents
 from tests.sim.txn.world import Machines, Options, Violation

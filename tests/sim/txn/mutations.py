@@ -4,19 +4,19 @@ from collections.abc import Callable
 from typing import Any
 
 from makoredis.base.errors import Fatal
-from makoredis.txn.coordinator import Coordinator
+from makoredis.txn.commit.coordinator import Coordinator
+from makoredis.txn.commit.messages import Commit, Prepare, Watermark
+from makoredis.txn.commit.two_phase import TwoPhaseCommit
+from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.gate import Gate
-from makoredis.txn.held import Held, Waiting
-from makoredis.txn.in_place import InPlace
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.locks import LockTable
-from makoredis.txn.messages import Commit, Prepare, Watermark
-from makoredis.txn.participant import Participant
-from makoredis.txn.pending import PendingList
-from makoredis.txn.recovery import recover
-from makoredis.txn.request_table import AskedLast
-from makoredis.txn.two_phase import TwoPhaseCommit
+from makoredis.txn.shard.held import Held, Waiting
+from makoredis.txn.shard.in_place import InPlace
+from makoredis.txn.shard.locks import LockTable
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.pending import PendingList
+from makoredis.txn.shard.recovery import recover
+from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.world import Machines
 
 
@@ -120,7 +120,7 @@ class AcceptsOldCommits(TwoPhaseCommit):
 
 
 def _committed(message: Commit, shard: int) -> Any:
-    from makoredis.txn.messages import Committed
+    from makoredis.txn.commit.messages import Committed
 
     return Committed(message.id, shard)
 

@@ -9,10 +9,10 @@ from random import Random
 from typing import Any
 from unittest import mock
 
-from makoredis.txn import replica
-from makoredis.txn.coordinator import Finished, Verdict
-from makoredis.txn.output import Reply
-from makoredis.txn.requests import RequestRecord
+from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.shard.output import Reply
+from makoredis.txn.state import replica
 from tests.sim.txn.checkers import check
 from tests.sim.txn.cluster import ClusterWorld
 from tests.sim.txn.registers import check_registers

@@ -6,8 +6,8 @@ import pytest
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.shards import Ticket
-from makoredis.txn.messages import KeyLock, Part, WatchedKey
-from makoredis.txn.output import Reply
+from makoredis.txn.commit.messages import KeyLock, Part, WatchedKey
+from makoredis.txn.shard.output import Reply
 from tests.sim.txn.cluster import ClusterWorld, Process
 from tests.sim.txn.workload import parts_of
 from tests.sim.txn.world import Machines, Options

@@ -15,12 +15,12 @@ from itertools import accumulate
 from random import Random
 from typing import Any
 
-from makoredis.cluster.distance import FAR_SECONDS
-from makoredis.txn.coordinator import Coordinator, Verdict, _Phase
+from makoredis.cluster.group.distance import FAR_SECONDS
+from makoredis.txn.commit.coordinator import Coordinator, Verdict, _Phase
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.messages import Part
-from makoredis.txn.output import Reply
-from makoredis.txn.requests import RequestRecord
+from makoredis.txn.shard.output import Reply
 from tests.sim.txn.workload import Operation, parts_of
 from tests.sim.txn.world import Group, Machines, Node, Options, World
 

@@ -12,18 +12,18 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.txn.coordinator import Coordinator, Finished
+from makoredis.txn.commit.coordinator import Coordinator, Finished
+from makoredis.txn.commit.messages import Aborted, Committed, Message, Part, Prepared, Refused
+from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.follower import Snapshot
 from makoredis.txn.gate import Gate
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import Aborted, Committed, Message, Part, Prepared, Refused
-from makoredis.txn.output import Reply
-from makoredis.txn.participant import RESOLVE_AFTER_US, Participant
-from makoredis.txn.recovery import LogEntry, recover
-from makoredis.txn.replica import Replica
-from makoredis.txn.requests import RequestRecord
-from makoredis.txn.sessions import Interval, Intervals
+from makoredis.txn.shard.output import Reply
+from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
+from makoredis.txn.shard.recovery import LogEntry, recover
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.checkpoints import Capture, Saved
 from tests.sim.txn.in_place import Waiter, ask_again, is_alone, run_elsewhere, run_in_place, run_together, wait_at
 from tests.sim.txn.workload import contents, is_ring_whole, program, total

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from makoredis.base.addresses import address_text, locate, read_address
-from makoredis.cluster.names import Lookup
+from makoredis.cluster.net.names import Lookup
 
 
 @pytest.mark.parametrize("host", ["10.0.0.1", "::1", "fd00::2", "node-1.example"])

@@ -10,9 +10,9 @@ import pytest
 import yaml
 
 from makoredis import command_line
-from makoredis.server import redis_conf
-from makoredis.server.config import Config
-from makoredis.server.config_file import rewrite
+from makoredis.server.config import redis_conf
+from makoredis.server.config.config import Config
+from makoredis.server.config.config_file import rewrite
 from makoredis.storage.directory import IDENTITY_FILE
 
 CONF = Path(__file__).parents[3] / "conf"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster import checkpointer
+from makoredis.cluster.state import checkpoint_rows as checkpointer
 from makoredis.storage import log, state
 
 

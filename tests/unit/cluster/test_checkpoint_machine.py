@@ -4,7 +4,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from makoredis.cluster.pace import Pace
+from makoredis.cluster.state.pace import Pace
 from tests.unit.cluster.world import NOW_MS, World
 
 KEYS = ("a", "b", "c", "d")

@@ -1,7 +1,7 @@
 """Which peers' clocks are refused."""
 
 from makoredis.base.ids import NodeId
-from makoredis.cluster.clocks import LOG_SECONDS, PeerClocks
+from makoredis.cluster.net.clocks import LOG_SECONDS, PeerClocks
 
 NODE = NodeId(2)
 WALL_US = 1_000_000_000_000

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from makoredis.base.ids import Index, NodeId
 from makoredis.cluster.data_format import DataFormat, next_format
-from makoredis.cluster.members import added, in_format, located, notes_of
+from makoredis.cluster.membership.members import added, in_format, located, notes_of
 from makoredis.consensus.types import Configuration
 from makoredis.data.config import DataConfig
 from makoredis.storage.layout import FORMAT_VERSION

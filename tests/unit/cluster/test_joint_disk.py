@@ -1,7 +1,7 @@
 """The disk as several shards' logs see it."""
 
-from makoredis.cluster.host import Token
-from makoredis.cluster.joint_disk import JointDisk
+from makoredis.cluster.group.batched_disk import JointDisk
+from makoredis.cluster.group.log_owner import Token
 from makoredis.storage.engine import Ops
 
 

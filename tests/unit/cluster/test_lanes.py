@@ -7,11 +7,11 @@ from random import Random
 import msgspec
 import pytest
 
-from makoredis.cluster.lanes import AHEAD_BYTES, PIECE, PIECE_BYTES, Assembly, Lanes, long_strings
-from makoredis.cluster.messages import Forward, Submit, encode_peer_message
+from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE, PIECE_BYTES, Assembly, Lanes, long_strings
+from makoredis.cluster.net.messages import Forward, Submit, encode_peer_message
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.payload import dump
-from makoredis.txn.messages import Part
+from makoredis.txn.commit.messages import Part
 from resp.parser import RequestParser
 
 LONG = bytes(range(256)) * (AHEAD_BYTES // 256 + 1)

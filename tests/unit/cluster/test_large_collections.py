@@ -5,15 +5,15 @@ from random import Random
 import pytest
 
 from makoredis.base.errors import ClientError
-from makoredis.cluster import shard_checkpointer
+from makoredis.cluster.state import checkpointer as shard_checkpointer
 from makoredis.data import parts
 from makoredis.data.effects import MoveValue, PutValue
 from makoredis.data.slot_table import SlotTable
 from makoredis.storage.engine import ops_size
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import FIRST_PART, NEXT_PART, StateTable
-from makoredis.txn import journal
 from makoredis.txn.entries import decode_payload
+from makoredis.txn.state import journal
 from tests.unit.cluster.test_shard_checkpointer import SHARD, World, crash_everywhere
 
 FILL = {

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.ids import ShardId
-from makoredis.cluster.moving import Mover
-from makoredis.cluster.slots import SlotMap
+from makoredis.cluster.directory.slot_migration import Mover
+from makoredis.cluster.directory.slots import SlotMap
 from makoredis.data.slot_goals import Goal
 
 

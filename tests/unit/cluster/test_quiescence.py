@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.messages import QuiescedGroup
-from makoredis.cluster.quiescence import SILENT_STATEMENTS, STATE_SECONDS, Quiescence
+from makoredis.cluster.group.quiescence import SILENT_STATEMENTS, STATE_SECONDS, Quiescence
+from makoredis.cluster.net.messages import QuiescedGroup
 from makoredis.consensus.core import Quiesced
 from makoredis.consensus.types import Configuration
 

@@ -12,24 +12,24 @@ import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster import shard_checkpointer
-from makoredis.cluster.loading import leftovers
-from makoredis.cluster.log_size import LogSize
-from makoredis.cluster.shard_checkpointer import ShardCheckpointer
-from makoredis.cluster.shard_loading import load_replica
+from makoredis.cluster.group.log_size import LogSize
+from makoredis.cluster.state import checkpointer as shard_checkpointer
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.state.row_loading import leftovers
 from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.layout import shard_range
 from makoredis.storage.state import TOMBSTONE, StateTable
-from makoredis.txn import write_times
-from makoredis.txn.checkpoint import ShardCheckpoint, decode_checkpoint
+from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs, decode_payload
-from makoredis.txn.follower import Snapshot
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import Watermark
-from makoredis.txn.participant import Participant
-from makoredis.txn.recovery import recover
-from makoredis.txn.replica import Replica
+from makoredis.txn.shard import write_times
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.recovery import recover
+from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.cluster.world import COMMANDS, DATABASES, NOW_MS, FakeDisk, FakeStore, MemoryEngine, state_of
 
 SHARD, OTHER = ShardId(1), ShardId(2)

@@ -5,17 +5,17 @@ from typing import Any
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import wire_encode
-from makoredis.cluster.replica import ShardReplica
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, SnapshotMetadata
 from makoredis.data.effects import SetString
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.checkpoint import ShardCheckpoint
+from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import EntryPayload, TransactionRecord, encode_payload
-from makoredis.txn.follower import Snapshot
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import Watermark
-from makoredis.txn.replica import Replica
+from makoredis.txn.state.checkpoint import ShardCheckpoint
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 
 SHARD, OTHER = ShardId(1), ShardId(2)
 

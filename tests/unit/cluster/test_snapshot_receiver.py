@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.checkpointer import Checkpointer
-from makoredis.cluster.pace import Pace
-from makoredis.cluster.shard_checkpointer import ShardCheckpointer
-from makoredis.cluster.snapshots import SnapshotReceiver
+from makoredis.cluster.state.checkpoint_rows import Checkpointer
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.state.snapshots import SnapshotReceiver
 from makoredis.consensus.core import ChunkWrite
 from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.storage.engine import Engine, LevelDbEngine

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.base.ids import Index, Slot
-from makoredis.cluster.snapshot_stream import StreamReader, StreamWriter
+from makoredis.cluster.state.snapshot_stream import StreamReader, StreamWriter
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import TOMBSTONE, Row
 
@@ -57,7 +57,7 @@ def test_every_flipped_byte_and_every_cut_is_noticed(tmp_path: Path) -> None:
 
 
 def test_another_version_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("makoredis.cluster.snapshot_stream.STREAM_VERSION", 99)
+    monkeypatch.setattr("makoredis.cluster.state.snapshot_stream.STREAM_VERSION", 99)
     newer = b"".join(chunks(ROWS, 1000))
     monkeypatch.undo()
     with pytest.raises(Damaged, match="version 99"):

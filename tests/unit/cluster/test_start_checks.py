@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.cluster.members import located
+from makoredis.cluster.membership.members import located
 from makoredis.cluster.start_checks import check_members, moved_address
 from makoredis.consensus.types import Configuration
 

@@ -12,11 +12,11 @@ import msgspec
 import pytest
 
 from makoredis.base.ids import Index, NodeId, Term
-from makoredis.cluster import transport as transport_module
-from makoredis.cluster.callers import LIMITS, STRANGERS_MAX
-from makoredis.cluster.clocks import PeerClocks
-from makoredis.cluster.lanes import PIECE, PIECE_BYTES, Assembly
-from makoredis.cluster.messages import (
+from makoredis.cluster.net import transport as transport_module
+from makoredis.cluster.net.chunked_stream import PIECE, PIECE_BYTES, Assembly
+from makoredis.cluster.net.clocks import PeerClocks
+from makoredis.cluster.net.inbound import LIMITS, STRANGERS_MAX
+from makoredis.cluster.net.messages import (
     PROTOCOL_VERSION,
     Hello,
     PeerMessage,
@@ -25,7 +25,7 @@ from makoredis.cluster.messages import (
     encode_long,
     encode_peer_message,
 )
-from makoredis.cluster.transport import (
+from makoredis.cluster.net.transport import (
     DIAL_SECONDS,
     QUEUE_BYTES_MAX,
     READABLE,

@@ -10,14 +10,15 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
+from makoredis.txn.executor import Executor
 from sortedcontainers import SortedDict
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
-from makoredis.cluster.checkpointer import Checkpointer
-from makoredis.cluster.host import ShardHost, Token
-from makoredis.cluster.loading import leftovers, load_table
-from makoredis.cluster.pace import Pace
+from makoredis.cluster.group.log_owner import ShardHost, Token
+from makoredis.cluster.state.checkpoint_rows import Checkpointer
+from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.state.row_loading import leftovers, load_table
 from makoredis.commands.registry import WouldBlock, load
 from makoredis.consensus.core import CoreConfig
 from makoredis.consensus.raft import Raft
@@ -27,7 +28,6 @@ from makoredis.data.keyspace import Database, Keyspace
 from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.log import load_hard_states, load_log
 from makoredis.storage.state import StateTable
-from makoredis.txn.executor import Executor
 
 SHARD = ShardId(0)
 DATABASES = 3

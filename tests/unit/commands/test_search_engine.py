@@ -3,6 +3,7 @@
 from random import Random
 
 import pytest
+from makoredis.txn.executor import Executor
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index
@@ -15,7 +16,6 @@ from makoredis.data.values import Hash
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.matching import Matching
 from makoredis.search.query.nodes import Range
-from makoredis.txn.executor import Executor
 
 COMMANDS = load()
 NUMBERS = Definition(b"numbers", prefixes=[b"a", b"b"], attributes=[Attribute(b"n", b"n", Kind.NUMERIC)])

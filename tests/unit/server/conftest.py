@@ -8,8 +8,8 @@ import pytest
 
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
-from makoredis.server.config import Config
-from makoredis.server.parameters import ParameterTable
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
 
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from makoredis.base.config import load_config
-from makoredis.server.config_file import rewrite
-from makoredis.server.parameters import ParameterTable
+from makoredis.server.config.config_file import rewrite
+from makoredis.server.config.parameters import ParameterTable
 
 
 def test_what_was_changed_is_in_the_file_and_what_has_a_key_of_its_own_is_not(tmp_path: Path) -> None:

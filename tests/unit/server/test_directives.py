@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.base.config import ConfigError
-from makoredis.server.parameters import PARAMETERS
+from makoredis.server.config.parameters import PARAMETERS
 from tests.unit.server.test_redis_conf import read
 from tools.gen_configuration import MEANINGS
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.cluster.batch_messages import Result, Stop
+from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.server.batching.request import Request
 
 

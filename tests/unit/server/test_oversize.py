@@ -9,7 +9,7 @@ import pytest
 
 from makoredis.cluster.node import open_node
 from makoredis.consensus.core import Limits
-from makoredis.server.config import Config
+from makoredis.server.config.config import Config
 from makoredis.server.server import Server
 from resp.encode import encode_command
 

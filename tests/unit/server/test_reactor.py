@@ -5,10 +5,10 @@ from collections.abc import Iterable
 
 import pytest
 
-from makoredis.server.reactor import REQUESTS_PER_LOOK
-from makoredis.server.request import Request
+from makoredis.server.net.reactor import REQUESTS_PER_LOOK
+from makoredis.server.net.session import Session, Work
+from makoredis.server.request.constants import Request
 from makoredis.server.server import Server
-from makoredis.server.session import Session, Work
 from makoredis.txn.gate import Gate
 from resp.replies import OK
 
@@ -183,7 +183,7 @@ def test_a_defect_in_a_backlog_ends_one_session(server: Server, monkeypatch: pyt
 
 def test_a_pattern_that_fails_leaves_no_subscription_behind(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     unlucky, _ = connect(server)
-    monkeypatch.setattr("makoredis.server.pubsub.matcher", fail)
+    monkeypatch.setattr("makoredis.server.notify.pubsub.matcher", fail)
     unlucky.sendall(b"PSUBSCRIBE a*\r\n")
     assert server.reactor.turn()
     assert unlucky.recv(100).startswith(b"-ERR internal error")
@@ -195,7 +195,7 @@ def test_a_defect_while_accepting_ends_one_connection(server: Server, monkeypatc
     listener = socket.create_server(("127.0.0.1", 0))
     server.reactor.doors.add(listener, has_tls=False)
     with monkeypatch.context() as patch, socket.create_connection(listener.getsockname(), 30) as unlucky:
-        patch.setattr("makoredis.server.doors.refuse_connection", fail)
+        patch.setattr("makoredis.server.net.acceptor.refuse_connection", fail)
         assert server.reactor.turn(30)
         assert unlucky.recv(100) == b""
     with socket.create_connection(listener.getsockname(), 30):

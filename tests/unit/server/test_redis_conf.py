@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from makoredis.base.config import ConfigError
-from makoredis.server.parameters import ParameterTable
-from makoredis.server.redis_conf import RedisConf, rewrite, split_command_line
+from makoredis.server.config.parameters import ParameterTable
+from makoredis.server.config.redis_conf import RedisConf, rewrite, split_command_line
 
 FILE = """\
 # A comment, 'with a quote

@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from makoredis.server.series import CHUNK_REQUESTS_MAX
 
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.commands.registry import SERIES
 from makoredis.data.access import Access
-from makoredis.server.config import Config
-from makoredis.server.parameters import ParameterTable
-from makoredis.server.series import CHUNK_REQUESTS_MAX
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
 from makoredis.storage import disk
 from resp.encode import encode_command

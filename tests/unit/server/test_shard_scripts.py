@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
+from makoredis.server.jobs.operations import decode_operation
+from makoredis.server.net.session import Session
 from makoredis.server.server import Server
-from makoredis.server.session import Session
-from makoredis.server.shards.operations import decode_operation
-from makoredis.txn.messages import KeyLock, Part
+from makoredis.txn.commit.messages import KeyLock, Part
 from tests.unit.server.test_shard_time_series import Client
 
 APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"

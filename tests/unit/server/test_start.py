@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.cluster import loading, node
-from makoredis.server.config import Config
-from makoredis.server.parameters import ParameterTable
+from makoredis.cluster import node
+from makoredis.cluster.state import row_loading as loading
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
 from resp.encode import encode_command
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from makoredis.cluster.node import open_node
-from makoredis.server.config import Config
-from makoredis.server.parameters import ParameterTable
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import makoredis
 from makoredis.base.config import FileConfig, NodeConfig
-from makoredis.server.parameters import PARAMETERS
+from makoredis.server.config.parameters import PARAMETERS
 from tools import gen_configuration
 
 _TABLES = ("table", "table.integer", "table.hooks", "self.values")

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from makoredis.data.effects import SetString
-from makoredis.txn.coordinator import (
+from makoredis.txn.commit.coordinator import (
     FEW_KEYS,
     PATIENCE_MAX_US,
     PATIENCE_PER_KEY_US,
@@ -14,9 +14,7 @@ from makoredis.txn.coordinator import (
     Coordinator,
     Verdict,
 )
-from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import (
+from makoredis.txn.commit.messages import (
     Abort,
     Aborted,
     Commit,
@@ -28,6 +26,8 @@ from makoredis.txn.messages import (
     Refused,
     sending_us,
 )
+from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.watermark.tracker import Knowledge
 
 PARTS = {1: Part(b"x", []), 2: Part(b"y", [])}
 

@@ -9,9 +9,9 @@ from makoredis.base.ids import Index
 from makoredis.data.access import Access
 from makoredis.data.effects import FlushDatabase, ListPush, SetString
 from makoredis.data.keyspace import Keyspace
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.entries import decode_payload
 from makoredis.txn.gate import Gate
-from makoredis.txn.requests import JointAnswers, RequestRecord
 
 NOW_US = 1_000_000
 

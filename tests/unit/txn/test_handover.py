@@ -3,13 +3,13 @@
 from makoredis.data.effects import AssignSlots
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SlotTable, position_of
-from makoredis.txn.handover import decode_moved, is_moved, keys_in
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import KeyLock, Part, Prepare, Refusal, Refused
-from makoredis.txn.output import Reply
-from makoredis.txn.participant import Participant
-from makoredis.txn.requests import RequestRecord
-from makoredis.txn.write_times import WriteTimes
+from makoredis.txn.commit.messages import KeyLock, Part, Prepare, Refusal, Refused
+from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.shard.output import Reply
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.slot_migration import decode_moved, is_moved, keys_in
+from makoredis.txn.shard.write_times import WriteTimes
+from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader
 
 HERE, ELSEWHERE = SlotTable([0], [0]), SlotTable([0], [1])

@@ -3,9 +3,9 @@
 import pytest
 
 from makoredis.data.effects import Delete, Effect, FlushDatabase, ListPush, SetString
-from makoredis.txn import history as limits
 from makoredis.txn.entries import TransactionRecord
-from makoredis.txn.history import KEYS_KEEP_US, LAG_MAX_US, History
+from makoredis.txn.shard import history as limits
+from makoredis.txn.shard.history import KEYS_KEEP_US, LAG_MAX_US, History
 
 NAME = (0, b"list")
 PUSH = ListPush(*NAME, False, [b"x"])

@@ -2,12 +2,12 @@
 
 from makoredis.data.effects import SetString
 from makoredis.data.keyspace import Keyspace
+from makoredis.txn.commit.messages import Commit, Watermark
+from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.gate import Gate
-from makoredis.txn.messages import Commit, Watermark
-from makoredis.txn.participant import Participant
-from makoredis.txn.replica import Replica
-from makoredis.txn.requests import RequestRecord
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.replica import Replica
 from tests.sim.txn.in_place import joint
 from tests.unit.txn.test_participant import ID, fresh, vote
 

@@ -5,8 +5,7 @@ from random import Random
 import pytest
 
 from makoredis.base.record import changed
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import (
+from makoredis.txn.commit.messages import (
     Abort,
     Aborted,
     Answer,
@@ -23,8 +22,9 @@ from makoredis.txn.messages import (
     Watermark,
     sending_us,
 )
-from makoredis.txn.participant import Participant
-from makoredis.txn.recovery import recover
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.recovery import recover
+from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader, program
 
 ID = (1, 7)

@@ -5,13 +5,13 @@ from random import Random
 from makoredis.data.access import Access
 from makoredis.data.effects import ListPush
 from makoredis.data.keyspace import Keyspace
+from makoredis.txn.commit.messages import KeyLock, Part
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, decode_payload
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import KeyLock, Part
-from makoredis.txn.output import Reply
-from makoredis.txn.participant import Participant
-from makoredis.txn.recovery import LogEntry, recover
-from makoredis.txn.replica import Replica
+from makoredis.txn.shard.output import Reply
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.recovery import LogEntry, recover
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 
 DEPENDENT = CrossShard((1, 1), [(1, 1, 50)])
 LOST = ClosedEpochs(1, 0, 1, 40)

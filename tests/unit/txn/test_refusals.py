@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.txn import two_phase
-from makoredis.txn.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused
+from makoredis.txn.commit import two_phase
+from makoredis.txn.commit.messages import Abort, KeyLock, Part, Prepare, Prepared, Refused
 from tests.unit.txn.test_participant import fresh
 
 HOUR_US = 3_600_000_000

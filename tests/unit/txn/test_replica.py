@@ -7,17 +7,17 @@ import pytest
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import ExchangeDatabases, FlushDatabase, ListPush
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn import write_times
-from makoredis.txn.checkpoint import ShardCheckpoint, decode_checkpoint, finish, tell_known
+from makoredis.txn.commit.messages import KeyLock, Part, Watermark
+from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
-from makoredis.txn.follower import Snapshot
-from makoredis.txn.knowledge import FACTS_KEEP_US, FACTS_MAX, Knowledge
-from makoredis.txn.messages import KeyLock, Part, Watermark
-from makoredis.txn.participant import Participant
-from makoredis.txn.recovery import recover
-from makoredis.txn.replica import STEP_EFFECTS, Replica
-from makoredis.txn.requests import RequestRecord
-from makoredis.txn.write_times import WriteTimes
+from makoredis.txn.shard import write_times
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.recovery import recover
+from makoredis.txn.shard.write_times import WriteTimes
+from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, tell_known
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.state.replica import STEP_EFFECTS, Replica
+from makoredis.txn.watermark.tracker import FACTS_KEEP_US, FACTS_MAX, Knowledge
 from tests.unit.txn.test_recovery import DEPENDENT, LOST, program, pushed
 
 WRITE = Part(b"new", [KeyLock(0, b"k", True)])

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from makoredis.txn import request_table
-from makoredis.txn.request_table import AskedLast, ForgetAnswers, ForgetRequest, RequestTable
-from makoredis.txn.requests import JointAnswers, RequestRecord
+from makoredis.txn.dedup import table as request_table
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.dedup.table import AskedLast, ForgetAnswers, ForgetRequest, RequestTable
 
 SESSIONS = range(8)
 

@@ -1,7 +1,7 @@
 """What participants conclude from each other's answers."""
 
-from makoredis.txn.messages import Answer, Fate
-from makoredis.txn.resolution import Inquiry
+from makoredis.txn.commit.messages import Answer, Fate
+from makoredis.txn.commit.resolution import Inquiry
 
 
 def answer(shard: int, fate: Fate) -> Answer:

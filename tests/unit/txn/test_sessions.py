@@ -5,14 +5,14 @@ from random import Random
 
 import pytest
 
-from makoredis.txn import sessions
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import KeyLock, Part, Prepare
-from makoredis.txn.output import Turned
-from makoredis.txn.participant import Participant
-from makoredis.txn.request_table import RequestTable
-from makoredis.txn.requests import RequestRecord
-from makoredis.txn.sessions import ALL_SESSIONS, GoneSessions, Intervals
+from makoredis.txn.commit.messages import KeyLock, Part, Prepare
+from makoredis.txn.dedup import sessions
+from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.dedup.sessions import ALL_SESSIONS, GoneSessions, Intervals
+from makoredis.txn.dedup.table import RequestTable
+from makoredis.txn.shard.output import Turned
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader
 
 WRITE = Part(b"new", [KeyLock(0, b"k", True)])

@@ -3,10 +3,10 @@
 import pytest
 
 from makoredis.base.errors import Fatal
+from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.knowledge import Knowledge
-from makoredis.txn.messages import Watermark
-from makoredis.txn.vectors import from_wire, join, to_wire
+from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.txn.watermark.vectors import from_wire, join, to_wire
 
 
 def test_join_takes_the_larger_timestamp_per_shard_and_epoch() -> None:

@@ -14,8 +14,8 @@ import pytest
 
 from makoredis.base.ids import Index, NodeId, Slot, Term
 from makoredis.base.record import wire_encode
-from makoredis.cluster.members import notes_of
-from makoredis.cluster.shard_loading import load_replica
+from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.state.loading import load_replica
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -46,7 +46,7 @@ from makoredis.storage.layout import BATCH_NUMBER_KEY, shard_range
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.knowledge import Knowledge
+from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade import format2, migration
 from makoredis.upgrade.exact_checkpoint import GROUP_0, Incomplete
 from makoredis.upgrade.migration import SHARD_1, migrate

@@ -1,0 +1,117 @@
+"""Who leads each shard, as far as a node has heard, how lately, and as of when it knows the shard's watermark."""
+
+from collections.abc import Callable, Mapping
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.txn.commit.messages import Watermark
+
+QUIESCED_LOOK_SECONDS = 0.01
+"""How often a node that has much to do looks at shards that had fallen silent."""
+ANNOUNCER_SECONDS = 2.5
+"""Who has announced a watermark since then leads the shard, for all that a node knows that hears of no leader."""
+SILENT_SECONDS_MIN = 0.3
+"""A leader that has not announced its watermark since then does not answer either, perhaps."""
+
+
+class Leaders:
+    """Those of all shards, seen from one node. Times are monotonic seconds."""
+
+    def __init__(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:
+        self.node = node
+        self.replicas = replicas
+        self.is_connected: Callable[[NodeId], bool] = lambda node: True
+        """Whether a message to another node would leave."""
+        self.heard_at: dict[int, float] = {}
+        """When the leader of a shard was last heard of."""
+        self.known_at: dict[int, float] = {}
+        """As of when a shard's watermark is known at least."""
+        self.silent_seconds = SILENT_SECONDS_MIN
+        self.quiesced: set[ShardId] = set()
+        """Shards that were quiesced when they were looked at last."""
+        self._quiesced_at: dict[ShardId, float] = {}
+        """When they were seen so last."""
+        self._quiesced_due = 0.0  # when they are looked at again
+        self._announcers: dict[int, tuple[int, int]] = {}
+        """By shard, who has announced the watermark of its latest leadership, as (leader, term)."""
+        self._now = 0.0
+
+    # -- time
+
+    def set_time(self, now: float) -> None:
+        """A turn begins."""
+        self._now = now
+        if self.quiesced and now >= self._quiesced_due:
+            self._quiesced_due = now + QUIESCED_LOOK_SECONDS
+            for shard in tuple(self.quiesced):
+                self._quiesced_at[shard] = now
+                if self.replicas[shard].core.quiesced() is None:
+                    self.quiesced.discard(shard)
+
+    def tick(self, replica: ShardReplica) -> None:
+        """One heartbeat has passed."""
+        if replica.core.quiesced() is not None:
+            self.quiesced.add(replica.shard)
+        elif replica.is_leader:
+            # Nobody announces to itself, and an idle shard has nothing new to say.
+            self.note(replica.shard, self._now)
+
+    # -- what is heard
+
+    def note(self, shard: int, since: float) -> None:
+        """A shard's leader was heard, or is here, and its watermark is known as of then."""
+        self.heard_at[shard] = self._now
+        self.known_at[shard] = max(since, self.known_at.get(shard, 0.0))
+
+    def note_alive(self, node: NodeId) -> list[ShardId]:
+        """A node is heard, though nothing that it says is complete yet. Returns the shards that it leads."""
+        led = [shard for shard, replica in self.replicas.items() if replica.leader == node]
+        self.heard_at.update(dict.fromkeys(led, self._now))
+        return [shard for shard in led if shard != METADATA]
+
+    def note_quiesced(self, shard: int, at: float) -> None:
+        """A quiesced shard was known to be led at a time."""
+        self.heard_at[shard] = max(at, self.heard_at.get(shard, 0.0))
+        self.known_at[shard] = max(at, self.known_at.get(shard, 0.0))
+
+    def hear(self, sender: NodeId, watermark: Watermark, since: float) -> None:
+        """A node has announced a shard's watermark, after `since`."""
+        if watermark.epoch > self._announcers.get(watermark.shard, (0, 0))[1]:
+            self._announcers[watermark.shard] = (int(sender), watermark.epoch)
+        if self.replicas[ShardId(watermark.shard)].core.quiesced() is None:
+            self.note(watermark.shard, since)  # else statements say it (`quiescence`)
+
+    # -- what is known
+
+    def of(self, shard: ShardId) -> tuple[int, int]:
+        """Who leads a shard (0: unknown), and its term.
+
+        A node that is no member, or lags, knows it from the leader's announcements.
+        """
+        replica = self.replicas.get(shard)
+        if replica is None:
+            return 0, 0
+        announced = self._announcers.get(shard, (0, 0))
+        if announced[1] > replica.term:
+            return announced
+        if replica.leader is None and self._now - self.heard_at.get(shard, 0.0) < ANNOUNCER_SECONDS:
+            return announced  # a node that was removed may have stood for election once more, in a term of its own
+        return replica.leader or 0, replica.term
+
+    def silent(self) -> frozenset[ShardId]:
+        """Shards whose leaders are not likely to answer."""
+        return frozenset(shard for shard in self.replicas if shard != METADATA and not self.answers(shard))
+
+    def answers(self, shard: ShardId) -> bool:
+        """Whether a group's leader is likely to answer."""
+        leader, _ = self.of(shard)
+        if leader in (0, self.node):
+            return leader != 0
+        # Who was quiesced until now had no reason to be heard.
+        heard_at = max(self.heard_at.get(shard, 0.0), self._quiesced_at.get(shard, 0.0))
+        return self.is_connected(NodeId(leader)) and self._now - heard_at < self.silent_seconds
+
+    def all_known_at(self) -> float:
+        """As of when all shards' watermarks are known."""
+        return min(self.known_at.get(shard, 0.0) for shard in self.replicas if shard != METADATA)

@@ -1,0 +1,106 @@
+"""Which shard a key belongs to, as a node believes: where it sends requests.
+
+Nothing depends on its being right. The truth is in the shards' own tables (`makoredis.data.slot_table`); a shard that
+is asked for keys which it does not have says where they are, and the map learns it. It also follows the tables of the
+shards' replicas on this node. It may be told old news, and then sends a request to a shard that sends it on.
+
+Shards are numbered from 1, with gaps where one was removed (`shard_set`).
+"""
+
+from collections.abc import Iterable
+
+from makoredis.base.ids import SLOT_COUNT, ShardId
+from makoredis.cluster.directory.shard_set import ShardSet, first_set
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import POSITION_MAX, Run, SlotTable
+
+
+class SlotMap:
+    """Slots to shards."""
+
+    def __init__(self, shard_count: int, divided_among: int = 0) -> None:
+        """
+        Args:
+            divided_among: how many shards, from the first on, have slots in the beginning; 0: all.
+        """
+        self.set = first_set(shard_count, divided_among)
+        self.shards: tuple[ShardId, ...] = tuple(ShardId(number) for number in self.set.shards)
+        """Those that may have keys. The map names no others."""
+        self.first_table = SlotTable.divided(self.set.first)
+        """How slots are divided as long as no shard says otherwise."""
+        self.table = self.first_table
+        self._seen: dict[ShardId, SlotTable] = {}
+        self._forwarding: dict[int, SlotTable] = {}
+        """The last tables of shards that are gone."""
+        self._agreed: dict[int, tuple[SlotTable, SlotTable | None, bool]] = {}
+        """By shard: the map's table and its own when they were compared last, and `is_right_about` then."""
+
+    # -- learning
+
+    def adopt(self, new: ShardSet) -> None:
+        """The cluster has other shards now."""
+        if new.first != self.set.first:  # the file of a node that joins need not be right
+            self.table = self.first_table = SlotTable.divided(new.first)
+            self._seen = {}
+        self.set = new
+        self.shards = tuple(ShardId(number) for number in new.shards)
+        self._seen = {shard: table for shard, table in self._seen.items() if shard in new.shards}
+        self._forwarding = {
+            each.shard: SlotTable([run[0] for run in each.runs], [run[2] for run in each.runs])
+            for each in new.tombstones
+        }
+        self.learn([run for run in self.table.runs() if run[2] in self._forwarding])
+
+    def follow(self, shard: ShardId, space: Keyspace) -> None:
+        """Takes note of what has changed in the table of a shard's replica here."""
+        now, seen = space.slot_table, self._seen.get(shard)
+        if now is None or now is seen:
+            return
+        if seen is None:
+            self.learn(now.runs_of(shard))  # what it says of others may be long outdated
+        else:
+            self.learn(now.differences(seen))
+        self._seen[shard] = now
+
+    def learn(self, runs: Iterable[Run]) -> None:
+        """Somebody says whose these are."""
+        for first, last, shard in runs:
+            if not 0 <= first <= last <= POSITION_MAX:
+                continue
+            if shard in self._forwarding:
+                onward = [run for run in self._forwarding[shard].runs() if run[0] <= last and run[1] >= first]
+                self.learn([(max(start, first), min(end, last), owner) for start, end, owner in onward])
+            elif shard in self.shards:
+                self.table = self.table.assign(first, last, shard)
+
+    # -- looking
+
+    def shard_of(self, key: bytes) -> ShardId:
+        return ShardId(self.table.shard_of(key))
+
+    def sole_shard(self) -> int:
+        """The shard that has all slots; 0 if they are divided."""
+        shards = self.table.shards
+        return shards[0] if len(shards) == 1 else 0
+
+    def is_right_about(self, shard: int, space: Keyspace) -> bool:
+        """Whether all keys that are sent to a shard belong to it, in this state of the shard."""
+        own = space.slot_table
+        known = self._agreed.get(shard)
+        if known is None or known[0] is not self.table or known[1] is not own:
+            is_right = own is None or all(own.owns(shard, first, last) for first, last, _ in self.table.runs_of(shard))
+            known = self._agreed[shard] = (self.table, own, is_right)
+        return known[2]
+
+    def claims(self, shard: int, space: Keyspace, key: bytes) -> bool:
+        """Whether a key belongs to a shard in this state of the shard."""
+        return (space.slot_table or self.first_table).shard_of(key) == shard
+
+    def slots_of(self, shard: int) -> list[tuple[int, int]]:
+        """The runs of slots of a shard."""
+        return [(first, last) for first, last, owner in self.table.slot_runs() if owner == shard]
+
+
+def count_slots(runs: Iterable[tuple[int, int]]) -> int:
+    """How many slots there are in runs of them."""
+    return min(SLOT_COUNT, sum(last - first + 1 for first, last in runs))

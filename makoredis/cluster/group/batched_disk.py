@@ -1,0 +1,69 @@
+"""The disk as the logs of several shards see it: what all of them have to write in one turn is one write.
+
+Each log by itself would wait for a sync of its own. So `write` only collects, and when nothing more of the turn will
+join it, `write_all` hands everything over, and waits for it where the disk is quick.
+"""
+
+from collections.abc import Callable
+
+from makoredis.cluster.group.log_owner import Disk, Token, answer_at_once
+from makoredis.storage.engine import Ops
+
+
+class Together:
+    """Token of several logs' writes."""
+
+    def __init__(self, tokens: list[Token]) -> None:
+        self.tokens = tokens
+
+    def written(self) -> bool:
+        is_awaited = False
+        for token in self.tokens:
+            is_awaited = token.written() or is_awaited
+        return is_awaited
+
+
+class JointDisk:
+    """Keeps the order of everything that goes through it."""
+
+    def __init__(self, disk: Disk, flush_peers: Callable[[], None]) -> None:
+        self.disk = disk
+        self.flush_peers = flush_peers
+        """Has messages leave before the turn's end."""
+        self._ops: Ops = []
+        self._tokens: list[Token] = []
+
+    @property
+    def queued_bytes(self) -> int:
+        """What is collected is not among it: that is a turn's at most."""
+        return self.disk.queued_bytes
+
+    def submit(self, ops: Ops, token: Token) -> None:
+        """For what nobody waits for, behind everything before it."""
+        if self._tokens:
+            collected, tokens = self._take()
+            self.disk.submit(collected, tokens)
+        self.disk.submit(ops, token)
+
+    def write(self, ops: Ops, token: Token) -> bool:
+        """For the log. The token comes back from `write_all`, or later."""
+        self._ops += ops
+        self._tokens.append(token)
+        return False
+
+    def write_all(self) -> bool:
+        """Writes what was collected. Returns whether it is on the disk, and has been reported."""
+        if not self._tokens:
+            return False
+        ops, tokens = self._take()
+        self.flush_peers()  # they write while this node does
+        if not self.disk.write(ops, tokens):
+            return False
+        if tokens.written():
+            answer_at_once(self.flush_peers)
+        return True
+
+    def _take(self) -> tuple[Ops, Together]:
+        ops, tokens = self._ops, Together(self._tokens)
+        self._ops, self._tokens = [], []
+        return ops, tokens

@@ -1,0 +1,194 @@
+"""From a node's disk to the groups that it takes part in: their cores as of their logs, and what drives them."""
+
+import time
+from collections.abc import Callable, Sequence
+from random import Random, SystemRandom
+
+from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.record import record
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set, first_set
+from makoredis.cluster.group.batched_disk import JointDisk
+from makoredis.cluster.group.log_owner import Disk, Written, nothing
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.membership.members import located, preferred_leader, with_shards
+from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.shards import Shards
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.state.row_loading import Progress, leftovers
+from makoredis.cluster.state.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
+from makoredis.consensus.core import CoreConfig, Limits, Outgoing
+from makoredis.consensus.raft import Raft
+from makoredis.consensus.types import Configuration, Entry, HardState, SnapshotMetadata
+from makoredis.data.keyspace import Keyspace
+from makoredis.storage.disk import Durability
+from makoredis.storage.engine import Ops, Reader
+from makoredis.storage.layout import FORMAT_VERSION, SHARD_SET_KEY, key_shard, table_range, unseal
+from makoredis.storage.log import ShardLog, load_hard_states, load_log
+from makoredis.storage.state import StateTable
+from makoredis.storage.store import Store
+from makoredis.txn.shard.slot_migration import Program
+
+LOG_BYTES_MAX = 512 * 1024 * 1024
+"""Of the log in memory while a live replica is behind or receives a snapshot: half a minute of full load."""
+SNAPSHOT_CHUNK_BYTES = 256 * 1024
+"""Read and sent within one turn: some milliseconds."""
+GATHER_SECONDS = 0.002
+"""An entry waits no longer for the next of the clients who have just been answered."""
+GATHER_SECONDS_ALONE = 0.0002
+"""The same for a node that only writes its own disk. Where writes are not synced they cost less than such a wait."""
+
+
+@record
+class LoadedShard:
+    """One group's replica with what keeps its log short."""
+
+    replica: ShardReplica
+    checkpointer: ShardCheckpointer
+    snapshots: Snapshots
+
+
+class GroupLoader:
+    """Loads what one node has of its groups."""
+
+    def __init__(
+        self,
+        store: Store,
+        disk: Disk,
+        durability: Durability,
+        settings: NodeSettings,
+        send: Callable[[ShardId, list[Outgoing]], None],
+    ) -> None:
+        self.store = store
+        self.disk = disk
+        self.settings = settings
+        self.send = send
+        self.rng: Random = SystemRandom()
+        """Seeds the groups' generators."""
+        self.now: Callable[[], float] = time.monotonic
+        self.is_volatile = durability is Durability.MEMORY
+        self.gather_seconds = 0.0
+        if durability is Durability.SYNC:
+            self.gather_seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
+
+    def initialise(self) -> None:
+        """First start: an empty checkpoint of each group says who the first members and which the first shards are,
+        so that a file that is edited later does not change them behind the cluster's back."""
+        if StateTable(self.store.engine, METADATA).checkpoint.metadata is None:
+            members = self._first_members()
+            ops: Ops = []
+            for shard in range(self.settings.shards + 1):
+                ops += _empty_checkpoint(StateTable(self.store.engine, ShardId(shard)), members)
+            self.store.write_ops(ops, sync=True)
+
+    def _first_members(self) -> Configuration:
+        settings = self.settings
+        members = Configuration(voters=settings.members, witnesses=settings.witnesses)
+        members = located(members, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
+        if not settings.members:
+            return members
+        return with_shards(members, first_set(settings.shards, settings.first_shards, version=1))
+
+    def sweep(self, table: StateTable) -> None:
+        """Deletes what interrupted checkpoints have left."""
+        for ops in leftovers(self.store.engine, table):
+            self.store.write_ops(ops, sync=False)
+
+    def shard(
+        self,
+        shards: Shards,
+        table: StateTable,
+        disk: JointDisk,
+        space: Keyspace,
+        program: Program,
+        progress: Progress,
+        members: Configuration | None,
+    ) -> LoadedShard:
+        """One group's replica, which takes its place in the node's snapshot.
+
+        Args:
+            members: the first ones of a replica that is created now; None: it is on the disk.
+        """
+        settings, shard = self.settings, table.shard
+        snapshot = shards.definitions if shard == METADATA else shards.snapshot
+        snapshot.local[shard] = load_replica(self.store.engine, table, space, snapshot.knowledge, progress)
+        if members is None:
+            self.sweep(table)
+        else:
+            disk.submit(_empty_checkpoint(table, members), Written(nothing))
+        metadata = table.checkpoint.metadata
+        assert metadata is not None, "the first start has written one"
+        preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
+        core, log, entries = self._core(shard, table, preferred)
+        replica = ShardReplica(
+            shard,
+            core,
+            log,
+            disk,
+            self.send,
+            snapshot,
+            program,
+            shards.rng,
+            settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0,
+        )
+        replica.note_configuration(metadata.configuration)
+        replica.now = self.now
+        replica.is_volatile = self.is_volatile
+        replica.is_synchronous = settings.is_synchronous and shard != METADATA
+        replica.reads_by_quorum = not settings.lease_reads
+        replica.gathering.seconds = self.gather_seconds
+        replica.note_log(entries, table.checkpoint.index)
+        replica.applied_index = table.checkpoint.index
+        checkpointer = ShardCheckpointer(replica, self.store, table)
+        replica.snapshots = snapshots = Snapshots(
+            SnapshotSender(replica, self.store, checkpointer),
+            SnapshotReceiver(replica, self.store, table, checkpointer),
+        )
+        return LoadedShard(replica, checkpointer, snapshots)
+
+    def _core(
+        self, shard: ShardId, table: StateTable, preferred: NodeId | None
+    ) -> tuple[Raft, ShardLog, Sequence[Entry]]:
+        """A shard's core as of its log, the log, and what it holds."""
+        reader = self.store.engine
+        loaded = load_log(reader, shard)
+        if loaded.sweep_ops:
+            self.store.write_ops(loaded.sweep_ops, sync=False)
+        hard_state = load_hard_states(reader).get(shard, HardState())
+        settings = self.settings
+        core = Raft(
+            CoreConfig(
+                settings.id,
+                self._first_members(),
+                election_rule=settings.election_rule,
+                election_ticks=settings.election_ticks,
+                lease_reads=settings.lease_reads,
+                preferred=preferred,
+                quiesce_ticks=settings.quiesce_ticks,
+                limits=Limits(
+                    log_bytes_keep=settings.log_bytes_keep,
+                    log_bytes_max=max(LOG_BYTES_MAX, 2 * settings.log_bytes_keep),
+                    snapshot_chunk_bytes=SNAPSHOT_CHUNK_BYTES,
+                ),
+            ),
+            Random(self.rng.getrandbits(64)),
+            hard_state,
+            loaded.entries,
+            table.checkpoint.metadata,
+        )
+        return core, loaded.log, loaded.entries
+
+
+def stored_shards(reader: Reader) -> list[ShardId]:
+    """The shards that have a replica on a disk, without the metadata group."""
+    return [key_shard(key) for key, _ in reader.scan(*table_range(b"m")) if key_shard(key) != METADATA]
+
+
+def stored_set(reader: Reader) -> ShardSet | None:
+    """The shard set that a node has used last; None before it has known a recorded one."""
+    row = reader.get(SHARD_SET_KEY)
+    return None if row is None else decode_set(unseal(SHARD_SET_KEY, row, reader.place))
+
+
+def _empty_checkpoint(table: StateTable, members: Configuration) -> Ops:
+    return table.writer().finish(SnapshotMetadata(Index(0), Term(0), members), b"")

@@ -1,0 +1,212 @@
+"""The log of one replica: performs the writes and sends that its consensus core asks for.
+
+This is the only place where a `Ready` meets the disk. Order, as the type of `Ready` states it: the role first, messages
+that may leave at once, then the write, and what depends on the write when the disk thread reports it.
+"""
+
+import os
+import time
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.record import record
+from makoredis.cluster.group.commit_delay import Gathering
+from makoredis.cluster.group.distance import Distance
+from makoredis.cluster.group.log_size import LogSize
+from makoredis.cluster.group.synced_index import SyncedIndex
+from makoredis.consensus.core import Outgoing, ReadState
+from makoredis.consensus.messages import Heartbeat, Message
+from makoredis.consensus.raft import Raft
+from makoredis.consensus.ready import Ready
+from makoredis.consensus.types import Entry
+from makoredis.storage.engine import Ops
+from makoredis.storage.log import ShardLog, hard_state_op
+
+ENTRY_TRANSACTIONS_WAIT = 128
+"""So many transactions don't wait for anything: what an entry costs beside them is small then, and execution should go
+on while the entry before is written. An entry costs about as much as 50 SETs, over all nodes."""
+BARE_ENTRY_BYTES = 64
+"""What an entry without a payload counts for when the next checkpoint is due: a log witness has no others."""
+
+
+def nothing() -> None:
+    """Where something has to be called."""
+
+
+def answer_at_once(flush_peers: Callable[[], None]) -> None:
+    """Leaders wait for this node's answers; all else that a turn has to do, like applying what is chosen, can wait.
+
+    Where there are more nodes than processors, the leader may have been woken on this one's processor. It goes first
+    then: 4 to 7 % more SETs with three nodes on two processors.
+    """
+    flush_peers()
+    os.sched_yield()
+
+
+class Token(Protocol):
+    """What the disk thread hands back when a write is on the disk."""
+
+    def written(self) -> bool:
+        """Tells who wrote it. Returns whether another node waits to hear of it."""
+        ...
+
+
+class EntriesWritten:
+    """Token of entries and hard state: whose they were, and what was waiting for them."""
+
+    def __init__(self, host: "LogOwner", last: Entry | None, messages: list[Outgoing]) -> None:
+        self.host = host
+        self.last = last
+        self.messages = messages
+
+    def written(self) -> bool:
+        if self.last is not None:
+            self.host.written(self.last)
+        if self.messages:
+            self.host.send(self.host.shard, self.messages)
+        return bool(self.messages)
+
+
+@record
+class Written:
+    """Token of anything else; `then` runs once it is on the disk."""
+
+    then: Callable[[], None]
+
+    def written(self) -> bool:
+        self.then()
+        return False
+
+
+class Disk(Protocol):
+    """Where writes go (`makoredis.storage.disk.DiskThread`)."""
+
+    @property
+    def queued_bytes(self) -> int: ...
+
+    def submit(self, ops: Ops, token: Token) -> None: ...
+
+    def write(self, ops: Ops, token: Token) -> bool:
+        """Writes at once if that is quick. Returns whether it is on the disk; otherwise the token will come back."""
+        ...
+
+
+class SnapshotTransfer(Protocol):
+    """Who sends and receives snapshots (`makoredis.cluster.state.snapshots`)."""
+
+    def perform(self, ready: Ready) -> None: ...
+
+
+class LogOwner:
+    """One replica of one shard, as far as it concerns its log: carries out what the core asks of disk and peers."""
+
+    def __init__(
+        self,
+        shard: ShardId,
+        core: Raft,
+        log: ShardLog,
+        disk: Disk,
+        send: Callable[[ShardId, list[Outgoing]], None],
+    ) -> None:
+        self.shard = shard
+        self.core = core
+        self.log = log
+        self.disk = disk
+        self.send = send
+        self.flush_peers: Callable[[], None] = nothing
+        """Has messages leave before the turn's end."""
+        self.snapshots: SnapshotTransfer | None = None
+        self.now: Callable[[], float] = time.monotonic
+        self.term = Term(0)
+        self.leader: NodeId | None = None
+        self.is_leader = False
+        self.elections_won = 0
+        self.leaders_seen = 0
+        """Leaderships that this replica has heard of since start, its own included."""
+        self.applied_index = Index(0)
+        self.unwritten = 0
+        """Batches with entries that are not on the disk yet."""
+        self.synced = SyncedIndex()
+        """Where writes are not synced at once."""
+        self.log_size = LogSize()
+        """Of what the last checkpoint does not hold."""
+        self.gathering = Gathering()
+        self.distance = Distance()
+        self.knows_early = False
+        """Whether this follower may know what is chosen before its leader does (`consensus.support`)."""
+        self.is_commit_deferred = False
+        """Whether followers are not told yet what is chosen (`Raft.defer_commit`)."""
+        self.is_overfull = False
+        """Whether something was taken back since somebody looked, because it was more than one entry may have."""
+        self.has_skipped = False
+        """Whether a snapshot has replaced part of the log since somebody looked: that part is never announced."""
+        self.read_barrier: ReadState | None = None
+        """The last read index with a negative context, which is that of a `barrier`."""
+        self._serves_from = Index(0)
+        """Leader: nothing may run before everything up to here is applied."""
+
+    def step(self, sender: NodeId, message: Message) -> None:
+        """A replica of another node says something."""
+        if type(message) is Heartbeat and message.supported:
+            self.knows_early = True
+        self.core.step(sender, message)
+
+    def written(self, last: Entry) -> None:
+        """The disk has another of the writes that were handed over, which ends with this entry."""
+        self.unwritten -= 1
+        self.core.persisted(last.index, last.term)
+        if self.is_leader and last.index > self.applied_index:
+            self.distance.written(last.index, self.now())
+
+    def note_synced(self, last_number: int, synced_number: int) -> None:
+        """Looks how much of the log is safe, by the numbers of the store's last batch and the last one synced."""
+        status = self.core.status()
+        self.synced.look(min(status.persisted_index, status.commit_index), last_number, synced_number)
+        self.core.synced(Index(self.synced.index))
+
+    def _measure(self) -> None:
+        """To be called when what this leader has executed is chosen."""
+        if self.distance.chosen(self.applied_index, self.now()):
+            self.core.expect_far(self.distance.is_far)
+
+    def note_log(self, entries: Sequence[Entry], checkpoint_index: Index) -> None:
+        """What a start has found in the log, and where the checkpoint before it ends."""
+        self._count(entries)
+        self.log_size.cut(checkpoint_index)
+
+    def _count(self, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            self.log_size.add(entry.index, len(entry.payload) or BARE_ENTRY_BYTES)
+
+    def _carry_out(self, ready: Ready) -> None:
+        """Messages that may leave at once, then the write with what depends on it, then snapshots."""
+        for state in ready.read_states:
+            if state.context < 0:
+                self.read_barrier = state
+        if ready.messages:
+            self.send(self.shard, list(ready.messages))
+        if ready.must_sync:
+            self._write(ready)
+        elif ready.messages_after_persist:
+            self._hand_over([], EntriesWritten(self, None, list(ready.messages_after_persist)))
+        if ready.chunk_requests or ready.closed_transfers or ready.chunk_writes or ready.install is not None:
+            assert self.snapshots is not None
+            self.snapshots.perform(ready)
+
+    def _write(self, ready: Ready) -> None:
+        self.flush_peers()  # they write while this node does
+        ops: Ops = []
+        if ready.hard_state is not None:
+            ops.append(hard_state_op(self.shard, ready.hard_state))
+        if ready.entries:
+            ops += self.log.append_ops(ready.entries)
+            self._count(ready.entries)
+        last = ready.entries[-1] if ready.entries else None
+        if last is not None:
+            self.unwritten += 1
+        self._hand_over(ops, EntriesWritten(self, last, list(ready.messages_after_persist)))
+
+    def _hand_over(self, ops: Ops, token: EntriesWritten) -> None:
+        if self.disk.write(ops, token) and token.written():
+            answer_at_once(self.flush_peers)

@@ -1,0 +1,410 @@
+"""One replica of a shard or of the metadata group: its consensus core, its log, and, while it leads, the
+participant that executes (`makoredis.txn.shard.participant`).
+
+While another node leads, what is chosen goes to the shard's replica in the node's snapshot
+(`makoredis.txn.state.follower`). A leadership takes that replica's place there, runs ahead of the snapshot on the same
+keyspace, and in the end takes back what the snapshot does not show.
+"""
+
+from collections.abc import Callable, Hashable
+from random import Random
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Retryable
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner
+from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.state.loading import ShardLoader
+from makoredis.consensus.core import Outgoing, RoleChange
+from makoredis.consensus.messages import Message
+from makoredis.consensus.raft import Raft
+from makoredis.consensus.ready import Ready
+from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, SnapshotMetadata, decode_configuration
+from makoredis.data.keyspace import Keyspace
+from makoredis.storage.log import ShardLog
+from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload, encode_payload
+from makoredis.txn.gate import Gate
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.pending import PendingTransaction
+from makoredis.txn.shard.recovery import recover
+from makoredis.txn.shard.slot_migration import Program, with_handovers
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.state.replica import Replica
+
+
+class ShardReplica(LogOwner):
+    """Drives one shard's core."""
+
+    def __init__(
+        self,
+        shard: ShardId,
+        core: Raft,
+        log: ShardLog,
+        disk: Disk,
+        send: Callable[[ShardId, list[Outgoing]], None],
+        snapshot: Snapshot,
+        program: Program,
+        rng: Random,
+        clock_offset_us: int,
+    ) -> None:
+        """
+        Args:
+            clock_offset_us: how far two nodes' clocks may differ. A new leader begins so far ahead of its own, because
+                an orderly hand-over takes no time in which its predecessor's promises could pass.
+        """
+        super().__init__(shard, core, log, disk, send)
+        self.snapshot = snapshot
+        self.program = with_handovers(program)
+        self.rng = rng
+        self.clock_offset_us = clock_offset_us
+        self.is_synchronous = False
+        self.is_volatile = False
+        """Durability `memory`: transactions are final without an entry."""
+        self.notice_ts = 0
+        """Of the last followed transaction with notices, while this node's clients listen."""
+        self.participant: Participant | None = None
+        self.in_progress: set[Hashable] = set()
+        """Tickets that the participant owes an answer."""
+        self.serving: Participant | None = None
+        """The participant, while it is known that transactions may run in place: until anything happens."""
+        self.final: list[PendingTransaction] = []
+        """What became final with the end of the leadership, if anybody wants to hear of it."""
+        self.voided: list[Gate] = []
+        """Gates that never open, because the leadership is lost."""
+        self.turned: list[Hashable] = []
+        """Tickets that it will not answer any more: the leadership is lost."""
+        self.early: list[TransactionRecord] = []
+        """What is chosen and depends on no other shard, where this replica may be the first to know."""
+        self.wall_us = 0
+        self.undone_count = 0
+        """Requests that were rolled back because a leadership ended."""
+        self.reads_by_quorum = False
+        """Whether a lease is never enough to answer."""
+        self.shard_set: ShardSet | None = None
+        """The latest that is committed in this log."""
+        self.set_version = 0
+        """Its version."""
+        self.is_silent = False
+        """Whether it ignores its group: it is stopped, or must not take part yet (`resizing`)."""
+        self._rounds: dict[int, tuple[Participant, int]] = {}
+        """By number, whose rounds a quorum was asked for (`makoredis.txn.shard.held`)."""
+        self._round_count = 0
+        self._payload: bytes | None = None
+        """An entry that the core would not take yet."""
+        self._chosen: list[Entry] = []
+        """What a follower is still to take in."""
+
+    def note_configuration(self, committed: Configuration) -> None:
+        """Takes note of the shard set in a configuration, before anything that follows it in the log takes effect."""
+        shard_set = notes_of(committed).shard_set
+        if self.shard != METADATA and shard_set is not None and shard_set.version > self.set_version:
+            self.shard_set, self.set_version = shard_set, shard_set.version
+            self.snapshot.knowledge.note_version(shard_set.version)
+            if self.participant is not None:
+                self.participant.set_version = shard_set.version
+
+    def is_blank(self) -> bool:
+        """Whether it knows no members and has never taken part in its group."""
+        status = self.core.status()
+        return not status.term and not status.configuration.members()
+
+    def stop(self) -> None:
+        """The replica is being destroyed. Whoever waits for its leader is in `voided` and `turned`."""
+        self._stand_down()
+        self.serving, self.is_leader, self.is_silent = None, False, True
+
+    def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> ShardLoader:
+        """For a checkpoint that the leader sends."""
+        space = self.snapshot.local[self.shard].space
+        return ShardLoader(self.shard, Keyspace(len(space.by_id), space.config), blob, metadata.index)
+
+    def take_state(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
+        """Such a checkpoint takes the place of what is here."""
+        if self.is_silent:
+            return  # it was stopped while the disk wrote the checkpoint
+        self.note_configuration(metadata.configuration)
+        old = self._following()
+        new = loader.replica(self.snapshot.knowledge)
+        new.reports = old.reports
+        self.has_skipped = True
+        new.space.note_uses_like(old.space)
+        new.version += old.version
+        # A checkpoint may begin before what this node's other shards show, and hold the rest in undecided transactions.
+        new.advance_to(self.snapshot.ts, self.snapshot.knowledge)
+        self.snapshot.local[self.shard] = new
+        self.applied_index = metadata.index
+        self.log_size.clear()
+        self._log(f"installed a snapshot from the leader, up to entry {metadata.index}")
+
+    def _log(self, text: str) -> None:
+        console.log("info", f"shard {self.shard}: {text}")
+
+    def is_witness(self) -> bool:
+        """Whether this replica votes and keeps no data."""
+        status = self.core.status()
+        return status.node in status.configuration.witnesses
+
+    def is_serving(self) -> bool:
+        """Whether transactions may begin here now."""
+        participant = self.participant
+        return participant is not None and participant.is_serving and self._payload is None
+
+    def is_settled(self) -> bool:
+        """Whether this replica leads, and a majority has the first entry of its leadership."""
+        return self.participant is not None and self.participant.is_serving
+
+    def transfer_leadership(self, node: NodeId) -> None:
+        """Hands over. What was executed in this turn goes before.
+
+        Raises: NotLeader, Busy, ClientError.
+        """
+        self.propose()
+        self.serving = None
+        self.core.transfer_leadership(node)
+
+    def is_unchosen(self) -> bool:
+        """Whether an entry of this leader is still to be chosen."""
+        return self.participant is not None and self.participant.proposals.has_entries()
+
+    def has_lease(self) -> bool:
+        """Whether nobody else can lead."""
+        return self.core.lease_valid() and not self.core.is_transferring()
+
+    def step(self, sender: NodeId, message: Message) -> None:
+        self.serving = None
+        if not self.is_silent:
+            super().step(sender, message)
+
+    def tick(self, elapsed: int) -> None:
+        """So many ticks of the core have passed."""
+        self.serving = None
+        self.core.tick(elapsed)
+
+    def look(self) -> Participant | None:
+        """The participant if transactions may run in place now: nobody else can have been elected."""
+        participant = self.participant
+        if participant is None or not self.is_serving() or not self.has_lease():
+            return None
+        self.serving = participant
+        return participant
+
+    def is_gathering(self) -> bool:
+        """Whether an entry waits for something that no event may end: turns have to go on."""
+        if not self.gathering.is_on or self.participant is None:
+            return False
+        return self.is_commit_deferred or self.participant.has_entry()
+
+    def gather(self, now: float) -> None:
+        """Ends the wait of the next entry if it has been long enough. A follower has none."""
+        if self.participant is None:
+            self.gathering.end()
+        elif self.gathering.is_on:
+            self.gathering.look(self.participant.turn_count(), now)
+
+    def has_entry(self) -> bool:
+        """Whether there is something to be proposed, now or later."""
+        return self.participant is not None and self.participant.has_entry()
+
+    def has_work(self) -> bool:
+        """Whether there is something to be performed or proposed."""
+        return self.core.has_ready() or self.has_entry()
+
+    def is_at_rest(self) -> bool:
+        """Whether neither the core nor the participant wants anything, or not yet."""
+        if self.core.has_ready():
+            return False
+        participant = self.participant
+        if participant is None:
+            return not self.is_commit_deferred
+        if participant.held.is_wanted or not participant.output.is_empty():
+            return False
+        if self.gathering.is_on:
+            return participant.turn_count() < ENTRY_TRANSACTIONS_WAIT
+        if self._payload is not None or participant.has_entry():
+            return self.unwritten > 0
+        return not self.is_commit_deferred
+
+    def perform(self) -> None:
+        """Does everything that the core has ready."""
+        while self.core.has_ready():
+            self._perform(self.core.take_ready())
+        if self.is_leader and self.participant is None and self.applied_index >= self._serves_from:
+            self._take_over()
+
+    def defer_commit(self) -> None:
+        """At the end of a turn, before anything else: among several clients the next entry is near, and followers hear
+        with it what is chosen now."""
+        if not self.is_commit_deferred and self.participant is not None and self.participant.pending.request_count > 1:
+            self.is_commit_deferred = True
+            self.core.defer_commit(True)
+
+    def tell_commit(self) -> bool:
+        """Behind everything else: if no entry is near after all, followers hear of it by itself. Returns whether there
+        is anything to tell."""
+        if not self.is_commit_deferred or self.gathering.is_on:
+            return False
+        if self.participant is not None and self.participant.has_entry():
+            return False
+        self.is_commit_deferred = False
+        self.core.defer_commit(False)
+        return self.core.has_ready()
+
+    def propose(self) -> bool:
+        """Has what was executed since the last call written to the log. Returns whether there was anything."""
+        participant = self.participant
+        if self.is_volatile and participant is not None and participant.is_serving:
+            has_entry = participant.has_entry()
+            if has_entry:
+                participant.finalise_unlogged()
+            return has_entry
+        if participant is None or self.unwritten:
+            return False  # the disk could not take another entry anyway; what waits becomes one
+        if self.gathering.is_on and participant.turn_count() < ENTRY_TRANSACTIONS_WAIT:
+            return False
+        try:
+            if self._payload is None:
+                self._payload = participant.take_entry()
+                if self._payload is None:
+                    return False
+            index = self.core.propose(self._payload)
+        except Retryable:
+            self.serving = None
+            return False  # again in the next turn, unless the leadership is lost until then
+        except ClientError:
+            # Other shards may depend on what was executed. It is void when the leadership is over, and only then.
+            self.is_overfull = True
+            self.core.give_up()
+            return True
+        self._payload = None
+        self.gathering.end()
+        participant.proposed(index)
+        return True
+
+    def propose_empty(self) -> None:
+        """Appends an entry that changes nothing, unless the log has uncommitted entries."""
+        participant = self.participant
+        if participant is not None and participant.is_serving and self.applied_index == self.core.status().last_index:
+            self.core.propose(encode_payload(EntryPayload(participant.epoch, participant.closed_ts, [])))
+
+    def confirm(self) -> bool:
+        """Asks a quorum whether this replica still leads, if somebody waits for that. Returns whether it was asked."""
+        participant = self.participant
+        if participant is None or not participant.held.is_wanted:
+            return False
+        try:
+            self.core.read_index(self._round_count + 1)
+        except Retryable:
+            return False  # again in the next turn, unless the leadership is lost until then
+        self._round_count += 1
+        self._rounds[self._round_count] = (participant, participant.held.ask())
+        return True
+
+    def _confirmed(self, ready: Ready) -> None:
+        """Hands on what a quorum has said."""
+        for context in ready.failed_reads:
+            if context > 0:
+                self._rounds.pop(context)[0].held.is_wanted = True
+        for state in ready.read_states:
+            if state.context > 0:
+                participant, number = self._rounds.pop(state.context)
+                if participant is self.participant:
+                    participant.confirmed(number)
+
+    def _perform(self, ready: Ready) -> None:
+        self.serving = None
+        if ready.role_change is not None or ready.install is not None:
+            self.follow()
+        if ready.role_change is not None:
+            self._change_role(ready.role_change)
+        self._carry_out(ready)
+        self._apply(ready)
+        if ready.read_states or ready.failed_reads:
+            self._confirmed(ready)
+
+    def _change_role(self, change: RoleChange) -> None:
+        was_leader, old_term = self.is_leader, self.term
+        if change.leader is not None and (self.leader is None or change.term != old_term):
+            self.leaders_seen += 1
+        self.term = change.term
+        self.leader = change.leader
+        self.knows_early = False
+        self.is_leader = change.role is Role.LEADER
+        if was_leader and (not self.is_leader or self.term != old_term):
+            self._stand_down()
+        if self.is_leader and (not was_leader or self.term != old_term):
+            self._serves_from = self.core.status().last_index
+            self.elections_won += 1
+
+    def _stand_down(self) -> None:
+        """What was executed and not chosen is forgotten; whether it is chosen after all, the next leader finds out."""
+        if self.participant is not None:
+            self.undone_count += self.participant.pending.request_count
+            self.snapshot.local[self.shard], _ = self.participant.step_down()
+            output = self.participant.take_output()
+            self.voided += output.voided
+            self.final += output.final
+        self.participant = None
+        self._payload = None
+        self.turned += self.in_progress
+        self.in_progress.clear()
+
+    def _recover(self) -> Participant:
+        wall_us = self.wall_us + self.clock_offset_us
+        knowledge = self.snapshot.knowledge
+        return recover(self._following(), self.term, (), knowledge, self.program, self.rng, wall_us)
+
+    def _take_over(self) -> None:
+        participant = self._recover()
+        participant.is_synchronous = self.is_synchronous
+        participant.set_version = self.set_version
+        participant.held.may_ask = True
+        participant.reports = participant.replica.reports
+        self.participant = self.snapshot.local[self.shard] = participant
+
+    def _following(self) -> Replica:
+        replica = self.snapshot.local[self.shard]
+        assert isinstance(replica, Replica)
+        return replica
+
+    def _apply(self, ready: Ready) -> None:
+        if not ready.committed:
+            return
+        for entry in ready.committed:
+            if entry.kind == EntryKind.CONFIGURATION:
+                self.note_configuration(decode_configuration(entry.payload))
+        participant = self.participant
+        if participant is None:
+            self._chosen += ready.committed
+            if self.is_leader:
+                self.follow()  # to take over
+            return
+        self.applied_index = ready.committed[-1].index
+        before = participant.pending.request_count
+        participant.chosen(self.applied_index)
+        answered = before - participant.pending.request_count
+        self.gathering.answered(answered, participant.turn_count())
+        self.core.applied(self.applied_index)
+        self._measure()
+
+    def follow(self) -> bool:
+        """Takes in what another leader had chosen. That can wait until what the leader waits for is written.
+
+        Returns: whether the core wants anything then.
+        """
+        if not self._chosen:
+            return False
+        chosen, self._chosen = self._chosen, []
+        replica = self._following()
+        for entry in chosen:
+            if entry.kind == EntryKind.NORMAL:
+                payload = decode_payload(entry.payload)
+                replica.take(entry.index, payload, self.snapshot.knowledge)
+                if self.knows_early:
+                    self.early += [each for each in payload.transactions if each.cross is None]
+                if replica.reports:
+                    self.notice_ts = max([self.notice_ts, *[each.ts for each in payload.transactions if each.notices]])
+                self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
+        replica.index = self.applied_index = chosen[-1].index
+        self.core.applied(self.applied_index)
+        return self.core.has_ready()

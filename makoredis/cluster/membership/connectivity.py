@@ -1,0 +1,141 @@
+"""Which nodes reach each other, and moving leaders away from a cut link (docs/adr/0085).
+
+Raft keeps a leader that reaches a majority, but the clients of a node that does not reach that leader cannot be served.
+Requests, votes and watermarks all travel to or from leaders. So with one link cut, every node serves every key again
+once no group is led at either end of it.
+
+Every node reports to its peers which members it hears and which it is *linked* with, that is, which also hear it. A
+node's *reach* is the number of its links. A leader hands over when another node has had a greater reach for a while.
+
+* A node that is down or paused lowers the reach of all others alike, so it moves no leader.
+* A leadership moves only to a strictly greater reach, so it comes to rest while the links stay as they are.
+* A node with a lesser reach is not given a leadership for being the preferred leader, until its links have been whole
+  for `AVOID_SECONDS`. So a link that flaps does not move leaders back and forth.
+
+Reports only decide who should lead; no safety property depends on them. Left out: relaying. If the only node that
+reaches both ends cannot lead (a witness, a drained node, a full disk), the leaders stay where they are.
+"""
+
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+
+from makoredis.base.errors import Busy, ClientError, NotLeader
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.full_disk import Successors
+from makoredis.cluster.membership.driver import GroupMembership, Membership
+from makoredis.cluster.membership.members import wanted_voters
+from makoredis.cluster.net.messages import Links, PeerMessage
+from makoredis.cluster.reports import group_name
+from makoredis.cluster.settings import NodeSettings
+
+REPORT_SECONDS = 0.5
+"""Between two reports while nothing changes. A node whose groups are quiesced looks only once a second."""
+SILENT_SECONDS_MIN = 1.5
+"""A node whose last report is older, and older than an election timeout, is not heard."""
+CONFIRM_SECONDS = 1.5
+"""A lesser reach that lasts so long is a cut link. Nodes notice at different times that a peer has gone or is back: a
+connection is dialled again after up to a second."""
+AVOID_SECONDS = 10.0
+"""So long after a cut link was last seen, the nodes at its ends are not preferred leaders."""
+
+
+class Connectivity:
+    """The links between the members, as one of them knows them. Times are monotonic seconds."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        send: Callable[[NodeId, PeerMessage], None],
+        is_connected: Callable[[NodeId], bool],
+        log: Callable[[str, str], None],
+    ) -> None:
+        self.node = settings.id
+        self._silent_seconds = max(SILENT_SECONDS_MIN, settings.election_ticks * settings.tick_seconds)
+        self._send = send
+        self._is_connected = is_connected
+        self._log = log
+        self._reports: dict[NodeId, Links] = {}
+        """The last one of each peer."""
+        self._heard_at: dict[NodeId, float] = {}
+        self._own = Links([], [], can_lead=False)
+        self._report_due = 0.0
+        self._lesser_since: dict[NodeId, float] = {}
+        """The nodes that have a lesser reach than another one."""
+        self._avoided_until: dict[NodeId, float] = {}
+        self._successors: dict[ShardId, Successors] = {}
+        """Of the groups that this node is handing over."""
+
+    def hear(self, sender: NodeId, report: Links, now: float) -> None:
+        """A peer's report has arrived."""
+        self._reports[sender] = report
+        self._heard_at[sender] = now
+
+    def note_alive(self, peer: NodeId, now: float) -> None:
+        """A long message from or to a peer is making progress, and its reports may be stuck behind that."""
+        if peer in self._reports:
+            self._heard_at[peer] = now
+
+    def tick(self, membership: Membership, now: float, *, can_lead: bool) -> None:
+        """Reports, tells `membership` which preferred leaders to avoid, and hands over what is led at a cut link.
+
+        Args:
+            can_lead: whether this node would accept a leadership, as far as the configuration does not say so.
+        """
+        peers = membership.statuses[ShardId(0)].configuration.members() - {self.node}
+        heard = sorted(peer for peer in peers if peer in self._reports and not self._is_silent(peer, now))
+        self._report(peers, heard, now, can_lead=can_lead)
+        reports = {self.node: self._own, **{peer: self._reports[peer] for peer in heard}}
+        self._compare({node: len(report.linked) for node, report in reports.items()}, now)
+        membership.avoided = {*self._lesser_since, *self._avoided_until}
+        groups: dict[ShardId, GroupMembership] = {ShardId(0): membership, **membership.shards}
+        if self.node in self._lesser_since:
+            for each in groups.values():
+                if each.group.is_leader:
+                    each.group.core.wake()  # an idle node would look again only in a second
+        if now - self._lesser_since.get(self.node, now) < CONFIRM_SECONDS:
+            self._successors.clear()
+            return
+        better = {
+            peer: len(reports[peer].linked)
+            for peer in heard
+            if reports[peer].can_lead and len(reports[peer].linked) > len(self._own.linked)
+        }
+        for shard, each in groups.items():
+            if each.group.is_leader:
+                self._hand_over(shard, each, better, now)
+
+    def _is_silent(self, peer: NodeId, now: float) -> bool:
+        return now - self._heard_at[peer] > self._silent_seconds
+
+    def _report(self, peers: Iterable[NodeId], heard: Collection[NodeId], now: float, *, can_lead: bool) -> None:
+        linked = [peer for peer in heard if self.node in self._reports[peer].heard and self._is_connected(peer)]
+        own = Links([*heard], [*linked], can_lead)
+        if own != self._own or now >= self._report_due:
+            self._own, self._report_due = own, now + REPORT_SECONDS
+            for peer in sorted(peers):
+                self._send(peer, own)
+
+    def _compare(self, reaches: dict[NodeId, int], now: float) -> None:
+        greatest = max(reaches.values())
+        lesser = [node for node, reach in reaches.items() if reach < greatest]
+        self._lesser_since = {node: self._lesser_since.get(node, now) for node in lesser}
+        self._avoided_until = {node: until for node, until in self._avoided_until.items() if until > now}
+        for node, since in self._lesser_since.items():
+            if now - since >= CONFIRM_SECONDS:
+                self._avoided_until[node] = now + AVOID_SECONDS
+
+    def _hand_over(self, shard: ShardId, membership: GroupMembership, better: dict[NodeId, int], now: float) -> None:
+        """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
+        status = membership.group.core.status()
+        wanted = wanted_voters(status.configuration)  # any other would hand it back
+        able = [node for node in membership.successors(status) if node in better and node in wanted]
+        if not able or status.transferring_to is not None:
+            return
+        greatest = max(better[node] for node in able)
+        best = [node for node in able if better[node] == greatest]
+        target = self._successors.setdefault(shard, Successors()).next(best, now)
+        if target is not None:
+            lost = ", ".join(map(str, sorted({*self._reports[target].linked} - {self.node, *self._own.linked})))
+            self._log("warning", f"no link with node {lost}: asking node {target} to lead {group_name(shard)}")
+            with suppress(NotLeader, Busy, ClientError):
+                membership.group.transfer_leadership(target)

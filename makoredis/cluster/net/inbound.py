@@ -1,0 +1,378 @@
+"""What other nodes say to this one: the connections that they have dialled. Those that it dials: `transport`.
+
+A caller says first who it is (`Hello`); until then it has no more memory than that takes. When a peer calls again, what
+is left unread of its older connection is dropped.
+"""
+
+import errno
+import socket
+from collections.abc import Sequence
+from hmac import compare_digest
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
+
+from makoredis.base.addresses import family_of, locate
+from makoredis.base.ids import NodeId
+from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, Greetings, Tls, begins_tls
+from makoredis.cluster.net.chunked_stream import PIECE, Assembly, Bytes
+from makoredis.cluster.net.messages import (
+    LONG_BYTES,
+    PROTOCOL_VERSION,
+    Clock,
+    Hello,
+    PeerMessage,
+    QuiescedGroup,
+    decode_peer_message,
+)
+from resp.parser import RequestLimits, RequestParser
+
+if TYPE_CHECKING:
+    from makoredis.cluster.net.transport import Transport
+
+READ_BYTES = 256 * 1024
+LIMITS = RequestLimits(bulk_bytes_max=4 << 30, query_buffer_bytes_max=8 << 30)
+"""Of what peers say. They have limits of their own (`consensus.core.Limits`): if the largest entry were refused here,
+it would be sent again and again, and nothing behind it."""
+STRANGERS_MAX = 64
+"""Callers that have not said yet who they are; above it the first of them is hung up on. A member says it at once."""
+
+CLOSED = "closed by the peer"
+_NOTHING = Assembly(lambda number: None, lambda size: None)
+
+
+class Receiver(Protocol):
+    """Who gets what peers say."""
+
+    def peer_message(self, sender: NodeId, message: PeerMessage, borrowed: Sequence[int] = ()) -> None:
+        """
+        Args:
+            borrowed: numbers of long values in it that the sender has lent (`Assembly.borrowed`).
+        """
+        ...
+
+    def peer_connected(self, peer: NodeId) -> None:
+        """A new connection to this node is up: what was sent before may be lost."""
+        ...
+
+    def peer_called(self, peer: NodeId, incarnation: int) -> None:
+        """A node has connected: what it sent before may be lost."""
+        ...
+
+    def peer_gone(self, peer: NodeId) -> None:
+        """A node's connection to this one ended."""
+        ...
+
+    def peer_lost(self, peer: NodeId) -> None:
+        """This node's connection to that one ended."""
+        ...
+
+    def peer_stated(self, peer: NodeId, quiesced: list[QuiescedGroup]) -> None:
+        """A node has said which groups are quiesced there."""
+        ...
+
+    def begin_long_value(self, size: int) -> None:
+        """A message of more than `LONG_BYTES` has come, and is to be looked at; or one is to leave."""
+        ...
+
+    def log(self, level: str, text: str) -> None: ...
+
+
+class _Caller:
+    """A connection that a peer dialled."""
+
+    __slots__ = ("_transport", "assembly", "emptied_at", "held_bytes", "node", "parser", "sock")
+
+    def __init__(self, sock: socket.socket, transport: "Transport") -> None:
+        self.sock = sock
+        self.emptied_at = 0.0
+        """When everything that had come was read last."""
+        self.held_bytes = 0
+        """Of a frame that is not there whole."""
+        self.parser = RequestParser(LIMITS, authenticated=False, is_binary=True)
+        self.node: NodeId | None = None
+        """None until it has said hello, which is all that it has memory for."""
+        self.assembly = Assembly(self._take_back, transport.begin_if_long)
+        self._transport = transport
+
+    def _take_back(self, number: int) -> Bytes | None:
+        return None if self.node is None else self._transport.take_back(self.node, number)
+
+
+
+class Callers:
+    """All nodes that have called, and strangers."""
+
+    def __init__(self, transport: "Transport", receiver: Receiver) -> None:
+        self.transport = transport
+        self.receiver = receiver
+        self.poller = transport.poller
+        self.now = transport.now
+        self.clocks = transport.clocks
+        self.tls = transport.tls
+        self.is_tls_optional = transport.is_tls_optional
+        self.greetings = Greetings(self.poller, self.now)
+        self.by_fd: dict[int, _Caller] = {}
+        self.addresses: dict[NodeId, tuple[str, int]] = {}
+        """Where they say that they listen for their peers."""
+        self.clients: dict[NodeId, tuple[str, int]] = {}
+        """Where they listen for clients."""
+        self.tls_ports: dict[NodeId, int] = {}
+        """The same for those who speak TLS."""
+        self.cluster_client_ports: dict[NodeId, tuple[int, int]] = {}
+        """The same for cluster clients, without and with TLS."""
+        self.zones: dict[NodeId, str] = {}
+        self.formats: dict[NodeId, int] = {}
+        """The latest format of data that each reads."""
+        self.format = 1
+        """In which the cluster writes."""
+        self.came_since = 0.0
+        """The message under way came after this, monotonic seconds: this node may have been stopped meanwhile."""
+        self.moving: set[NodeId] = set()
+        """Of whom a part of a long message has come (`Transport.take_moving`)."""
+        self._started_at = self.now()
+        self._heard_at: dict[NodeId, float] = {}
+        self._buffer = memoryview(bytearray(READ_BYTES))
+        self._listener: socket.socket | None = None
+        self._has_files = True
+        """Whether the process could open one for the last caller; if not, callers wait for the next tick."""
+
+    def listen(self, host: str, port: int) -> None:
+        """Raises: OSError when the address is taken."""
+        address = locate(host)
+        listener = socket.socket(family_of(address), socket.SOCK_STREAM)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            listener.bind((address, port))
+            listener.listen()
+        except OSError:
+            listener.close()
+            raise
+        listener.setblocking(False)
+        self._listener = listener
+        self._watch_for_callers()
+
+    def _watch_for_callers(self) -> None:
+        if self._listener is not None:
+            self.poller.watch(self._listener.fileno(), READABLE, self._accept)
+
+    def tick(self) -> None:
+        """Time has passed: ends handshakes that take too long, and takes callers again."""
+        self.greetings.give_up()
+        if not self._has_files:
+            self._has_files = True
+            self._watch_for_callers()
+
+    def close(self) -> None:
+        """Hangs up on everybody."""
+        if self._listener is not None:
+            self.poller.unwatch(self._listener.fileno())
+            self._listener.close()
+        for caller in list(self.by_fd.values()):
+            self._hang_up(caller)
+        self.greetings.close()
+
+    def has(self, node: NodeId) -> bool:
+        """Whether a node has called and not hung up."""
+        return any(caller.node == node for caller in self.by_fd.values())
+
+    def silent_seconds(self, node: NodeId) -> float:
+        """Since anything came from a node, or since the start if nothing has."""
+        return self.now() - self._heard_at.get(node, self._started_at)
+
+    def hang_up(self, node: NodeId) -> None:
+        """Ends a node's call, if there is one."""
+        for caller in [each for each in self.by_fd.values() if each.node == node]:
+            self._hang_up(caller)
+
+    def coming_bytes(self, node: NodeId) -> int:
+        """How much has come of a node's message that is not there whole."""
+        return max([each.held_bytes for each in self.by_fd.values() if each.node == node], default=0)
+
+    def assembly(self, node: NodeId) -> Assembly:
+        """What has come from a node in pieces, and is kept."""
+        return next((each.assembly for each in self.by_fd.values() if each.node == node), _NOTHING)
+
+    def _accept(self, event: int) -> None:
+        assert self._listener is not None
+        while True:
+            try:
+                sock, _ = self._listener.accept()
+            except OSError as error:  # most often nobody is left
+                if error.errno in (errno.EMFILE, errno.ENFILE):
+                    self._has_files = False
+                    self.poller.unwatch(self._listener.fileno())  # it stays readable
+                return
+            sock.setblocking(False)
+            if self.tls is None or self.is_tls_optional:
+                self._take(sock)
+            else:
+                self._take_greeted(sock, self.tls)
+
+    def _take_greeted(self, sock: socket.socket, tls: Tls) -> None:
+        """Takes a connection once the caller has shown who it is."""
+        self.greetings.make_room(STRANGERS_MAX)
+        try:
+            wrapped = tls.of_caller(sock)
+        except OSError:
+            sock.close()  # it has gone, and dials again
+            return
+
+        def failed(why: str) -> None:
+            wrapped.close()
+            self.transport.say(f"refused a peer: TLS handshake failed: {why or CLOSED}")
+
+        self.greetings.begin(wrapped, lambda: self._take(wrapped), failed)
+
+    def _take(self, sock: socket.socket) -> None:
+        strangers = [caller for caller in self.by_fd.values() if caller.node is None]
+        if len(strangers) >= STRANGERS_MAX:
+            self._hang_up(strangers[0])
+        caller = _Caller(sock, self.transport)
+        self.by_fd[sock.fileno()] = caller
+        self.poller.watch(sock.fileno(), READABLE, lambda event: self._receive(caller))
+
+    def _receive(self, caller: _Caller) -> None:
+        if caller.node is None and not caller.emptied_at and begins_tls(caller.sock):
+            self._greet_caller(caller)
+            return
+        # Into one buffer: `recv` would allocate, and give back, all of READ_BYTES for a message of a hundred bytes.
+        now, self.came_since = self.now(), caller.emptied_at
+        try:
+            size = caller.sock.recv_into(self._buffer)
+        except BlockingIOError:
+            return
+        except OSError:
+            size = 0
+        if not size:
+            self._hang_up(caller)
+            return
+        if size <= READ_BYTES - RECORD_BYTES_MAX:
+            caller.emptied_at = now  # with more in the buffer, a record might be left for which there was no room
+        data = self._buffer[:size].tobytes()
+        try:
+            self._hear(caller, data)
+        except (msgspec.DecodeError, _BadPeer) as error:
+            self.transport.say(f"refused a peer: {error}")
+            self._hang_up(caller)
+            return
+        except _BadClock as error:
+            if self.clocks.is_worth_a_line(error.node):
+                self.receiver.log("warning", f"refused a peer: {error}")
+            self._hang_up(caller)
+            return
+        caller.held_bytes = caller.parser.held_bytes
+        if caller.node is not None:
+            self._heard_at[caller.node] = now
+            if caller.held_bytes:
+                self.moving.add(caller.node)
+        if caller.parser.broken:
+            self.transport.say("refused a peer: it does not use the peer protocol; clients must use the client port")
+            self._hang_up(caller)
+
+    def _greet_caller(self, caller: _Caller) -> None:
+        """A connection that was taken without TLS begins with it."""
+        if self.tls is None:
+            self.transport.say("refused a peer: it uses TLS and this node does not; check tls-cluster")
+            self._hang_up(caller)
+            return
+        del self.by_fd[caller.sock.fileno()]
+        self.poller.unwatch(caller.sock.fileno())
+        self._take_greeted(caller.sock, self.tls)
+
+    def _hear(self, caller: _Caller, data: bytes) -> None:
+        was_stranger = caller.node is None
+        held_bytes = caller.held_bytes
+        frames = caller.parser.parse(data)
+        if frames and held_bytes > LONG_BYTES:
+            self.receiver.begin_long_value(held_bytes)
+        for frame in frames:
+            if len(frame) == 3 and frame[0] == PIECE and caller.node is not None:
+                self.moving.add(caller.node)
+                whole = caller.assembly.take(frame)
+                if whole is None:
+                    continue
+                self._handle(caller, decode_peer_message(whole), caller.assembly.lately_borrowed)
+                continue
+            for encoded in frame:
+                try:
+                    message = decode_peer_message(encoded)
+                except RecursionError:
+                    raise _BadPeer("its message is nested too deeply") from None
+                self._handle(caller, message)
+        if was_stranger and caller.node is not None:
+            caller.parser.authenticated = True
+            self._hear(caller, b"")  # what came behind the hello
+
+    def _handle(self, caller: _Caller, message: PeerMessage, borrowed: Sequence[int] = ()) -> None:
+        if isinstance(message, Hello):
+            self._check_hello(message)
+            node = NodeId(message.node)
+            self._check_clock(node, message.clock_us)
+            self.hang_up(node)
+            caller.node = node
+            self._welcome(node, message)
+            self.receiver.peer_called(node, message.incarnation)
+        elif caller.node is None:
+            raise _BadPeer("no hello")
+        elif type(message) is Clock:
+            self._check_clock(caller.node, message.clock_us)
+            self.receiver.peer_stated(caller.node, message.quiesced)
+        else:
+            self.receiver.peer_message(caller.node, message, borrowed)
+
+    def _welcome(self, node: NodeId, hello: Hello) -> None:
+        self.addresses[node] = (hello.host, hello.peer_port)
+        self.zones[node] = hello.zone
+        self.formats[node] = hello.format
+        if hello.client_port or hello.client_tls_port:
+            self.clients[node] = (hello.client_host, hello.client_port)
+            self.tls_ports[node] = hello.client_tls_port
+            self.cluster_client_ports[node] = hello.cluster_client_ports
+        if hello.peer_port:
+            self.transport.call_back(node, (hello.host, hello.peer_port))
+
+    def _check_hello(self, hello: Hello) -> None:
+        own = self.transport.hello
+        if hello.version != PROTOCOL_VERSION:
+            raise _BadPeer(
+                f"node {hello.node} uses version {hello.version} of the peer protocol, this node "
+                f"{PROTOCOL_VERSION}; run makoredis versions with the same protocol on all nodes"
+            )
+        if hello.format < self.format:
+            raise _BadPeer(
+                f"node {hello.node} reads data up to format {hello.format}, and this cluster writes format "
+                f"{self.format}; run a later version of makoredis there"
+            )
+        if hello.cluster != own.cluster:
+            raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")
+        if not compare_digest(hello.secret, own.secret):
+            raise _BadPeer(f"node {hello.node} has a different masterauth; set the same secret on all nodes")
+
+    def _check_clock(self, node: NodeId, clock_us: int) -> None:
+        refusal = self.clocks.refusal(node, clock_us)
+        if refusal is not None:
+            raise _BadClock(node, refusal)
+
+    def _hang_up(self, caller: _Caller) -> None:
+        fd = caller.sock.fileno()
+        if self.by_fd.pop(fd, None) is not None:
+            self.poller.unwatch(fd)
+            caller.sock.close()
+            node = caller.node
+            if node is not None:
+                self.receiver.peer_gone(node)
+                if not self.has(node):
+                    self.transport.forget_guest(node)
+
+
+class _BadPeer(Exception):
+    """Why a connection is not taken."""
+
+
+class _BadClock(Exception):
+    """Why a peer is not listened to now."""
+
+    def __init__(self, node: NodeId, why: str) -> None:
+        super().__init__(why)
+        self.node = node

@@ -1,0 +1,317 @@
+"""What nodes say to each other, beside the consensus messages.
+
+A frame is one RESP array of bulk strings, each of them one encoded message. The first frame of a connection is a
+`Hello` alone. Tags and field order are a wire format: append, never reorder, never reuse a tag.
+"""
+
+from collections.abc import Hashable
+
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
+from makoredis.cluster.directory.shard_set import ShardSet
+from makoredis.cluster.net.batch_messages import BatchMessage
+from makoredis.cluster.net.chunked_stream import LONG_BEGINS
+from makoredis.consensus.messages import AppendRequest, encode_message
+from makoredis.consensus.types import Entry
+from makoredis.txn.commit.messages import Part, Watermark
+
+PROTOCOL_VERSION = 7
+"""Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
+LONG_BYTES = 8 * 1024 * 1024
+"""A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""
+
+
+
+class Hello(Wire, tag=1):
+    """Who is calling. A connection whose hello does not fit is closed."""
+
+    version: int
+    cluster: str
+    node: int
+    incarnation: int
+    """Random per start of a process: requests of an earlier one are somebody else's."""
+    clock_us: int
+    """The caller's wall clock."""
+    host: str = ""
+    peer_port: int = 0
+    """Where the caller listens for its peers, so that one that is not in any book can be answered; 0: nowhere."""
+    client_host: str = ""
+    client_port: int = 0
+    """Where it listens for clients."""
+    client_tls_port: int = 0
+    """The same for those who speak TLS."""
+    secret: bytes = b""
+    """What all nodes of a cluster know, if its operator wants that."""
+    format: int = 1
+    """The latest format of data that the caller reads (`storage.layout`)."""
+    unused_0: bool = False
+    unused_1: bool = False
+    unused_2: bool = False
+    """Protocol 6 has flags here. Either version must decode the other's hello, to say why it refuses it."""
+    cluster_client_ports: tuple[int, int] = (0, 0)
+    """Where cluster clients reach it, without and with TLS; 0: at the ordinary port."""
+    zone: str = ""
+
+
+class Consensus(Wire, tag=2):
+    """One message between two replicas of a shard."""
+
+    shard: int
+    encoded: bytes
+
+
+class AwaitDefinitions(Wire, tag=14):
+    """To be answered when the receiver shows the metadata group's log up to a timestamp."""
+
+    ts: int
+
+
+class HasDefinitions(Wire, tag=15):
+    """The answer: how far it does."""
+
+    ts: int
+
+
+class Listeners(Wire, tag=11):
+    """How many of the sender's clients listen to what (`server.interests`)."""
+
+    is_all: bool
+    """Whether what was said before is void."""
+    counts: list[tuple[int, bytes, int]]
+    """Kind, name of the channel or pattern, clients."""
+
+
+class QuiescedGroup(Wire):
+    """A group that is quiesced at the sender (`quiescence`)."""
+
+    shard: int
+    leader: int
+    term: int
+    last_index: int
+    age_ms: int
+    """From the leader: how long ago a quorum was known to agree with it."""
+
+
+class Clock(Wire, tag=10):
+    """Said now and then on a connection that lasts: what the caller's wall clock is now."""
+
+    clock_us: int
+    quiesced: list[QuiescedGroup] = field(default_factory=list)
+    """All of the sender's."""
+
+
+class Links(Wire, tag=50):
+    """The sender's report on its links with the other members (`connectivity`)."""
+
+    heard: list[int]
+    """The members whose reports have arrived lately."""
+    linked: list[int]
+    """Those of them that also hear the sender."""
+    can_lead: bool
+    """False while the sender's disk is full."""
+
+
+class ReportRequest(Wire, tag=70):
+    """Somebody has the console of the sender open (`admin.web.survey`)."""
+
+    since: int
+    """Unix seconds; the sender has the receiver's history before that."""
+
+
+class ReportResponse(Wire, tag=71):
+    """The response."""
+
+    encoded: bytes
+    """An `admin.web.reports.Report`."""
+
+
+class ToShard(Wire, tag=20):
+    """For the leader of a shard: an encoded `txn.commit.messages.ShardMessage`."""
+
+    shard: int
+    encoded: bytes
+
+
+class ToCoordinator(Wire, tag=21):
+    """For the coordinator on this node: an encoded answer of a participant."""
+
+    encoded: bytes
+
+
+class Announced(Wire, tag=22):
+    """What the leader of a shard makes known of its log."""
+
+    watermark: Watermark
+    set_version: int
+    """Of the newest shard set that the sender knows to exist."""
+
+
+class Submit(Wire, tag=23):
+    """A transaction of one shard, for a client of another node.
+
+    `(incarnation, session, sequence)` is its id: it is executed at most once, and answered as often as it is sent.
+    """
+
+    shard: int
+    term: int
+    """The leadership that is asked; another one turns it away."""
+    incarnation: int
+    session: int
+    sequence: int
+    part: Part
+    attempt: int
+    """Numbers how often it was asked, whomever: the client goes by the answer to the last one alone."""
+
+
+class Submitted(Wire, tag=24):
+    """The final results of a `Submit`."""
+
+    incarnation: int
+    session: int
+    sequence: int
+    results: bytes
+    ts: int
+    attempt: int
+
+
+class TurnedAway(Wire, tag=25):
+    """A `Submit` was not executed here, or it is not known to be: ask again, there or elsewhere."""
+
+    incarnation: int
+    session: int
+    sequence: int
+    attempt: int
+
+
+class Followed(Wire, tag=40):
+    """From a shard's leader: its group has reached the goal of this configuration (`cluster.membership.driver`)."""
+
+    shard: int
+    number: int
+
+
+class Advance(Wire, tag=41):
+    """For a shard's leader: somebody waits for its watermark to get to this timestamp."""
+
+    shard: int
+    ts: int
+
+
+class AskReplicas(Wire, tag=42):
+    """For a shard's leader: how many replicas beside it have its log up to here (`cluster.watermark.replicated`)?"""
+
+    shard: int
+    number: int
+    """Of the question."""
+    term: int
+    """The leadership that has said up to where; 0: none has yet."""
+    index: int
+    are_synced: bool = False
+    """Whether only what would survive a power cut counts."""
+
+
+class ReplicaCount(Wire, tag=43):
+    """The answer."""
+
+    shard: int
+    number: int
+    term: int
+    index: int
+    count: int
+
+
+class CloseSessions(Wire, tag=44):
+    """For a shard's leader: sessions of the sender, or of an earlier process of it, are gone (`cluster.sessions`)."""
+
+    shard: int
+    term: int
+    """The leadership that is told."""
+    incarnation: int
+    sessions: list[tuple[int, int]]
+    """Intervals of numbers that have not been confirmed."""
+    around: list[tuple[int, int]]
+    """For each of them, all that is gone next to it."""
+
+
+class SessionsClosed(Wire, tag=45):
+    """The answer: nothing is kept of these."""
+
+    shard: int
+    incarnation: int
+    sessions: list[tuple[int, int]]
+
+
+class ShardSetNews(Wire, tag=60):
+    """The sender's shard set. A node that has a newer one answers with that (`cluster.directory.resizing`)."""
+
+    known: ShardSet
+    proposed: ShardSet | None = None
+    """For the metadata leader: the next step of a removal."""
+
+
+ShardPeerMessage = (
+    ToShard
+    | ToCoordinator
+    | Announced
+    | Submit
+    | Submitted
+    | TurnedAway
+    | Advance
+    | AskReplicas
+    | ReplicaCount
+    | CloseSessions
+    | SessionsClosed
+    | ShardSetNews
+)
+PeerMessage = (
+    Hello
+    | Consensus
+    | AwaitDefinitions
+    | HasDefinitions
+    | Listeners
+    | Clock
+    | Links
+    | ReportRequest
+    | ReportResponse
+    | BatchMessage
+    | Followed
+    | ShardPeerMessage
+)
+
+
+
+def lane_of(message: PeerMessage) -> Hashable:
+    """What a message has to arrive in order with, whatever else may pass it (`chunked_stream`); None: nothing.
+
+    What consensus, and transactions over shards, say to each other may come in any order.
+    """
+    return Listeners if type(message) is Listeners else None
+
+
+def may_come_back(message: PeerMessage) -> bool:
+    """Whether it asks a leader for something that its log will have, and that it sends to this node, too."""
+    return type(message) is Submit
+
+
+encode_peer_message = wire_encode
+_EMPTY_BYTES = b"\xc4\x00"
+
+
+def encode_long(shard: int, request: AppendRequest) -> tuple[bytes, bytes]:
+    """A `Consensus` whose last entry is long, in two parts: the second is that entry's payload itself, not a copy."""
+    *others, last = request.entries
+    shown = Entry(last.term, last.index, last.kind, b"")
+    shortened = AppendRequest(
+        request.term, request.previous_index, request.previous_term, request.commit, [*others, shown]
+    )
+    inner = _begin(encode_message(shortened), len(last.payload))
+    return _begin(wire_encode(Consensus(shard, b"")), len(inner) + len(last.payload)) + inner, last.payload
+
+
+def _begin(encoded: bytes, size: int) -> bytes:
+    """What ends with empty bytes, as it begins if there are so many."""
+    assert encoded.endswith(_EMPTY_BYTES)
+    return encoded[: -len(_EMPTY_BYTES)] + LONG_BEGINS + size.to_bytes(4, "big")
+
+
+decode_peer_message = wire_decoder(PeerMessage)
+"""Raises msgspec.ValidationError or msgspec.DecodeError on bytes that are no message."""

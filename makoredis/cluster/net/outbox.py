@@ -1,0 +1,193 @@
+"""What a node's groups have for its peers: what leaves at once, what waits for more, and when others are asked to be
+patient because this node will be busy."""
+
+from collections.abc import Callable, Collection, Mapping
+from typing import Protocol
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
+from makoredis.cluster.net.messages import LONG_BYTES, Consensus, PeerMessage, encode_long, encode_peer_message
+from makoredis.cluster.net.transport import Transport
+from makoredis.cluster.settings import NodeSettings
+from makoredis.consensus.core import Outgoing
+from makoredis.consensus.messages import AppendRequest, HeartbeatResponse, Message, SnapshotChunk, encode_message
+from makoredis.consensus.raft import Raft
+
+SPARE_SECONDS = 0.05
+"""Entries for followers that are not needed for a majority are sent together as long as this, but no longer than until
+the next heartbeat. So are answers to such a node's own heartbeats: its lease counts from when it asked. Twice as often
+costs 3 % of the SETs where the nodes share two processors and a disk."""
+SPARE_BYTES_MAX = 16 * 1024
+"""Larger messages do not wait: what each costs by itself does not matter beside what is in it, and the faster one of
+two replicas is worth more."""
+SLOW_SECONDS = 0.003
+"""They go at once when an entry is not chosen by then, beside the time for two average writes."""
+LONG_ELEMENTS = 5_000
+"""Fewer are gone over in less time than others wait for a node, also on a busy machine."""
+ELEMENT_SECONDS = 50e-6
+"""What a command takes at most for each element that it goes over: RESTORE of a sorted set, on a busy machine."""
+BYTE_SECONDS = 200e-9
+"""The same for each byte of a long value: some copies of it, in memory that the system has to find first."""
+
+
+def _is_repeated(message: Message) -> bool:
+    """Whether a core says this again until it is answered: where a log ends, and pieces of a snapshot."""
+    return type(message) is SnapshotChunk or (type(message) is AppendRequest and not message.entries)
+
+
+class Groups(Protocol):
+    """What a node knows of its groups."""
+
+    def cores(self) -> Mapping[ShardId, Raft]: ...
+
+    def spares(self, shard: ShardId) -> Collection[NodeId]:
+        """Who need not have at once what is sent of a shard."""
+        ...
+
+    def leads_any(self) -> bool: ...
+
+    def is_unchosen(self) -> bool:
+        """Whether an entry of a leader here is still to be chosen."""
+        ...
+
+    def is_gathering(self) -> bool:
+        """Whether an entry waits for more."""
+        ...
+
+
+class Outbox:
+    """What leaves this node for its peers; nothing does before there is a `transport`, and after it is gone."""
+
+    def __init__(
+        self,
+        groups: Groups,
+        settings: NodeSettings,
+        now: Callable[[], float],
+        average_write_seconds: Callable[[], float],
+    ) -> None:
+        self.transport: Transport | None = None
+        self._groups = groups
+        self._settings = settings
+        self._now = now
+        self._average_write_seconds = average_write_seconds
+        self._said_alive_at = 0.0
+        self._long_ends = 0.0
+        """When what has begun since the last tick will be done at the latest (`begin_long`); 0: nothing long has."""
+        self._has_spoken = False
+        """Whether followers have been told anything since they were asked to wait; they do not wait any longer then."""
+
+    # -- messages
+
+    def send_group(self, shard: ShardId, messages: list[Outgoing]) -> None:
+        """What a group's core says."""
+        transport = self.transport
+        if transport is None:
+            return
+        self._has_spoken = True
+        spares = self._groups.spares(shard)
+        last, encoded = None, b""
+        for node, message in messages:
+            if type(message) is AppendRequest and message.entries and len(message.entries[-1].payload) > AHEAD_BYTES:
+                self._send_long(transport, node, shard, message)
+                continue
+            lane = (type(message), shard) if type(message) in (AppendRequest, SnapshotChunk) else None
+            if lane is not None and _is_repeated(message) and transport.is_under_way(node, lane):
+                continue  # on a slow way it would be sent again and again
+            if message is not last:  # followers at the same place share one
+                last, encoded = message, encode_peer_message(Consensus(shard, encode_message(message)))
+            if type(message) is HeartbeatResponse and message.round:
+                may_wait = self._settings.lease_reads and (transport.holds(node) or self._groups.is_gathering())
+            else:
+                may_wait = type(message) is AppendRequest and len(encoded) <= SPARE_BYTES_MAX and node in spares
+            transport.send_encoded(node, encoded, may_wait=may_wait, lane=lane)
+
+    def _send_long(self, transport: Transport, node: NodeId, shard: ShardId, request: AppendRequest) -> None:
+        encoded, value = encode_long(shard, request)
+        transport.send_long(node, encoded, value, (AppendRequest, shard))
+        if len(value) > LONG_BYTES:
+            self.begin_long_value(len(value))  # it is yet to be written here
+
+    def send(self, node: NodeId, message: PeerMessage) -> None:
+        """With the next `flush`."""
+        if self.transport is not None:
+            self.transport.send(node, message)
+
+    def send_soon(self, node: NodeId, message: PeerMessage) -> None:
+        """With the next thing that this node is sent, or some milliseconds later."""
+        if self.transport is not None:
+            self.transport.send_encoded(node, encode_peer_message(message), may_wait=True)
+
+    # -- leaving
+
+    def flush(self) -> None:
+        """Sends what this turn has for the peers."""
+        transport = self.transport
+        if transport is not None:
+            if transport.held_at:
+                self._release_if_due(transport)
+            if self._long_ends and self._has_spoken:
+                self._give_signs(max(0, int((self._long_ends - self._now()) / self._settings.tick_seconds)))
+                self._has_spoken = False
+            transport.flush()
+
+    def _release_if_due(self, transport: Transport) -> None:
+        """What spare followers need not have at once has waited for long enough, or the others are not fast enough."""
+        now = self._now()
+        is_slow = now - transport.held_last_at > self.slow_seconds() and self._groups.is_unchosen()
+        is_old = now - transport.held_at > min(SPARE_SECONDS, self._settings.tick_seconds)
+        if is_slow or is_old or not self._groups.leads_any():
+            transport.release()
+
+    def is_sparing(self) -> bool:
+        """Whether something for the peers waits for more."""
+        return self.transport is not None and self.transport.held_at > 0
+
+    def slow_seconds(self) -> float:
+        """If an entry takes longer than this, or nothing has happened for so long, nothing waits for more."""
+        return SLOW_SECONDS + 2 * self._average_write_seconds()
+
+    def hurry(self) -> None:
+        """Nothing waits for more any longer."""
+        if self.transport is not None:
+            self.transport.release()
+            self.transport.flush()
+
+    # -- being busy
+
+    def say_alive(self) -> None:
+        """To be called again and again by who keeps the loop from going on, or followers elect somebody else."""
+        now = self._now()
+        if self.transport is None or now - self._said_alive_at < self._settings.tick_seconds:
+            return
+        self._said_alive_at = now
+        self._give_signs(max(0, int((self._long_ends - now) / self._settings.tick_seconds)))  # what was announced holds
+        self.transport.flush()
+
+    def begin_long(self, seconds: float) -> None:
+        """Something begins that may keep the loop for so long without a chance to `say_alive`.
+
+        Nothing else would do: what takes long are mostly single steps for Python's interpreter, and no other thread
+        gets a turn meanwhile. So followers are told before, and wait for this process as long as it is there.
+        """
+        ends = self._now() + seconds
+        if self.transport is not None and ends > self._long_ends:
+            self._long_ends = ends
+            self._has_spoken = True
+            self.flush()
+
+    def begin_long_value(self, size: int) -> None:
+        """The same for a value of so many bytes, which is copied for the log, the disk and each peer."""
+        self.begin_long(size * BYTE_SECONDS)
+
+    def begin_long_command(self, elements: int) -> None:
+        """The same for a command that goes over so many elements."""
+        if elements > LONG_ELEMENTS:
+            self.begin_long(elements * ELEMENT_SECONDS)
+
+    def tick(self) -> None:
+        """What was begun before is done, or is not long."""
+        self._long_ends = 0.0
+
+    def _give_signs(self, patience: int) -> None:
+        for shard, core in self._groups.cores().items():
+            self.send_group(shard, core.signs_of_life(patience))

@@ -1,0 +1,615 @@
+"""Connections between nodes: every node dials every other, and sends on the connection that it dialled. What comes on
+those that others have dialled: `callers`.
+
+All messages of a turn for a peer leave as one frame; long ones leave in pieces, and others pass them
+(`chunked_stream`). Apart from that a connection delivers in order and without gaps, or it ends: queues are bounded, and
+a peer whose queue overflows is hung up on. Consensus repeats what matters, and forwarded requests are sent again when a
+connection is new. What may wait for a moment is kept back until something comes that may not, or `release` says so. A
+peer that does not answer is dialled again after a pause that doubles up to `BACKOFF_SECONDS_MAX`.
+
+While nodes go over to TLS one by one it is optional: callers are taken with it and without, and a peer is called with
+it first, and without if that fails.
+"""
+
+import errno
+import socket
+from collections import deque
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import suppress
+from itertools import count
+
+from makoredis.base.addresses import family_of
+from makoredis.base.ids import NodeId
+from makoredis.base.record import changed
+from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
+from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES, Bytes, Lanes
+from makoredis.cluster.net.clocks import PeerClocks
+from makoredis.cluster.net.inbound import CLOSED, Callers, Receiver
+from makoredis.cluster.net.messages import (
+    LONG_BYTES,
+    Clock,
+    Hello,
+    PeerMessage,
+    QuiescedGroup,
+    encode_peer_message,
+    lane_of,
+    may_come_back,
+)
+from makoredis.cluster.net.names import Lookup
+from resp.encode import encode_command
+
+QUEUE_BYTES_MAX = 64 * 1024 * 1024
+"""Waiting for one peer beside the longest frame; above it the connection is given up."""
+LANES_BYTES_MAX = 2 * 1024 * 1024 * 1024
+"""The same for what leaves in pieces. Most of it are clients' requests and answers, which are in memory anyway."""
+PIECES_PER_TURN = 16
+"""Then everybody else has a turn, however fast the connection is."""
+BACKOFF_SECONDS_MIN = 0.05
+BACKOFF_SECONDS_MAX = 1.0
+REFUSAL_SECONDS = 10.0
+"""Between two lines on a peer that is refused for the same reason, or refuses this node."""
+DIAL_SECONDS = 2.0
+"""A call that nobody has taken by then is begun anew: TCP asks ever more rarely, and would need a minute to notice that
+a machine is back which was gone for as long."""
+RETRANSMISSIONS_MAX = 5
+"""What TCP has sent again so often, for some six seconds, does not arrive. It would try for a quarter of an hour."""
+NOT_A_MEMBER = "it is not in this node's member list"
+SHORT_SECONDS = 1.0
+"""A connection that ends sooner was in vain: the next pause is longer."""
+CLOCK_SECONDS = 5.0
+"""Between two words on this node's clock to its peers."""
+SILENT_SECONDS_MAX = 3 * CLOCK_SECONDS
+"""Clients are told that a peer is down after this long without a word, as after Redis's `cluster-node-timeout`."""
+
+
+class _Link:
+    """The connection that this node dialled to one peer."""
+
+    __slots__ = (
+        "address",
+        "backoff",
+        "is_blocked",
+        "is_held",
+        "is_plain",
+        "lanes",
+        "lookup",
+        "node",
+        "on_event",
+        "out",
+        "queue",
+        "queued_bytes",
+        "retry_at",
+        "sock",
+        "state",
+        "up_at",
+    )
+
+    def __init__(self, node: NodeId, address: tuple[str, int], numbers: Iterator[int]) -> None:
+        self.node = node
+        self.address = address
+        self.lookup: Lookup | None = None
+        """Where that is, while it is asked for."""
+        self.sock: socket.socket | None = None
+        self.state = "down"
+        """down, dialling, greeting (the TLS handshake is under way) or up."""
+        self.out: list[bytes] = []
+        self.is_held = False
+        """Whether everything in `out` may wait."""
+        self.queue: deque[tuple[float, bytes | memoryview]] = deque()
+        """Frames, or what is left of the first, with the time before which they may not leave."""
+        self.queued_bytes = 0
+        self.lanes = Lanes(numbers)
+        self.retry_at = 0.0
+        self.up_at = 0.0
+        self.backoff = BACKOFF_SECONDS_MIN
+        self.is_blocked = False
+        """Whether the socket takes no more for now, and is watched for when it does."""
+        self.is_plain = False
+        """Whether the next call is without TLS, because the last one with it has failed."""
+        self.on_event: Callable[[int], None] = _ignore
+
+
+def _waiting_bytes(link: _Link) -> int:
+    return link.queued_bytes - max([len(part) for _, part in link.queue])
+
+
+def _ignore(event: int) -> None:
+    """Nothing is watched yet."""
+
+
+class Transport:
+    """All connections of one node to its peers."""
+
+    def __init__(
+        self,
+        hello: Hello,
+        poller: Poller,
+        receiver: Receiver,
+        now: Callable[[], float],
+        clocks: PeerClocks,
+        tls: Tls | None = None,
+        *,
+        is_tls_optional: bool = False,
+    ) -> None:
+        """
+        Args:
+            hello: what this node says first; its clock is looked at anew each time.
+            now: monotonic seconds.
+            tls: None: nodes speak in the clear.
+        """
+        self.hello = hello
+        self.poller = poller
+        self.receiver = receiver
+        self.now = now
+        self.clocks = clocks
+        self.tls = tls
+        self.is_tls_optional = is_tls_optional
+        self.greetings = Greetings(poller, now)
+        self._clock_due = 0.0
+        self.delay_seconds = 0.0
+        """Every frame leaves so much later; for tests and benchmarks."""
+        self.links: dict[NodeId, _Link] = {}
+        self._numbers = count(hello.incarnation)  # others may still know what an earlier process has lent
+        self.guests: set[NodeId] = set()
+        """Nodes that called and are no members: they are dialled as long as their call lasts."""
+        self._said: dict[str, float] = {}
+        """What was said of peers that were refused, and when."""
+        self.held_at = 0.0
+        """When the first of the messages that wait was sent; 0: none waits, for all that is known."""
+        self.held_last_at = 0.0
+        """When the last one was."""
+        self.dropped = 0
+        """Messages for a peer that could not be reached."""
+        self._moving: set[NodeId] = set()
+        """Peers that have taken a part of a long message since `take_moving`."""
+        self.callers = Callers(self, receiver)
+
+    # -- set-up
+
+    def set_peers(self, addresses: dict[NodeId, tuple[str, int]]) -> None:
+        """Dials who is new, hangs up on who is gone."""
+        for node in list(self.links):
+            if node not in addresses and self.callers.has(node):
+                self.guests.add(node)
+            elif addresses.get(node) != self.links[node].address:
+                why = "its address has changed" if node in addresses else NOT_A_MEMBER
+                self._down(self.links.pop(node), why, is_failure=False)
+        self.guests -= addresses.keys()
+        for node, address in addresses.items():
+            if node not in self.links:
+                self.links[node] = _Link(node, address, self._numbers)
+        self.tick()
+
+    def change_hello(self, hello: Hello) -> None:
+        """Dials everybody again if it differs: a peer reads a hello only at the start of a connection."""
+        if hello != self.hello:
+            self.hello = hello
+            for link in self.links.values():
+                if link.state == "up":
+                    self._down(link, "this node announces a new address", is_failure=False)
+
+    def close(self) -> None:
+        """Hangs up on everybody."""
+        for link in self.links.values():
+            link.state = "down"  # on purpose: nobody needs to hear of it
+            self._down(link, "closing")
+        self.callers.close()
+        self.greetings.close()
+
+    def call_back(self, node: NodeId, address: tuple[str, int]) -> None:
+        """Dials a node that has called, if it is no member."""
+        if node not in self.links and node != self.hello.node:
+            self.guests.add(node)
+            self.links[node] = _Link(node, address, self._numbers)
+            self.tick()
+
+    def forget_guest(self, node: NodeId) -> None:
+        """A node has hung up: if it is no member, so does this one."""
+        if node in self.guests:
+            self.guests.discard(node)
+            self._down(self.links.pop(node), NOT_A_MEMBER, is_failure=False)
+
+    # -- sending
+
+    def send(self, node: NodeId, message: PeerMessage) -> None:
+        """Queues a message for this turn's frame; dropped when there is no connection."""
+        encoded = encode_peer_message(message)
+        link = self.links.get(node)
+        has_lane = len(encoded) > PIECE_BYTES or (link is not None and link.lanes.by_name)
+        lends = len(encoded) > AHEAD_BYTES and may_come_back(message)
+        self.send_encoded(node, encoded, lane=lane_of(message) if has_lane else None, lends=lends)
+
+    def send_encoded(
+        self,
+        node: NodeId,
+        encoded: bytes,
+        *,
+        may_wait: bool = False,
+        lane: Hashable = None,
+        lends: bool = False,
+    ) -> None:
+        """The same for bytes that may be for several peers.
+
+        Args:
+            may_wait: whether `flush` may keep it back until `release`, or until there is something that may not wait.
+            lane: what has to arrive in order with it, even if that is long (`chunked_stream`).
+            lends: whether the peer may soon have long parts of it to send.
+        """
+        link = self.links.get(node)
+        if link is None or link.state != "up":
+            self.dropped += 1
+            return
+        self.begin_if_long(len(encoded))  # more than one copy is made of it
+        if len(encoded) > PIECE_BYTES or lane in link.lanes.by_name:
+            self._prepare_lanes(link)
+            if lends:
+                link.lanes.put_and_lend(lane, encoded, self._due())
+            else:
+                link.lanes.put_with_gaps(lane, b"", encoded, self._due(), self.callers.assembly(node))
+            self._write_lanes(link)
+            return
+        link.is_held = may_wait and (link.is_held or not link.out)
+        link.out.append(encoded)
+        if link.is_held:
+            self.held_last_at = self.now()
+            self.held_at = self.held_at or self.held_last_at
+
+    def send_long(self, node: NodeId, encoded: bytes, value: bytes, lane: Hashable = None) -> None:
+        """Sends a message that ends with a long value, at once, behind what this turn has so far. Nothing is copied."""
+        link = self.links.get(node)
+        if link is None or link.state != "up":
+            self.dropped += 1
+            return
+        self._prepare_lanes(link)
+        link.lanes.put_with_gaps(lane, encoded, value, self._due(), self.callers.assembly(node))
+        self._write_lanes(link)
+
+    def send_ahead(self, node: NodeId, value: bytes, *, is_kept: bool = False) -> int:
+        """Sends a long value that an entry of the log will have, while others pass it.
+
+        Args:
+            is_kept: whether several messages may have it, until it is forgotten.
+
+        Returns: its number for `has_left` and `forget`; 0: it cannot be done.
+        """
+        link = self.links.get(node)
+        if link is None or link.state != "up":
+            return 0
+        self._prepare_lanes(link)
+        number = link.lanes.put_ahead(value, self._due(), is_kept=is_kept)
+        self._write_lanes(link)
+        return number
+
+    def has_left(self, node: NodeId, number: int) -> bool | None:
+        """Whether all of a value has left that was sent ahead. None: it is lost, or is in a message by now."""
+        link = self.links.get(node)
+        if link is None or not (number in link.lanes.values or number in link.lanes.kept):
+            return None
+        return link.lanes.has_left(number)
+
+    def forget(self, node: NodeId, number: int) -> None:
+        """A value that was sent ahead will not be in any message.
+
+        Args:
+            number: below 0: of one that the peer has lent.
+        """
+        link = self.links.get(node)
+        if link is None or link.state != "up":
+            return
+        is_known = self.callers.assembly(node).borrowed.pop(-number, None) is not None
+        if is_known or self.has_left(node, number) is not None:
+            link.lanes.forget(number)
+            self._write(link)
+
+    def begin_if_long(self, size: int) -> None:
+        """So many bytes are about to be copied: others may have to wait for this node."""
+        if size > LONG_BYTES:
+            self.receiver.begin_long_value(size)
+
+    def take_back(self, node: NodeId, number: int) -> Bytes | None:
+        """What a peer has left out of a message, because it is from here."""
+        link = self.links.get(node)
+        return None if link is None else link.lanes.take_back(number)
+
+    def _prepare_lanes(self, link: _Link) -> None:
+        assert link.sock is not None
+        self._end_frame(link)
+        link.is_held = False
+        if not link.lanes.by_name:
+            _keep_short(link.sock, PIECE_BYTES)
+
+    def _write_lanes(self, link: _Link) -> None:
+        lanes = link.lanes
+        if lanes.bytes > LANES_BYTES_MAX and lanes.bytes - lanes.longest() > LANES_BYTES_MAX:
+            self._down(link, "it reads too slowly")
+        else:
+            self._write(link)
+
+    def is_under_way(self, node: NodeId, lane: Hashable) -> bool:
+        """Whether something of a lane has yet to leave."""
+        link = self.links.get(node)
+        return link is not None and lane in link.lanes.by_name
+
+    def holds(self, node: NodeId) -> bool:
+        """Whether something for a node is kept back."""
+        link = self.links.get(node)
+        return link is not None and link.is_held
+
+    def release(self) -> None:
+        """Nothing may wait any longer: the next `flush` sends everything."""
+        self.held_at = 0.0
+        for link in self.links.values():
+            link.is_held = False
+
+    def is_up(self, node: NodeId) -> bool:
+        link = self.links.get(node)
+        return link is not None and link.state == "up"
+
+    def is_alive(self, node: NodeId) -> bool:
+        """Whether a peer is connected and has been heard lately: the machine of a hung process keeps its connection."""
+        return self.is_up(node) and self.callers.silent_seconds(node) < SILENT_SECONDS_MAX
+
+    def flush(self) -> None:
+        """Ends the turn: one frame per peer."""
+        for link in self.links.values():
+            if link.out and not link.is_held:
+                self._end_frame(link)
+                if link.queued_bytes > QUEUE_BYTES_MAX and _waiting_bytes(link) > QUEUE_BYTES_MAX:
+                    self._down(link, "it reads too slowly")
+                else:
+                    self._write(link)
+
+    def _end_frame(self, link: _Link) -> None:
+        if link.out:
+            frame = encode_command(link.out)
+            link.out.clear()
+            link.queue.append((self._due(), frame))
+            link.queued_bytes += len(frame)
+
+    def _due(self) -> float:
+        """Before when a frame of now may not leave."""
+        return self.now() + self.delay_seconds if self.delay_seconds else 0.0
+
+    def _write(self, link: _Link) -> None:
+        sock = link.sock
+        if sock is None or link.state != "up":
+            return
+        pieces = 0
+        while True:
+            if not link.queue or link.queue[0][0] > self.now():
+                if not link.lanes.by_name or not self._take_piece(link):
+                    break
+                pieces += 1
+            frame = link.queue[0][1]
+            try:
+                sent = 0 if pieces > PIECES_PER_TURN else sock.send(frame)
+            except BlockingIOError:
+                sent = 0
+            except OSError as error:
+                self._down(link, error.strerror or "error")
+                return
+            if not sent:
+                if not link.is_blocked:
+                    link.is_blocked = True
+                    self.poller.watch(sock.fileno(), READABLE | WRITABLE, link.on_event)
+                return
+            link.queued_bytes -= sent
+            if sent < len(frame):
+                self._moving.add(link.node)
+                link.queue[0] = (0.0, memoryview(frame)[sent:])  # not copied: a frame may have 100 MB
+            else:
+                link.queue.popleft()
+        if link.is_blocked:
+            link.is_blocked = False
+            self.poller.watch(sock.fileno(), READABLE, link.on_event)
+
+    def _take_piece(self, link: _Link) -> bool:
+        """Has the next piece of a long message be the next frame, if there is one that may leave."""
+        frame = link.lanes.take(self.now())
+        if frame is None:
+            return False
+        self._moving.add(link.node)
+        link.queue.appendleft((0.0, frame))
+        link.queued_bytes += len(frame)
+        if not link.lanes.by_name and link.sock is not None:
+            _keep_short(link.sock, 0)
+        return True
+
+    def next_due(self) -> float | None:
+        """When a delayed frame may leave next. A connection that takes no more says by itself when it does."""
+        links = [link for link in self.links.values() if link.state == "up" and not link.is_blocked]
+        dues = [link.queue[0][0] for link in links if link.queue]
+        dues += [link.lanes.next_due() for link in links if link.lanes.by_name]
+        return min(dues, default=None)
+
+    def send_due(self) -> None:
+        """Sends delayed frames whose time has come."""
+        for link in self.links.values():
+            if link.queue or link.lanes.by_name:
+                self._write(link)
+
+    # -- dialling
+
+    def tick(self) -> None:
+        """Dials who is down and due, and now and then says what time it is."""
+        if self.now() >= self._clock_due:
+            self.state([])
+        self.greetings.give_up()
+        self.callers.tick()
+        for link in list(self.links.values()):
+            if link.state == "up" and link.sock is not None and is_cut(link.sock):
+                # The peer's machine is gone, or the way there: nothing will come on what it has dialled either.
+                self._down(link, "it does not respond")
+                self.callers.hang_up(link.node)
+            elif link.state == "dialling" and link.retry_at <= self.now():
+                self._down(link, "no answer")
+            elif link.state == "down" and link.retry_at <= self.now():
+                self._dial(link)
+
+    def state(self, quiesced: list[QuiescedGroup]) -> None:
+        """Tells everybody the time, and which groups are quiesced here."""
+        self._clock_due = self.now() + CLOCK_SECONDS
+        message = Clock(self.clocks.wall_us(), quiesced)
+        for node, link in self.links.items():
+            if link.state == "up":
+                self.send(node, message)
+
+    def take_moving(self) -> set[NodeId]:
+        """Peers that have taken or sent a part of a long message since the last call. They live, though nothing else is
+        heard of them until it is over."""
+        moving = self._moving | self.callers.moving
+        self._moving, self.callers.moving = set(), set()
+        return moving
+
+    def is_complete(self) -> bool:
+        """Whether everybody is connected, and nothing waits to be sent."""
+        links = self.links.values()
+        return all(link.state == "up" and not (link.queue or link.out or link.lanes.by_name) for link in links)
+
+    def _dial(self, link: _Link) -> None:
+        name, port = link.address
+        lookup = link.lookup = link.lookup or Lookup(name)
+        host = lookup.address
+        if not host and not lookup.failure:
+            return  # the next tick looks again
+        link.lookup = None
+        if not host:
+            self.say(f"cannot resolve the address of node {link.node}: {name}: {lookup.failure}")
+            self._down(link, lookup.failure)
+            return
+        sock = socket.socket(family_of(host), socket.SOCK_STREAM)
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        link.sock = sock
+        code = sock.connect_ex((host, port))
+        if code not in (0, errno.EINPROGRESS):
+            self._down(link, errno.errorcode.get(code, str(code)))
+            return
+        link.state = "dialling"
+        link.retry_at = self.now() + DIAL_SECONDS
+        link.is_blocked = True
+        link.on_event = lambda event: self._link_event(link, event)
+        self.poller.watch(sock.fileno(), READABLE | WRITABLE, link.on_event)
+
+    def _link_event(self, link: _Link, event: int) -> None:
+        sock = link.sock
+        if sock is None:
+            return
+        if link.state == "dialling":
+            code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            if code:
+                self._down(link, errno.errorcode.get(code, str(code)))
+            elif calls_itself(sock):
+                self._down(link, "the socket connected to itself")
+            elif event & WRITABLE:
+                self._greet(link, sock)
+            return
+        if event & ~WRITABLE:
+            try:
+                data = sock.recv(RECORD_BYTES_MAX)  # nobody says anything here: this is to see the end
+            except BlockingIOError:
+                data = b"-"
+            except OSError:
+                data = b""
+            if not data:
+                self._down(link, CLOSED)
+                return
+        self._write(link)
+
+    def _greet(self, link: _Link, sock: socket.socket) -> None:
+        """The call is taken."""
+        if self.tls is None or link.is_plain:
+            self._up(link)
+            return
+
+        def done() -> None:
+            self.poller.watch(wrapped.fileno(), READABLE | WRITABLE, link.on_event)
+            self._up(link)
+
+        def failed(why: str) -> None:
+            consequence = "; retrying without TLS" if self.is_tls_optional else ""
+            self.say(f"TLS handshake failed with node {link.node}: {why or CLOSED}{consequence}")
+            self._down(link, why)
+            link.is_plain = self.is_tls_optional
+
+        link.state = "greeting"
+        self.poller.unwatch(sock.fileno())
+        try:
+            wrapped = self.tls.of_called(sock)
+        except OSError as error:
+            self._down(link, error.strerror or "error")
+            return
+        link.sock = wrapped
+        self.greetings.begin(wrapped, done, failed)
+
+    def _up(self, link: _Link) -> None:
+        link.state = "up"
+        link.up_at = self.now()
+        link.queue.clear()
+        link.queued_bytes = 0
+        link.lanes = Lanes(self._numbers)
+        link.out = []
+        link.is_held = False
+        hello = changed(self.hello, clock_us=self.clocks.wall_us())
+        link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
+        self._write(link)
+        self.receiver.peer_connected(link.node)
+
+    def _down(self, link: _Link, reason: str, *, is_failure: bool = True) -> None:
+        was_up = link.state == "up"
+        was_short = self.now() - link.up_at < SHORT_SECONDS
+        if was_up and not was_short:
+            link.backoff = BACKOFF_SECONDS_MIN
+        if link.sock is not None:
+            self.greetings.forget(link.sock.fileno())
+            self.poller.unwatch(link.sock.fileno())
+            link.sock.close()
+            link.sock = None
+        link.state = "down"
+        link.is_plain = False
+        link.retry_at = self.now() + link.backoff
+        link.backoff = min(link.backoff * 2, BACKOFF_SECONDS_MAX)
+        link.queue.clear()
+        link.queued_bytes = 0
+        link.lanes = Lanes(self._numbers)
+        link.out.clear()
+        if was_up:
+            if not is_failure:
+                self.receiver.log("info", f"closed the connection to node {link.node}: {reason}")
+            elif was_short and reason == CLOSED:
+                self.say(f"connection to node {link.node} ended at once: {reason} (check that node's log)")
+            else:
+                self.receiver.log("warning", f"connection to node {link.node} lost: {reason}")
+            self.receiver.peer_lost(link.node)
+
+    def say(self, what: str) -> None:
+        """Logs why a call was in vain, now and then: the next one comes soon, and is in vain too."""
+        now = self.now()
+        self._said = {text: at for text, at in self._said.items() if now - at < REFUSAL_SECONDS}
+        if what not in self._said:
+            self._said[what] = now
+            self.receiver.log("warning", what)
+
+
+def _keep_short(sock: socket.socket, size: int) -> None:
+    """How much the system takes of a connection beyond what it is sending; 0: as much as ever. Others wait for that."""
+    with suppress(OSError):  # it has ended, which the next event tells
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size)
+
+
+def is_cut(sock: socket.socket) -> bool:
+    """Whether nothing arrives at the other end of a connection any more. A process that is stopped, or busy, does not
+    read, but its machine confirms what has come."""
+    retransmissions = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 8)[2]
+    return retransmissions >= RETRANSMISSIONS_MAX
+
+
+def calls_itself(sock: socket.socket) -> bool:
+    """Whether a call to a port of this machine that nobody listens on was given that very port as its own end.
+
+    TCP connects such a call to itself, and the process that should listen there could not start.
+    """
+    try:
+        return bool(sock.getsockname() == sock.getpeername())
+    except OSError:
+        return False  # the connection has ended since, which the next event tells

@@ -1,0 +1,120 @@
+"""The parts of a checkpoint that work on rows: capturing keys, and deleting what a checkpoint has replaced."""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+
+from makoredis.base.ids import Index, Slot
+from makoredis.cluster.group.log_owner import Disk, Written, nothing
+from makoredis.cluster.state.budget import UNLIMITED, Budget
+from makoredis.cluster.state.pace import Pace
+from makoredis.data.encoding import encode_apart, weight
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slots import slot_of
+from makoredis.storage.engine import Ops, Reader, ops_size
+from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
+from makoredis.storage.store import Store
+
+CAPTURE_SECONDS_PER_TICK = 0.02
+"""Share of a tick (0.1 s) that capturing may take from serving."""
+CAPTURE_KEYS_BETWEEN_LOOKS = 16
+CAPTURED_BATCHES_MAX = 64
+"""Capturing pauses while so many batches (of 1 MiB) wait for their entries or for the disk."""
+QUEUE_BYTES_MAX = 16 * 1024 * 1024
+"""No more is handed to the disk while so much waits for it, so that checkpoints don't hold up the turns' entries."""
+DELETION_BYTES_FACTOR = 8
+"""A queued deletion takes up to so many times the memory that it counts for."""
+ROW_OVERHEAD_BYTES = 160
+"""What the objects of a captured row take beyond what it counts for in a batch."""
+
+
+def captured_max(budget: Budget) -> int:
+    """How many batches may wait."""
+    return min(CAPTURED_BATCHES_MAX, budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
+
+
+def captured_bytes(batches: Iterable[Ops], writer: CheckpointWriter) -> int:
+    """About how much memory the rows take that a checkpoint has not handed to the disk yet."""
+    rows = writer.open_batch()
+    full = sum(CHECKPOINT_BATCH_BYTES + ROW_OVERHEAD_BYTES * len(ops) for ops in batches)
+    return full + ops_size(rows) + ROW_OVERHEAD_BYTES * len(rows) + writer.own_tombstone_bytes()
+
+
+def capture_keys(
+    keys: Iterable[tuple[int, bytes]],
+    writer: CheckpointWriter,
+    space: Keyspace,
+    index_of: Callable[[int, bytes], Index],
+) -> Iterator[None]:
+    """Writes the row of key after key as it is then. A long value takes many steps, and is that of the first.
+
+    Args:
+        keys: with their databases.
+        index_of: what the row of a key goes up to, which is asked when it is written.
+    """
+    for db, key in keys:
+        database, slot, index = space.by_id[db], Slot(slot_of(key)), index_of(db, key)
+        value = database.get(key)
+        if value is None:
+            writer.delete(db, slot, key, index)
+        else:
+            space.begins_long(weight(value))
+            letter, encoded = encode_apart(value)
+            yield from writer.put_in_steps((db, slot, key, index, database.expires.get(key), letter, encoded))
+        yield
+
+
+class Cleaner:
+    """Deletes truncated entries and replaced rows, a little at a time."""
+
+    def __init__(self, disk: Disk, store: Store, table: StateTable) -> None:
+        self.disk = disk
+        self.store = store
+        self.table = table
+        self._cuts: deque[Iterator[Ops]] = deque()
+        """Deletions of truncated entries that are not handed to the disk yet."""
+        self.has_garbage = False
+        self._garbage: Iterator[Ops] | None = None
+        self._garbage_of: Reader | None = None
+        """The engine that they are read from: it is another one after a full disk."""
+
+    def cut(self, deletions: Iterator[Ops]) -> None:
+        """Entries are not needed any more."""
+        self._cuts.append(deletions)
+
+    def restart(self) -> None:
+        """There are other rows to be deleted than before."""
+        self._garbage, self.has_garbage = None, True
+
+    def is_clean(self) -> bool:
+        """Whether all deletions are handed to the disk."""
+        return not self._cuts and not self.has_garbage
+
+    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED) -> None:
+        """Goes on as long as there is time and the disk can take it. A store that is closed, because the disk was full,
+        is left alone until it is open again."""
+        queue_bytes_max = min(QUEUE_BYTES_MAX, buffer_bytes // DELETION_BYTES_FACTOR)
+        while self.store.is_open and self.disk.queued_bytes <= queue_bytes_max:
+            ops = self.next_deletion()
+            if ops is None:
+                return
+            self.disk.submit(ops, Written(nothing))
+            if pace.is_over():
+                return
+
+    def next_deletion(self) -> Ops | None:
+        """The next batch of deletions; None: all is clean."""
+        while self._cuts:
+            ops = next(self._cuts[0], None)
+            if ops is not None:
+                return ops
+            self._cuts.popleft()
+        if not self.has_garbage:
+            return None
+        engine = self.store.engine
+        if self._garbage is None or self._garbage_of is not engine:
+            self._garbage, self._garbage_of = self.table.garbage_ops(engine), engine
+        ops = next(self._garbage, None)
+        if ops is None:
+            self._garbage = self._garbage_of = None
+            self.has_garbage = False
+        return ops

@@ -1,0 +1,373 @@
+"""Checkpoints of one replica. What they are made of, and why it is right: `makoredis.txn.state.replica`.
+
+Keys are captured, a bounded time per tick, while transactions go on; each row says up to which timestamp it goes. Until
+everything up to the highest of them is chosen, and the global watermark there, something in a row could turn out to be
+void. If a leader takes something back, or a leadership begins or ends, or databases exchange their content meanwhile,
+all begins anew.
+
+* A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
+  for the watermark. It is a shard's first one, the one after a database was emptied, after one that was given up, and
+  when more keys have changed than are remembered.
+* An *incremental* one writes the keys that have changed since the last one began, over their rows. So every batch
+  waits for the watermark, and the first one takes the record of the checkpoint before along, which says from then on
+  how new a row may be, and why it is not void (`finish`). After a crash in the middle that checkpoint still counts:
+  replay goes on where it says and skips what the newer rows have.
+"""
+
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import chain, repeat
+from math import inf
+
+from makoredis.base.ids import Index, Slot
+from makoredis.base.record import wire_encode
+from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
+from makoredis.cluster.state.checkpoint_rows import (
+    CAPTURE_KEYS_BETWEEN_LOOKS,
+    CAPTURE_SECONDS_PER_TICK,
+    QUEUE_BYTES_MAX,
+    Cleaner,
+    captured_bytes,
+    captured_max,
+)
+from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.state.row_capture import RowCapture
+from makoredis.consensus.types import SnapshotMetadata
+from makoredis.data.disposal import Disposal
+from makoredis.data.effects import Effect, MoveValue
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
+from makoredis.storage.engine import Ops
+from makoredis.storage.state import CheckpointWriter, StateTable
+from makoredis.storage.store import Store
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, is_settled
+from makoredis.txn.state.replica import Replica
+
+SLOT_TABLE_TAG = 1
+"""The type in the row of the table of slots; which one it is, its database says."""
+COMMITTED_BYTES = 380
+"""What a replica takes to remember that one transaction over several shards was committed."""
+
+
+class _Capture:
+    """One checkpoint under way."""
+
+    def __init__(
+        self,
+        local: Replica | Participant,
+        metadata: SnapshotMetadata,
+        writer: CheckpointWriter,
+        names: Iterator[tuple[int, bytes]],
+        before: ShardCheckpoint | None,
+    ) -> None:
+        """
+        Args:
+            names: databases and keys to be written.
+            before: the checkpoint whose rows these are written over; None: they are all.
+        """
+        self.local = local
+        self.voided_count = _voided_count(local)
+        self.exchanged_count = local.space.exchanged_count
+        self.saved: ShardCheckpoint = local.checkpoint()
+        self.rows_ts = self.saved.rows_ts if before is None else max(self.saved.rows_ts, before.rows_ts)
+        self.metadata = metadata
+        self.writer = writer
+        self.before = before
+        self.said_ts = 0 if before is None else before.rows_ts
+        """How new rows may be, as the checkpoint on the disk says."""
+        self.batches: deque[Ops] = deque()
+        """Not handed to the disk yet."""
+        self.is_done = False
+        """Whether all keys are captured."""
+        self._steps = RowCapture(local.space, local.written.journals, writer, self._row_index).steps(names)
+        self._has_table = False
+
+    def is_void(self, local: object) -> bool:
+        """Whether what was written may not be so any more."""
+        if local is not self.local or _voided_count(self.local) != self.voided_count:
+            return True
+        return self.local.space.exchanged_count != self.exchanged_count
+
+    def capture(self, pace: Pace, batches_max: int) -> None:
+        """Captures keys until the time is over, so many batches wait, or all are done."""
+        if not self._has_table:
+            self._write_table()
+        for _ in self._steps:
+            self.batches += self.writer.take_batches()
+            if pace.is_over() or len(self.batches) >= batches_max:
+                break
+        else:
+            self.is_done = True
+            self.close()
+        self.batches += self.writer.take_batches()
+
+    def close(self) -> None:
+        """Releases the views of the keyspace."""
+        self._steps = iter(())
+        for database in self.local.space.by_id:
+            database.listing = None
+
+    def _write_table(self) -> None:
+        """Whose slots are whose, as a row like any other."""
+        self._has_table = True
+        ts = self.local.row_ts(SLOT_TABLE_DB, SLOT_TABLE_KEY)
+        table = self.local.space.slot_table
+        if table is not None:
+            self.rows_ts = max(self.rows_ts, ts)
+            self.writer.put((SLOT_TABLE_DB, Slot(0), SLOT_TABLE_KEY, Index(ts), None, SLOT_TABLE_TAG, table.encode()))
+
+    def _row_index(self, db: int, key: bytes) -> Index:
+        """The timestamp that a key's row goes up to, which is its index here."""
+        ts = self.local.row_ts(db, key)
+        self.rows_ts = max(self.rows_ts, ts)
+        return Index(ts)
+
+
+class ShardCheckpointer:
+    """Writes one shard's checkpoints, one at a time."""
+
+    def __init__(self, replica: ShardReplica, store: Store, table: StateTable) -> None:
+        self.replica = replica
+        self.store = store
+        self.table = table
+        self.is_requested = False
+        self.is_running = False
+        self.count = 0
+        """Checkpoints since start."""
+        self.last_success_at = 0.0
+        """Wall clock; 0: none since start."""
+        self.last_duration_seconds = 0.0
+        self._started = 0.0
+        self._versions = (0, 0)
+        """How many transactions the last checkpoint goes up to, and the one under way."""
+        self._capture: _Capture | None = None
+        self._taken_bytes = 0
+        """Of the changed keys that the checkpoint under way began with."""
+        self.budget = Budget()
+        self.cleaner = Cleaner(replica.disk, store, table)
+        self.disposal = Disposal()
+        self.disposal_pace = Pace(CAPTURE_SECONDS_PER_TICK)
+        self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
+        self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
+
+    def request(self) -> None:
+        """Asks for a checkpoint as soon as possible."""
+        self.is_requested = True
+
+    def is_clean(self) -> bool:
+        """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
+        return self.cleaner.is_clean() and not self.disposal.has_work()
+
+    def changes(self) -> int:
+        """Transactions that no checkpoint holds yet."""
+        return self.replica.snapshot.local[self.replica.shard].version - self._versions[0]
+
+    def set_budget(self, budget: Budget) -> None:
+        """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
+        self.budget = budget
+        written = self._state().written
+        written.bytes_max = budget.group_bytes
+        if key_set_bytes(written.changed_keys()) > budget.changed_bytes:
+            written.lose_changed()
+        if written.journals.memory_bytes() > min(budget.changed_bytes, budget.group_bytes):
+            written.journals.clear()
+
+    def history_bytes(self) -> int:
+        """About how much memory the records of past writes and the captured rows take."""
+        state, capture = self._state(), self._capture
+        size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
+        size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
+        size += state.written.journals.memory_bytes()
+        if capture is not None:
+            size += 0 if capture.is_done else self._taken_bytes
+            size += captured_bytes(capture.batches, capture.writer)
+        return size
+
+    def expire_history(self, wall_us: int) -> None:
+        """Forgets what expires with time, also while no write moves the shard's timestamps."""
+        self._state().forget_committed(wall_us)
+
+    def release_history(self, keep_bytes: int) -> None:
+        """Forgets the write times beyond so many bytes."""
+        self._state().written.shrink_to(keep_bytes)
+
+    def _state(self) -> Replica:
+        local = self.replica.snapshot.local[self.replica.shard]
+        state = local.replica if isinstance(local, Participant) else local
+        assert isinstance(state, Replica)
+        return state
+
+    def tick(self, log_bytes_max: int) -> None:
+        """Goes on with the checkpoint under way, or begins one if it is due."""
+        local = self.replica.snapshot.local[self.replica.shard]
+        self._free_values(local.space)
+        if self._capture is not None and self._capture.is_void(local):
+            self._stop(self._capture)
+            self.is_requested = True
+        if self.replica.is_volatile:
+            self._save_unlogged(local.waiting_count())
+        elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
+            assert isinstance(local, Replica | Participant)
+            self._begin(local)
+        if self._capture is not None:
+            self._proceed(self._capture)
+        elif not self.is_running:
+            self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes)
+
+    def _free_values(self, space: Keyspace) -> None:
+        """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
+        memory that is about to be free."""
+        for database in space.by_id:
+            database.disposal = self.disposal if self.budget.group_bytes == UNLIMITED else None
+        pace = self.disposal_pace.start()
+        while self.disposal.step() and not pace.is_over():
+            continue
+
+    def _save_unlogged(self, waiting_count: int) -> None:
+        """Durability `memory`: no log makes rows of different moments fit, so all keys are captured at once. An empty
+        entry gives the checkpoint an index of its own."""
+        participant = self.replica.participant
+        self._forget_changes()
+        if self.is_running or not self.is_requested or participant is None or waiting_count:
+            return
+        if participant.checkpoint_index() <= self.table.checkpoint.index:
+            self.replica.propose_empty()
+            return
+        self._begin(participant)
+        if self._capture is not None:
+            self._capture.capture(Pace(inf).start(), UNLIMITED)
+
+    def _forget_changes(self) -> None:
+        """The next checkpoint will be a full one, which needs no record of what has changed."""
+        state = self._state()
+        state.written.lose_changed()
+        state.written.journals.clear()
+        state.space.moves.partners.clear()
+
+    def _begin(self, local: Replica | Participant) -> None:
+        """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
+        replica = self.replica
+        index = local.checkpoint_index()
+        has_flush = any(effect.key is None for effect in _executed_ahead(local))
+        if index <= self.table.checkpoint.index:
+            self.is_requested = False  # all that is chosen is in the last one
+            return
+        if has_flush or not (local.is_whole or replica.is_witness()):
+            return
+        self.is_requested, self.is_running = False, True
+        self._started, self._versions = time.monotonic(), (self._versions[0], local.version)
+        # The core may not know the entry any more. Then it gives later members, who are chosen as well.
+        term = replica.log.terms.term_at(index)
+        metadata = SnapshotMetadata(Index(index), term, replica.core.configuration_at(Index(index)))
+        self._capture = self._new_capture(local, metadata)
+
+    def _new_capture(self, local: Replica | Participant, metadata: SnapshotMetadata) -> _Capture:
+        self._taken_bytes = key_set_bytes(local.written.changed_keys())
+        changed, blob = local.written.take_changed(), self.table.checkpoint.blob
+        if changed is None or not blob:
+            local.written.journals.clear()
+            _forget_past_moves(local)
+            return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None)
+        before = decode_checkpoint(blob)
+        names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
+        return _Capture(local, metadata, self.table.writer(before.ts), names, before)
+
+    def _proceed(self, capture: _Capture) -> None:
+        if capture.batches and self._is_final(capture):
+            self._hand_over(capture)  # before more rows make it wait for the watermark again
+        batches_max = captured_max(self.budget)
+        if not capture.is_done and len(capture.batches) < batches_max:
+            capture.capture(self.pace.start(), batches_max)
+        is_final = self._is_final(capture)
+        if capture.before is None or is_final:
+            self._hand_over(capture)
+        if not (capture.is_done and is_final) or capture.batches:
+            return
+        saved = finish(capture.saved, capture.rows_ts, self.replica.snapshot.knowledge)
+        ops = capture.writer.finish(capture.metadata, wire_encode(saved))
+        self._capture = None
+        index, is_full = capture.metadata.index, capture.before is None
+        self.replica.disk.submit(ops, Written(lambda: self._done(index, is_full=is_full)))
+
+    def _is_final(self, capture: _Capture) -> bool:
+        """Whether nothing in its rows can turn out to be void."""
+        return is_settled(capture.rows_ts, capture.local.complete_to, self.replica.snapshot.knowledge)
+
+    def _hand_over(self, capture: _Capture) -> None:
+        """Hands batches to the disk, as much as it can take now. Rows of an incremental one can't be void any more."""
+        disk, before = self.replica.disk, capture.before
+        while capture.batches and disk.queued_bytes <= QUEUE_BYTES_MAX:
+            ops = capture.batches.popleft()
+            if before is not None and capture.said_ts < capture.rows_ts:
+                said = finish(before, capture.rows_ts, self.replica.snapshot.knowledge)
+                ops = self.table.restate(wire_encode(said)) + ops
+                capture.said_ts = capture.rows_ts
+            disk.submit(ops, Written(nothing))
+
+    def _stop(self, capture: _Capture) -> None:
+        """What was captured is of no use, so the next one has to write everything."""
+        capture.close()
+        self._forget_changes()
+        self._capture = None
+        self.is_running = False
+        self.cleaner.restart()
+
+    def _done(self, index: Index, *, is_full: bool) -> None:
+        """The checkpoint counts: the log before it may go."""
+        self.is_running = False
+        self.count += 1
+        self.last_success_at, self.last_duration_seconds = time.time(), time.monotonic() - self._started
+        self._versions = (self._versions[1], self._versions[1])
+        self.replica.log_size.cut(index)
+        self.replica.core.checkpointed(index)
+        self.cleaner.cut(self.replica.log.truncate_prefix_ops(index))
+        if is_full:
+            self.cleaner.restart()
+
+    # -- when a snapshot of the leader takes the state's place
+
+    def stop_for_snapshot(self) -> None:
+        """What was written of the old state is of no use."""
+        if self._capture is not None:
+            self._stop(self._capture)
+        self.is_requested = False
+        for ops in self.table.garbage_ops(self.store.engine):
+            self.replica.disk.submit(ops, Written(nothing))
+
+    def restart_after_snapshot(self) -> None:
+        """The state is another one now; or what was received was no good."""
+        self.cleaner.restart()
+        version = self.replica.snapshot.local[self.replica.shard].version
+        self._versions = (version, version)
+
+
+def _voided_count(local: object) -> int:
+    return local.voided_count if isinstance(local, Participant) else 0
+
+
+def _executed_ahead(local: Replica | Participant) -> Iterable[Effect]:
+    """What is in the keyspace and above the timestamp that a checkpoint would begin from."""
+    if isinstance(local, Participant):
+        for item in local.pending.items:
+            yield from item.record.effects
+
+
+def _all_keys(local: Replica | Participant) -> Iterator[tuple[int, bytes]]:
+    """Those that are there now, and those that were deleted ahead of the timestamp that a checkpoint begins from: or
+    replay would apply to nothing what was meant for the value of before."""
+    listed = [zip(repeat(database.id), database.keys_as_of_now()) for database in local.space.by_id]
+    ahead = {(effect.db, effect.key): None for effect in _executed_ahead(local) if effect.key is not None}
+    gone = [(db, key) for db, key in ahead if db != SLOT_TABLE_DB and local.space.by_id[db].get(key) is None]
+    return chain(gone, *listed)
+
+
+def _forget_past_moves(local: Replica | Participant) -> None:
+    """For a full checkpoint only those count that its replay will meet."""
+    local.space.moves.partners.clear()
+    for effect in _executed_ahead(local):
+        if isinstance(effect, MoveValue):
+            effect.note(local.space)

@@ -1,0 +1,95 @@
+"""From rows and record of a shard's checkpoint to a replica (`txn.state.replica`)."""
+
+from makoredis.base.errors import Fatal
+from makoredis.cluster.state.row_loading import Progress, load_rows
+from makoredis.data import parts
+from makoredis.data.encoding import decode_value
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
+from makoredis.storage.engine import Reader
+from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, Row, StateTable
+from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
+from makoredis.txn.state.journal import Journals
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
+
+
+class ShardLoader:
+    """Fills an empty keyspace with one shard's checkpoint. A row's index is the timestamp that it goes up to."""
+
+    def __init__(self, shard: int, space: Keyspace, blob: bytes, index: int = 0) -> None:
+        """
+        Args:
+            blob: empty where there are no data, on a log witness.
+            index: what the checkpoint goes up to then.
+        Raises: Fatal if the data has more databases than the configuration.
+        """
+        self.shard = shard
+        self.space = space
+        self.saved = decode_checkpoint(blob) if blob else _without_data(index)
+        if self.saved.databases > len(space.by_id):
+            raise Fatal(
+                f"the data has {self.saved.databases} databases, the configuration only {len(space.by_id)}; set the "
+                "parameter databases to at least that"
+            )
+        self._newer: dict[tuple[int, bytes], int] = {}
+        self._journals = Journals()
+
+    def put(self, row: Row) -> None:
+        """Takes one row over."""
+        db, _, key, ts, deadline, tag, value = row
+        if ts > self.saved.ts:
+            self._newer[db, key] = ts
+        if db == SLOT_TABLE_DB:
+            self.space.slot_table = SlotTable.decode(value)
+        elif tag in (FIRST_PART, NEXT_PART):
+            self._put_part(row)
+        elif tag != TOMBSTONE:
+            database = self.space.by_id[db]
+            database.put(key, decode_value(bytes((tag,)) + value))
+            if deadline is not None:
+                database.set_deadline(key, deadline)
+
+    def _put_part(self, row: Row) -> None:
+        db, _, key, ts, deadline, tag, part = row
+        database, effect_count = self.space.by_id[db], 0
+        if tag == FIRST_PART:
+            database.put(key, parts.load_first(part))
+            self._journals.start(db, key, ts)
+        else:
+            effect_count = parts.load_next(self.space, db, key, part)
+        journal, value = self._journals.get(db, key), database.get(key)
+        assert journal is not None
+        if value is not None and database.expires.get(key) != deadline:  # effects may empty it and fill it again
+            database.set_deadline(key, deadline or 0)
+        if effect_count:
+            journal.note_loaded(effect_count, len(part))
+        else:
+            assert value is not None
+            journal.base_length = parts.length_of(value)
+            journal.base_bytes += len(part)
+
+    def replica(self, knowledge: Knowledge) -> Replica:
+        """What was loaded. The next checkpoint writes only what changes from here on."""
+        tell_known(self.saved, knowledge)
+        replica = Replica.load(self.shard, self.space, self.saved, self._newer)
+        replica.written.take_changed()
+        replica.written.journals = self._journals
+        return replica
+
+
+def _without_data(index: int) -> ShardCheckpoint:
+    return ShardCheckpoint(index, 0, 0, 0, 0, [], [], [], [], [])
+
+
+def load_replica(
+    reader: Reader, table: StateTable, space: Keyspace, knowledge: Knowledge, progress: Progress
+) -> Replica:
+    """The replica of the checkpoint on the disk; an empty one if there is none yet.
+
+    Raises: StorageError for damage.
+    """
+    checkpoint = table.checkpoint
+    loader = ShardLoader(table.shard, space, checkpoint.blob, checkpoint.index)
+    load_rows(reader, table, loader, progress)
+    return loader.replica(knowledge)

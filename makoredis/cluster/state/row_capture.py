@@ -1,0 +1,81 @@
+"""From a shard's keys to the rows of a checkpoint, in steps of bounded time (docs/adr/0095)."""
+
+from collections.abc import Callable, Iterable, Iterator
+
+from makoredis.base.ids import Index, Slot
+from makoredis.data import parts
+from makoredis.data.encoding import encode_apart, weight
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.moves import Name
+from makoredis.data.slots import slot_of
+from makoredis.data.values import Value
+from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, CheckpointWriter, Row
+from makoredis.txn.state.journal import Journal, Journals
+
+SHRUNK_FACTOR = 2
+"""A collection is written whole again when its stored base is so many times as long as it is now."""
+
+
+class RowCapture:
+    """For one checkpoint."""
+
+    def __init__(
+        self, space: Keyspace, journals: Journals, writer: CheckpointWriter, index_of: Callable[[int, bytes], Index]
+    ) -> None:
+        """
+        Args:
+            index_of: what a key's row goes up to if it is captured now.
+        """
+        self._space = space
+        self._journals = journals
+        self._writer = writer
+        self._index_of = index_of
+
+    def steps(self, names: Iterable[Name]) -> Iterator[None]:
+        """Writes key after key, each as it is at its first step."""
+        moves, writer = self._space.moves, self._writer
+        written: set[Name] = set()
+        for name in names:
+            if written and name in written:
+                continue
+            if name in moves.partners:
+                group = moves.take_group(name)
+                written.update(group)
+                yield from writer.put_together([self._rows(db, key) for db, key in group])
+            elif isinstance(rows := self._rows(*name), list):
+                yield from writer.put_in_steps(rows[0])
+            else:
+                yield from writer.put_together([rows])
+            yield
+
+    def _rows(self, db: int, key: bytes) -> Iterable[Row]:
+        """A key as it is now: a list of its one row, or an iterator over parts."""
+        space = self._space
+        database, slot, index = space.by_id[db], Slot(slot_of(key)), self._index_of(db, key)
+        value, deadline = database.get(key), database.expires.get(key)
+        if value is not None and type(value) is not bytes and space.config.has_large_values and parts.is_large(value):
+            return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))
+        if self._journals.by_db:
+            self._journals.drop(db, key)
+        if value is None:
+            return [(db, slot, key, index, None, TOMBSTONE, b"")]
+        space.begins_long(weight(value))
+        return [(db, slot, key, index, deadline, *encode_apart(value))]
+
+    def _parts(self, db: int, key: bytes, value: Value) -> Iterable[tuple[int, bytes]]:
+        """A large collection's effects since its last row; or its elements, if those are cheaper to load."""
+        journal, length = self._journals.get(db, key), parts.length_of(value)
+        if journal is not None and journal.base_length <= SHRUNK_FACTOR * length:
+            effects = journal.take()
+            if not journal.is_too_long():
+                return ((NEXT_PART, parts.EFFECTS + part) for part in effects)
+        return _base(parts.freeze(value), length, self._journals.start(db, key, 0))
+
+
+def _base(frozen: Iterator[bytes], length: int, journal: Journal) -> Iterator[tuple[int, bytes]]:
+    tag = FIRST_PART
+    for part in frozen:
+        journal.base_bytes += len(part)
+        yield tag, part
+        tag = NEXT_PART
+    journal.base_length = length

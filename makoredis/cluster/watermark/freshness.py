@@ -1,0 +1,102 @@
+"""How new a node's snapshot of all shards is.
+
+It shows what the watermarks of *all* shards cover, and that of an idle shard stands still. So these are asked to follow
+the others, as often as somebody looks at the snapshot or waits for it.
+"""
+
+from math import inf
+from typing import TYPE_CHECKING
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.messages import Advance
+from makoredis.cluster.watermark.recency import Recency
+
+if TYPE_CHECKING:
+    from makoredis.cluster.shards import Shards
+
+FOLLOW_SECONDS = 0.25
+"""How old the snapshot may be while somebody looks at it: as often idle shards are asked to let it go on."""
+HURRY_SECONDS = 0.02
+"""The same while transactions have to make up for what it lacks."""
+KEEP_UP_SECONDS = 0.005
+"""The same while clients get invalidations or notifications. Each time may cost every idle shard an entry."""
+WATCHED_SECONDS = 2.0
+"""So long after a client has read it, others are expected to."""
+
+
+class Freshness:
+    """Of one node's snapshot. Times are monotonic seconds."""
+
+    def __init__(self, shards: "Shards") -> None:
+        self.shards = shards
+        self.read_at = -inf
+        """When a client last read it."""
+        self._recency = Recency()
+        self._wanted_ts = 0
+        self._followed_at = 0.0
+        """When idle shards were last asked to follow."""
+
+    def at(self) -> float:
+        """The snapshot has everything that was final then."""
+        return self._recency.at(self.shards.snapshot.ts)
+
+    def tick(self, now: float) -> None:
+        """One heartbeat has passed."""
+        shards = self.shards
+        snapshot, knowledge, earliest = shards.snapshot, shards.knowledge, now - FOLLOW_SECONDS
+        if self._followed_at <= earliest and self._is_watched(now):
+            self._have_followed(now)
+        self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
+
+    def hurry(self, now: float) -> None:
+        """A transaction had much to make up for."""
+        if now - self._followed_at >= HURRY_SECONDS:
+            self._have_followed(now)
+
+    def keep_up(self, now: float) -> float | None:
+        """Has the snapshot follow the latest watermark closely, since clients are told of what it shows.
+
+        Returns: in how many seconds to call again; 0 if the shards were asked now; None if there is nothing to ask.
+        """
+        knowledge = self.shards.knowledge
+        highest = max([ts for _, ts in knowledge.watermarks.values()], default=0)
+        if highest <= knowledge.global_ts or knowledge.global_ts < self._wanted_ts:
+            return None
+        if now < self._followed_at + KEEP_UP_SECONDS:
+            return self._followed_at + KEEP_UP_SECONDS - now
+        self._have_followed(now)
+        return 0.0
+
+    def _is_watched(self, now: float) -> bool:
+        """Whether somebody here is told of what the snapshot shows, or reads it."""
+        return self.shards.reports or now - self.read_at < WATCHED_SECONDS
+
+    def _have_followed(self, now: float) -> None:
+        """Has the shards go on whose watermarks hold up the others'."""
+        self._followed_at = now
+        watermarks = self.shards.knowledge.watermarks
+        highest = self._wanted_ts = max((ts for _, ts in watermarks.values()), default=0)
+        for shard in self.shards.replicas:
+            if watermarks.get(shard, (0, 0))[1] < highest:
+                self._want(shard, highest)
+
+    def want(self, ts: int) -> None:
+        """Has the watermarks of all shards get to a timestamp, however idle they are."""
+        for shard in self.shards.replicas:
+            self._want(shard, ts)
+
+    def _want(self, shard: ShardId, ts: int) -> None:
+        shards = self.shards
+        leader, _ = shards.leaders.of(shard)
+        if leader == shards.node:
+            self.wanted(Advance(shard, ts))
+        elif leader:
+            shards.replicas[shard].core.wake()
+            shards.send(NodeId(leader), Advance(shard, ts))
+
+    def wanted(self, message: Advance) -> None:
+        """A node waits for a shard that is led here."""
+        replica = self.shards.replicas.get(ShardId(message.shard))
+        participant = None if replica is None else replica.participant
+        if participant is not None and participant.is_serving:
+            participant.want(message.ts)

@@ -1,0 +1,316 @@
+"""Access control: users, their passwords and what they may do.
+
+Permissions are looked at before a request is queued or run, again for each queued command at EXEC, and for each command
+of a script. A connection holds on to its `User`, which changes in place, so a change is in force at once; connections
+whose user is gone, or that listen to channels which their user has lost, are closed. Who waits for keys that the user
+has lost is refused.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from makoredis.base.errors import ClientError, Fatal, printable
+from makoredis.base.files import replace_file
+from makoredis.base.yaml_text import as_utf8
+from makoredis.cluster.node import Node
+from makoredis.commands.table import CommandRow
+from makoredis.server.acl import unnamed as acl_unnamed
+from makoredis.server.acl.log import AclLog
+from makoredis.server.acl.selector import BadRule, has_spaces
+from makoredis.server.acl.user import Denied, User, join_selectors
+from makoredis.server.config.config import Config
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session
+
+DEFAULT = b"default"
+
+REFUSALS = {
+    Denied.COMMAND: "User {user} has no permissions to run the '{command}' command",
+    Denied.KEY: "No permissions to access a key",
+    Denied.CHANNEL: "No permissions to access a channel",
+}
+EXEC_REASONS = {
+    Denied.COMMAND: "no permission to execute the command or subcommand",
+    Denied.KEY: "no permission to touch the specified keys",
+    Denied.CHANNEL: "no permission to access one of the channels used as arguments",
+}
+
+
+class AccessControl:
+    """All users of this node."""
+
+    def __init__(
+        self, node: Node, config: Config, clients: ClientTable, log: AclLog, on_change: Callable[[User], None]
+    ) -> None:
+        """
+        Args:
+            on_change: is called when a user's permissions have changed.
+        """
+        self.node = node
+        self.config = config
+        self.clients = clients
+        self.log = log
+        self.on_change = on_change
+        self.default = _default_user()
+        self.users: dict[bytes, User] = {DEFAULT: self.default}
+
+    def allows_all_channels(self) -> bool:
+        """What users begin with."""
+        return self.config.table["acl-pubsub-default"] == "allchannels"
+
+    def file(self) -> Path | None:
+        """The file of users, relative to the configuration file. None without one."""
+        name = self.config.table["aclfile"]
+        return Path(self.config.file or "").parent / name if name else None
+
+    def is_open(self) -> bool:
+        """Whether a new connection needs no password."""
+        return self.default.is_enabled and self.default.needs_no_password
+
+    def start(self) -> None:
+        """Takes over what the configuration says of passwords and users.
+
+        Raises: Fatal.
+        """
+        password = self.config.requirepass
+        if password:
+            self.set_default_password(password)
+        try:
+            if self.file() is not None:
+                self.load(None)
+            for name, *rules in self.config.users:
+                self.set_user(name, rules)
+        except ClientError as error:
+            raise Fatal(error.text.removeprefix("ERR ")) from None
+
+    def set_default_password(self, password: bytes) -> None:
+        """`requirepass`; empty: none is needed."""
+        default = self.default
+        default.apply(b"resetpass", allows_all_channels=False)
+        default.apply(b">" + password if password else b"nopass", allows_all_channels=False)
+        self._refresh_sessions(default)
+
+    # -- changing users
+
+    def set_user(self, name: bytes, rules: list[bytes]) -> None:
+        """ACL SETUSER: all rules or none. Raises: ClientError."""
+        if has_spaces(name):
+            raise ClientError("ERR Usernames can't contain spaces or null characters")
+        user = self.users.get(name)
+        changed = User(name, allows_all_channels=self.allows_all_channels())
+        if user is not None:
+            changed.take_over(user)
+        try:
+            words = join_selectors(rules)
+        except BadRule as error:
+            raise ClientError(f"ERR {error}") from None
+        for word in words:
+            try:
+                changed.apply(word, allows_all_channels=self.allows_all_channels())
+            except BadRule as error:
+                shown = printable(word)
+                raise ClientError(f"ERR Error in ACL SETUSER modifier '{shown}': {error}") from None
+        if user is None:
+            self.users[name] = changed
+        else:
+            self._close_listeners(user, changed)
+            user.take_over(changed)
+            self._refresh_sessions(user)
+
+    def delete_user(self, session: Session | None, name: bytes) -> bool:
+        """Closes the user's connections; the present one, `session`, after its reply."""
+        user = self.users.pop(name, None)
+        if user is None:
+            return False
+        self._close_connections(session, user)
+        return True
+
+    def _refresh_sessions(self, user: User) -> None:
+        for session in self.clients.by_id.values():
+            if session.user is user:
+                if user is self.default and self.is_open():
+                    session.authenticated = session.parser.authenticated = True
+                session.refresh_special()
+        self.on_change(user)
+
+    def _close_connections(self, present: Session | None, user: User) -> None:
+        for session in list(self.clients.by_id.values()):
+            if session.user is user:
+                session.user = self.default
+                session.authenticated = session.parser.authenticated = False
+                if session is present:
+                    session.close_after_reply = True
+                    session.refresh_special()
+                else:
+                    self.clients.close(session, "its user was deleted")
+
+    def _close_listeners(self, user: User, changed: User) -> None:
+        """Closes connections that listen to what their user may not hear any more."""
+        if any(selector.allows_all_channels for selector in changed.selectors):
+            return
+        for session in list(self.clients.by_id.values()):
+            if session.user is user and not _may_listen(changed, session):
+                self.clients.close(session, "its user lost a channel")
+
+    # -- files
+
+    def load(self, present: Session | None) -> None:
+        """ACL LOAD: replaces all users by those of the file, or none. Raises: ClientError with all that is wrong."""
+        path = self.file()
+        assert path is not None
+        name = self.config.table["aclfile"]
+        try:
+            text = as_utf8(path.read_bytes())
+        except OSError as error:
+            raise ClientError(f"ERR Error loading ACLs, opening file '{name}': {error.strerror}") from None
+        users, errors = self._parse(text, name)
+        if errors:
+            raise ClientError(
+                f"ERR {''.join(errors)}WARNING: ACL errors detected, no change to the previously active ACL rules was "
+                "performed"
+            )
+        self.default.take_over(users.pop(DEFAULT, _default_user()))
+        self._refresh_sessions(self.default)
+        old, self.users = self.users, {DEFAULT: self.default, **users}
+        for user in old.values():
+            if user is not self.default:
+                self._close_connections(present, user)
+
+    def _parse(self, text: bytes, name: str) -> tuple[dict[bytes, User], list[str]]:
+        users: dict[bytes, User] = {}
+        errors: list[str] = []
+        for number, line in enumerate(text.split(b"\n"), 1):
+            words = line.strip(b" \t\r\n").split(b" ")
+            if words == [b""]:
+                continue
+            if words[0] != b"user" or len(words) < 2:
+                errors.append(f"{name}:{number} should start with user keyword followed by the username. ")
+                continue
+            shown = printable(words[1])
+            if has_spaces(words[1]):
+                errors.append(f"'{name}:{number}: username '{shown}' contains invalid characters. ")
+            elif words[1] in users:
+                errors.append(f"WARNING: Duplicate user '{shown}' found on line {number}. ")
+            else:
+                users[words[1]] = user = User(words[1], allows_all_channels=self.allows_all_channels())
+                errors += self._apply_line(user, words[2:], f"{name}:{number}")
+        return users, errors
+
+    def _apply_line(self, user: User, rules: list[bytes], place: str) -> list[str]:
+        try:
+            words = join_selectors(rules)
+        except BadRule:
+            return [f"{place}: Unmatched parenthesis in selector definition."]
+        errors: list[str] = []
+        has_syntax_error = False
+        for word in words:
+            try:
+                user.apply(word.strip(b"\t\r\n"), allows_all_channels=self.allows_all_channels())
+            except BadRule as error:
+                if str(error).startswith("Unknown command"):
+                    errors.append(f"{place}: Error in applying operation '{printable(word)}': {error}. ")
+                elif not has_syntax_error:
+                    has_syntax_error = True
+                    errors.append(f"{place}: {error}. ")
+        return errors
+
+    def save(self) -> None:
+        """ACL SAVE. Raises: OSError."""
+        path = self.file()
+        assert path is not None
+        replace_file(path, b"".join(line + b"\n" for line in self.lines()))
+
+    def lines(self) -> list[bytes]:
+        """All users, by name, as files have them: `user NAME RULE …`."""
+        return [user.describe() for _, user in sorted(self.users.items())]
+
+    # -- refusing
+
+    def refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+        """Why a client may not run this request; it is noted in the log."""
+        if not session.is_restricted():
+            return None
+        denied = self.check(session, row, argv, "toplevel" if session.multi is None else "multi")
+        if denied is not None:
+            return ClientError("NOPERM " + self.text_of(session, row, denied))
+        return self.unnamed_refusal(session, row, argv) if session.multi is None else None
+
+    def queued_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+        """The same at EXEC for a queued command: permissions may have changed since."""
+        if not session.is_restricted():
+            return None
+        denied = self.check(session, row, argv, "multi")
+        if denied is None:
+            return self.unnamed_refusal(session, row, argv)
+        return ClientError(
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This "
+            f"command is no longer allowed for the following reason: {EXEC_REASONS[denied]}"
+        )
+
+    def permits(self, session: Session, row: CommandRow, argv: list[bytes]) -> bool:
+        """Whether a client may run this request; nothing is noted."""
+        user = session.user
+        return user is None or (user.check(row, argv) is None and self.unnamed_refusal(session, row, argv) is None)
+
+    def unnamed_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+        """Why a client may not run a request that names no forbidden key. It is looked at when the command runs."""
+        return acl_unnamed.refusal(session.user, row, argv, self.node.definitions().catalog)
+
+    def text_of(self, session: Session, row: CommandRow, denied: Denied) -> str:
+        """What a client is told of why it may not."""
+        return REFUSALS[denied].format(user=printable(user_name(session)), command=row.name.lower())
+
+    def check(self, session: Session, row: CommandRow, argv: list[bytes], context: str) -> Denied | None:
+        """The same as a reason. `context`: toplevel, multi or lua."""
+        user = session.user
+        if user is None or (found := user.check(row, argv)) is None:
+            return None
+        reason, at = found
+        shown = row.name.lower().encode() if reason is Denied.COMMAND else argv[at]
+        self.log.add(session, reason.name.lower(), context, shown, user.name)
+        return reason
+
+    def log_in(self, session: Session, name: bytes, password: bytes) -> None:
+        """Makes a session that user's. Raises: ClientError WRONGPASS, which is noted in the log."""
+        user = self.users.get(name)
+        if user is None or not user.accepts(password):
+            if session.sock is not None:  # else it is foreseen, not tried
+                context = "toplevel" if session.multi is None else "multi"
+                word = session.last_command[0] if session.last_command else b"AUTH"
+                self.log.add(session, "auth", context, word, name)
+            raise ClientError("WRONGPASS invalid username-password pair or user is disabled.")
+        session.user = user
+        session.authenticated = session.parser.authenticated = True
+        session.refresh_special()
+
+    def log_out(self, session: Session) -> None:
+        """Back to the state of a new connection."""
+        session.user = self.default
+        session.authenticated = session.parser.authenticated = self.is_open()
+        session.refresh_special()
+
+    def has_passwords(self) -> bool:
+        """Whether the default user needs one."""
+        return not self.default.needs_no_password
+
+
+def user_name(session: Session) -> bytes:
+    """The user that a session is logged in as."""
+    return DEFAULT if session.user is None else session.user.name
+
+
+def _default_user() -> User:
+    user = User(DEFAULT)
+    for rule in (b"+@all", b"~*", b"&*", b"on", b"nopass"):
+        user.apply(rule, allows_all_channels=False)
+    return user
+
+
+def _may_listen(user: User, session: Session) -> bool:
+    for channel in (*session.channels, *session.shard_channels):
+        if not any(selector.allows_channel(channel, is_pattern=False) for selector in user.selectors):
+            return False
+    return all(
+        any(selector.allows_channel(pattern, is_pattern=True) for selector in user.selectors)
+        for pattern in session.patterns
+    )

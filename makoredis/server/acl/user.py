@@ -1,0 +1,215 @@
+"""One user: its passwords, and what the rules of `ACL SETUSER` allow it."""
+
+import hashlib
+import hmac
+from collections.abc import Iterator
+from enum import IntEnum
+
+from makoredis.base.errors import printable
+from makoredis.commands.table import CommandRow
+from makoredis.server.acl.arguments import channels_of, keys_of, sort_options_by_other_keys
+from makoredis.server.acl.selector import READ, BadRule, Selector
+
+_HASH_LETTERS = frozenset(b"0123456789abcdef")
+
+
+class Denied(IntEnum):
+    """Why a request is refused. Of several selectors' reasons the highest is told."""
+
+    COMMAND = 1
+    KEY = 2
+    CHANNEL = 4
+
+
+def hash_of(password: bytes) -> bytes:
+    """How passwords are kept and shown: SHA-256 in hexadecimal."""
+    return hashlib.sha256(password).hexdigest().encode()
+
+
+class User:
+    """One user. `selectors[0]` is the user's own, the others are alternatives to it."""
+
+    __slots__ = (
+        "_permissions",
+        "is_enabled",
+        "is_unrestricted",
+        "name",
+        "needs_no_password",
+        "passwords",
+        "sanitizes",
+        "selectors",
+    )
+
+    def __init__(self, name: bytes, *, allows_all_channels: bool = False) -> None:
+        self.name = name
+        self.is_enabled = False
+        self.needs_no_password = False
+        self.passwords: list[bytes] = []
+        """Hashes."""
+        self.sanitizes = True
+        self.selectors = [Selector(allows_all_channels=allows_all_channels)]
+        self.is_unrestricted = False
+        self._permissions: bytes | None = None
+
+    def take_over(self, other: "User") -> None:
+        """Becomes equal to another user, except for the name."""
+        self.is_enabled, self.needs_no_password = other.is_enabled, other.needs_no_password
+        self.passwords = list(other.passwords)
+        self.sanitizes = other.sanitizes
+        self.selectors = [selector.copy() for selector in other.selectors]
+        self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
+        self._permissions = None
+
+    # -- rules
+
+    def apply(self, rule: bytes, *, allows_all_channels: bool) -> None:
+        """Applies one rule of ACL SETUSER.
+
+        Args:
+            allows_all_channels: what new selectors and `reset` begin with (acl-pubsub-default).
+
+        Raises: BadRule.
+        """
+        word = rule.lower()
+        if not rule:
+            return
+        if word in (b"on", b"off"):
+            self.is_enabled = word == b"on"
+        elif word in (b"skip-sanitize-payload", b"sanitize-payload"):
+            self.sanitizes = word == b"sanitize-payload"
+        elif word in (b"nopass", b"resetpass"):
+            self.needs_no_password = word == b"nopass"
+            self.passwords.clear()
+        elif rule[:1] in b"><#!":
+            self._change_password(rule)
+        elif rule[:1] == b"(" and rule[-1:] == b")":
+            selector = Selector(allows_all_channels=allows_all_channels)
+            for each in rule[1:-1].split():
+                selector.apply(each)
+            self.selectors.append(selector)
+        elif word == b"clearselectors":
+            del self.selectors[1:]
+        elif word == b"reset":
+            self.is_enabled = self.needs_no_password = False
+            self.passwords.clear()
+            self.sanitizes = True
+            self.selectors = [Selector(allows_all_channels=allows_all_channels)]
+        else:
+            self.selectors[0].apply(rule)
+        self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
+        self._permissions = None
+
+    def _change_password(self, rule: bytes) -> None:
+        given = rule[1:]
+        if rule[:1] in b"><":
+            hashed = hash_of(given)
+        else:
+            if len(given) != 64 or not _HASH_LETTERS.issuperset(given):
+                raise BadRule(
+                    "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+                )
+            hashed = given
+        if rule[:1] in b">#":
+            if hashed not in self.passwords:
+                self.passwords.append(hashed)
+            self.needs_no_password = False
+        elif hashed in self.passwords:
+            self.passwords.remove(hashed)
+        else:
+            raise BadRule("The password you are trying to remove from the user does not exist")
+
+    # -- questions
+
+    def accepts(self, password: bytes) -> bool:
+        """Whether one may log in as this user."""
+        if not self.is_enabled:
+            return False
+        hashed = hash_of(password)
+        found = [hmac.compare_digest(hashed, known) for known in self.passwords]
+        return self.needs_no_password or any(found)
+
+    def check(self, row: CommandRow, argv: list[bytes]) -> tuple[Denied, int] | None:
+        """Why this user may not run a request, and which argument is to blame; None: may."""
+        worst, position = Denied.COMMAND, 0
+        for selector in self.selectors:
+            found = _check(selector, row, argv)
+            if found is None:
+                return None
+            reason, at = found
+            if reason > worst or (reason == worst and at > position):
+                worst, position = reason, at
+        return worst, position
+
+    def sort_refusal(self, row: CommandRow, argv: list[bytes]) -> str | None:
+        """Which option of SORT would read keys that this user may not."""
+        for option in sort_options_by_other_keys(argv):
+            if not any(each.allows_every_key(READ) and _check(each, row, argv) is None for each in self.selectors):
+                return option
+        return None
+
+    def reads_every_key(self) -> bool:
+        return any(each.allows_every_key(READ) for each in self.selectors)
+
+    def reads_prefix(self, prefix: bytes) -> bool:
+        """Whether this user may read all keys that begin so."""
+        return any(each.allows_prefix(prefix, READ) for each in self.selectors)
+
+    # -- showing
+
+    def flags(self) -> list[bytes]:
+        words = [b"on" if self.is_enabled else b"off"]
+        if self.needs_no_password:
+            words.append(b"nopass")
+        words.append(b"sanitize-payload" if self.sanitizes else b"skip-sanitize-payload")
+        return words
+
+    def describe(self) -> bytes:
+        """The line of a file of rules."""
+        words = [b"user", self.name, *self.flags(), *(b"#" + hashed for hashed in self.passwords)]
+        return b" ".join((*words, *self._selector_rules()))
+
+    def permissions(self) -> bytes:
+        """Name and rules, without passwords: what another node has to know to check this user's commands."""
+        if self._permissions is None:
+            self._permissions = b" ".join((self.name, *self._selector_rules()))
+        return self._permissions
+
+    def _selector_rules(self) -> Iterator[bytes]:
+        yield self.selectors[0].describe()
+        for selector in self.selectors[1:]:
+            yield b"(" + selector.describe() + b")"
+
+
+def _check(selector: Selector, row: CommandRow, argv: list[bytes]) -> tuple[Denied, int] | None:
+    if not selector.allows_command(row, argv):
+        return Denied.COMMAND, 0
+    if not selector.allows_all_keys:
+        for at, access in keys_of(row, argv):
+            if not selector.allows_key(argv[at], access):
+                return Denied.KEY, at
+    if not selector.allows_all_channels:
+        positions, is_pattern = channels_of(row, argv)
+        for at in positions:
+            if not selector.allows_channel(argv[at], is_pattern=is_pattern):
+                return Denied.CHANNEL, at
+    return None
+
+
+def join_selectors(words: list[bytes]) -> list[bytes]:
+    """Puts `( ~a +b )` that came as several words together. Raises: BadRule with what is not closed."""
+    joined: list[bytes] = []
+    opened: list[bytes] = []
+    for word in words:
+        if opened:
+            opened.append(word)
+        elif word.startswith(b"(") and not word.endswith(b")"):
+            opened = [word]
+        else:
+            joined.append(word)
+            continue
+        if len(opened) > 1 and word.endswith(b")"):
+            joined.append(b" ".join(opened))
+            opened = []
+    if opened:
+        raise BadRule(f"Unmatched parenthesis in acl selector starting at '{printable(opened[0])}'.")
+    return joined

@@ -1,0 +1,88 @@
+"""Redis's parameters in the configuration file: how what was typed is understood, and CONFIG REWRITE, which keeps the
+file as the user wrote it and puts the changed parameters at its end."""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+import yaml
+
+from makoredis.base import scalars
+from makoredis.base.config import OWN_KEYS, ConfigError, FileConfig, load_config, read_document, typed_parameters
+from makoredis.base.files import replace_file
+from makoredis.base.yaml_text import as_text
+from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable
+
+MARK = "# Written by CONFIG REWRITE. What stands below replaces every other `parameters:` of this file.\n"
+_PARAMETERS = re.compile(r"^parameters:.*\n?(?:(?:#.*\n|[ \t]*\n)*[ \t]+\S.*\n?)*", re.MULTILINE | re.IGNORECASE)
+"""The block whose values are in the new one: all lines that are indented, and what is between them."""
+_PATHS = re.compile(r"aclfile|logfile|pidfile|unixsocket|tls-.*-(file|dir)")
+_IN_SECONDS = ("timeout", "tcp-keepalive")
+_IN_MILLISECONDS = ("busy-reply-threshold", "latency-monitor-threshold")
+
+
+def understood(file: FileConfig) -> dict[str, str]:
+    """The parameters of a file by their canonical names, as CONFIG SET would take them. Raises: ConfigError."""
+    values = {}
+    for typed, text in file.parameters.items():
+        try:
+            values[_canonical(typed)] = _converted(_canonical(typed), text)
+        except ValueError as error:
+            raise ConfigError(f"{file.path or 'command line'}: {typed}: {text!r} {error}") from None
+    return values
+
+
+def _canonical(name: str) -> str:
+    known = name if name in PARAMETERS or name in ALIASES else name.replace("_", "-")
+    return ALIASES.get(known, known) if known in PARAMETERS or known in ALIASES else name
+
+
+def _converted(name: str, text: str) -> str:
+    """Raises: ValueError."""
+    parameter = PARAMETERS.get(name)
+    if parameter is None:
+        return text  # refused where it is set
+    if _PATHS.fullmatch(name):
+        return text if os.path.lexists(text) else scalars.expand_path(text)
+    if {parameter.default, *parameter.choices} & {"yes", "no"}:
+        flag = scalars.boolean(text)
+        return text.lower() if flag is None else "yes" if flag else "no"
+    if parameter.kind in ("memory", "memory_or_percent") and not text.endswith("%"):
+        return str(scalars.number(text, scalars.BYTES))
+    if parameter.kind in ("integer", "module_integer"):
+        if name.endswith("-ms") or name in _IN_MILLISECONDS:
+            return str(scalars.number(text, scalars.MILLISECONDS))
+        return str(scalars.number(text, scalars.SECONDS if name in _IN_SECONDS else scalars.NO_UNITS))
+    return text.removeprefix("0o") if parameter.kind == "permissions" else text
+
+
+def rewrite(file: str, table: ParameterTable) -> None:
+    """Writes every parameter that differs from its default into the file, atomically. Those that count at start only
+    are kept as they stand there, and so are those that have not changed: a secret from the environment stays there.
+
+    Address and port are no parameters there: whoever changes them for good changes the node's entry.
+
+    Raises: OSError, ConfigError if the file is not valid any more.
+    """
+    path = Path(file)
+    text = as_text(path.read_bytes()).replace(MARK, "")
+    typed = typed_parameters(path, read_document(path).get("parameters", {}))
+    changed = {_canonical(name): value for name, value in typed}
+    in_file = ParameterTable()
+    for name, value in understood(load_config(path)).items():
+        with suppress(KeyError, BadValue):  # edited since the start: it stays for the next start to refuse
+            in_file.set_at_start(name, value)
+    for name, parameter in PARAMETERS.items():
+        if table[name] != in_file[name] and _may_change(name) and name not in OWN_KEYS:
+            changed[name] = table[name]
+            if table[name] == parameter.default:
+                del changed[name]
+    kept = _PARAMETERS.sub("", text)
+    block = yaml.safe_dump({"parameters": changed}, sort_keys=True) if changed else ""
+    replace_file(path, (kept.rstrip("\n") + "\n" + (MARK + block if block else "")).encode())
+
+
+def _may_change(name: str) -> bool:
+    parameter = PARAMETERS.get(ALIASES.get(name, name))
+    return parameter is not None and parameter.access in ("mutable", "protected")

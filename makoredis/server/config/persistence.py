@@ -1,0 +1,64 @@
+"""CONFIG SET of Redis's parameters on persistence: each takes effect or is refused.
+
+`appendfsync always` makes the durability `sync`. Any other value returns to the durability that the configuration asks
+for without it, so CONFIG SET never makes a server less durable than that.
+"""
+
+from typing import TYPE_CHECKING
+
+from makoredis.server.config.parameters import BadValue
+from makoredis.storage.disk import Durability
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+
+class Persistence:
+    """The hooks of one server."""
+
+    def __init__(self, server: "Server") -> None:
+        self._server = server
+        self._config = config = server.config
+        is_always = config.table["appendonly"] == "yes" and config.table["appendfsync"] == "always"
+        is_derived = is_always and config.redis_directory is not None and server.node.durability is Durability.SYNC
+        self._relaxed = Durability.INTERVAL if is_derived else server.node.durability
+        """The durability without `appendfsync always`."""
+
+    def attach(self) -> None:
+        """Installs the hooks."""
+        table = self._config.table
+        table.hooks["appendfsync"] = self._set_fsync
+        table.hooks["appendonly"] = self._set_append_only
+        table.hooks["dir"] = self._set_directory
+        table.hooks["dbfilename"] = self._set_dump_name
+        is_alone = not self._server.node.is_replicated
+        if table["appendfsync"] == "always" and self._config.redis_directory is None and is_alone:
+            self._set_fsync("always")  # among the parameters of a YAML file, where CONFIG REWRITE puts it
+
+    def _set_fsync(self, value: str) -> None:
+        node, table = self._server.node, self._config.table
+        wanted = Durability.SYNC if value == "always" and self._relaxed is not Durability.MEMORY else self._relaxed
+        if wanted is not node.durability:
+            if node.is_replicated:
+                raise BadValue("in a cluster, set durability in the file and restart the nodes")
+            node.durability = wanted
+            node.disk.set_durability(wanted)
+            table.set_at_start("durability", wanted.value)
+        self._report("appendfsync", value)
+
+    def _set_append_only(self, value: str) -> None:
+        if value == "yes" != self._config.table["appendonly"] and self._relaxed is Durability.MEMORY:
+            raise BadValue("this server was started without a log (durability memory); restart it with one")
+        self._report("appendonly", value)
+
+    def _report(self, name: str, value: str) -> None:
+        if value != self._config.table[name]:
+            self._server.log("info", f"{name} {value}: the durability is {self._server.node.durability.value}")
+
+    def _set_directory(self, value: str) -> None:
+        if value != self._config.table["dir"]:
+            raise BadValue("it can only change at start")
+
+    def _set_dump_name(self, value: str) -> None:
+        if value != self._config.table["dbfilename"] and self._config.redis_directory is None:
+            raise BadValue("only a server that was started from a redis.conf writes a dump; use makoredis export")

@@ -1,0 +1,131 @@
+"""Large values do not travel to the coordinator of a transaction: it borrows those of its own replicas (docs/adr/0063).
+
+The coordinator says up to which timestamp its replica of a shard goes. The leader answers with the effects on the key
+since then (`makoredis.txn.shard.history`). The coordinator applies those that it still lacks to the replica's very
+value, runs the commands, and takes back all of it before anything else happens on its node (`Scratch.close`). If it
+leads the shard itself, the value is the present one, and under the transaction's lock.
+
+Whatever is in the way, on either side, the value is sent whole instead.
+"""
+
+from collections.abc import Callable, Mapping
+
+from makoredis.base.record import is_encoded_within
+from makoredis.cluster.node import Node
+from makoredis.data.effects import Effect
+from makoredis.data.encoding import decode_value, weight
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import Value
+from makoredis.server.jobs.operations import REFUSAL, Difference, Fetched, Surveyed
+from makoredis.server.request.keys import Name
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.replica import Replica
+
+WEIGHT_MIN = 129
+"""Elements of a value that is borrowed. A smaller one is copied in no time, and Redis has another encoding for it,
+which a change that is taken back would not restore."""
+ELEMENTS_PER_CHANGE = 8
+"""So many are copied in the time that it takes to send, apply and take back one effect."""
+CHANGES_BYTES_MAX = 4 * 1024 * 1024
+"""Few effects may be much more than the value, if they replace a large element again and again."""
+CHANGES_MANY = 32
+"""With more to apply, the node's snapshot is asked to catch up."""
+_PRESENT_TS = 1 << 61
+"""Up to where the leader itself has a shard."""
+
+
+def difference(participant: Participant, number: int, key: bytes, value: Value, known_ts: int) -> Difference | None:
+    """What a leader answers in place of a value to who has its shard up to `known_ts`; None: the value."""
+    elements = weight(value)
+    known = participant.changes_since(number, key, known_ts) if elements >= WEIGHT_MIN else None
+    if known is None:
+        return None
+    base_ts, changes = known
+    if len(changes) * ELEMENTS_PER_CHANGE > elements or not is_encoded_within(CHANGES_BYTES_MAX, changes):
+        return None
+    return Difference(participant.epoch, base_ts, changes)
+
+
+class Values:
+    """What commands are run on."""
+
+    def __init__(self, rows: list[tuple[int, bytes, Value, int]]) -> None:
+        """
+        Args:
+            rows: database, key, value and deadline (0: none) of the keys that exist.
+        """
+        self.rows = rows
+        self.changes: list[Effect] = []
+        """To be applied to them first."""
+        self.are_borrowed = False
+        """Whether some are a replica's own, so that whatever is done to them has to be taken back."""
+        self.read_other: Callable[[Name], tuple[Value, int] | None] | None = None
+        """Gives value and deadline of any other key (`escalation`); None: other keys have to be fetched."""
+
+
+class Borrowing:
+    """The coordinator's side."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.shards = node.shards
+        self.borrowed = 0
+        """Large values that did not travel."""
+        self.copied = 0
+        """Those that did."""
+
+    def known_ts(self, shard: int) -> int:
+        """Up to which timestamp this node has a shard; 0: it has nothing to borrow."""
+        local, settings = self.shards.snapshot.local.get(shard), self.node.settings
+        if local is None:
+            return 0
+        if not isinstance(local, Replica):
+            return _PRESENT_TS
+        return local.ts if local.is_whole and not settings.is_witness else 0
+
+    def values(self, fetched: Mapping[int, list[Fetched]]) -> Values | None:
+        """What the shards have answered, by shard. None: a replica here lacks what a difference builds on.
+
+        If there are differences among it, the locks have to be held, and no vote known to be void: what is here may
+        lack the lost transactions that a difference builds on (`Coordinator`).
+        """
+        values = Values([])
+        for shard, rows in fetched.items():
+            for row in rows:
+                if row.difference is not None:
+                    if not self._borrow(values, shard, row, row.difference):
+                        return None
+                elif row.database != REFUSAL:
+                    value = decode_value(row.encoded)
+                    self.copied += weight(value) >= WEIGHT_MIN
+                    values.rows.append((row.database, row.key, value, row.deadline_ms))
+        if len(values.changes) > CHANGES_MANY:
+            self.shards.freshness.hurry(self.node.now())
+        return values
+
+    def bases(self, surveys: Mapping[int, Surveyed]) -> dict[int, Keyspace] | None:
+        """By shard, the local keyspace that its delta builds on, if any. None: a replica here is not that far."""
+        found: dict[int, Keyspace] = {}
+        for shard, survey in surveys.items():
+            if survey.delta is not None and survey.delta.base_ts:
+                if not self._has_base(shard, survey.delta.epoch, survey.delta.base_ts):
+                    return None
+                found[shard] = self.shards.snapshot.local[shard].space
+        return found
+
+    def _has_base(self, shard: int, epoch: int, base_ts: int) -> bool:
+        local, known_ts = self.shards.snapshot.local.get(shard), self.known_ts(shard)
+        return known_ts > 0 and known_ts >= base_ts and not (isinstance(local, Participant) and local.epoch != epoch)
+
+    def _borrow(self, values: Values, shard: int, row: Fetched, since: Difference) -> bool:
+        if not self._has_base(shard, since.epoch, since.base_ts):
+            return False
+        local, known_ts = self.shards.snapshot.local[shard], self.known_ts(shard)
+        database = local.space.databases[row.database]
+        value = database.get(row.key)
+        if value is not None:
+            values.rows.append((row.database, row.key, value, database.expires.get(row.key, 0)))
+        values.changes += [effect for ts, effect in since.changes if ts > known_ts]
+        values.are_borrowed = True
+        self.borrowed += 1
+        return True

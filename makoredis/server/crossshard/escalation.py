@@ -1,0 +1,54 @@
+"""Lock escalation: a job with too many unnamed keys, or new ones in every run, locks all shards (docs/adr/0088).
+
+A locked shard does not change, so the job can read any key without another run. The values come from this node's own
+replicas. Each leader sends only the keys that were written after the replica's timestamp; a leader that cannot list
+them, or whose shard has no usable replica here, sends all its keys.
+"""
+
+from collections.abc import Callable, Mapping
+
+from makoredis.data.copying import copy_value
+from makoredis.data.encoding import decode_value, weight
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import Value
+from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN
+from makoredis.server.jobs.operations import Fetched, Surveyed
+from makoredis.server.request.keys import Name
+
+
+class LockedShards:
+    """Every key of every shard, for as long as the locks are held."""
+
+    def __init__(
+        self, replicas: Mapping[int, Keyspace], surveys: Mapping[int, Surveyed], owner: Callable[[bytes], int]
+    ) -> None:
+        """
+        Args:
+            replicas: by shard, the local keyspace that its survey's `delta` builds on; none for a shard sent whole.
+            owner: the shard of a key.
+        """
+        self._replicas = replicas
+        self._owner = owner
+        self._sent: dict[Name, Fetched] = {}
+        self._outdated: set[Name] = set()
+        """Keys whose local value is not the leader's."""
+        for survey in surveys.values():
+            if survey.delta is not None:
+                self._sent.update({(row.database, row.key): row for row in survey.delta.values})
+                self._outdated.update(survey.delta.written)
+
+    def read(self, name: Name) -> tuple[Value, int] | None:
+        """A key's value and deadline; None if it does not exist. A large value is the replica's own, so changes to it
+        have to be rolled back."""
+        row = self._sent.get(name)
+        if row is not None:
+            return decode_value(row.encoded), row.deadline_ms
+        number, key = name
+        space = self._replicas.get(self._owner(key))
+        if space is None or name in self._outdated:
+            return None
+        database = space.databases[number]
+        value = database.get(key)
+        if value is None:
+            return None
+        return copy_value(value) if weight(value) < WEIGHT_MIN else value, database.expires.get(key, 0)

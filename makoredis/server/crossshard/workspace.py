@@ -1,0 +1,401 @@
+"""A command on values of several shards: it runs on a keyspace that holds just the keys that were fetched.
+
+What it changes comes out as effects, to be applied by the shards that the keys belong to; those on whole databases by
+all shards. A key that was not fetched is not a missing key: touching one makes the run void, and it has to be repeated
+with that key (`Scratch.missing`). It goes on with a guess, what the node's snapshot has there or else no such key, so
+that one run finds many of them, even those whose names are read from others. The same goes for commands on all keys:
+they have to know how many keys there are in all shards, or all their names (`makoredis.server.crossshard.parts`).
+
+Under locks on whole shards no key is missing: each is read when it is first touched (`escalation`).
+
+Several runs may follow each other, of different clients. Large values are not copies (`delta_fetch`), so all that is
+done here can be taken back.
+"""
+
+from collections.abc import Callable, Iterable
+from math import inf
+from random import Random
+
+from makoredis.base.record import changed
+from makoredis.cluster.node import Node
+from makoredis.commands.glob import matcher
+from makoredis.data.access import Access, row_of
+from makoredis.data.copying import copy_value
+from makoredis.data.effects import Effect, ExchangeDatabases, FlushDatabase, Undo
+from makoredis.data.encoding import weight
+from makoredis.data.key_order import KeyRange, Row
+from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.values import Value
+from makoredis.server.clock import TurnClock
+from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Values
+from makoredis.server.crossshard.parts import Missing, Part, Undeclared, Whole
+from makoredis.server.jobs.definitions import is_change, lent
+from makoredis.server.jobs.operations import Ran, Run, Surveyed
+from makoredis.server.jobs.performing import NAMED_VALUES, run
+from makoredis.server.jobs.ranges import Ranges
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.keys import Name
+
+NAMES_MAX = 30_000
+"""About how many keys a command locks one by one if it does not name them all; with more it locks whole shards."""
+LOOKS_MIN = 12_000
+"""A run may look so often for keys that were not fetched, before it ends. What it does is true up to the first of them
+only, so a loop may have no end that has one in truth."""
+LOOKS_PER_KEY = 3
+"""Or so often for every key that was fetched: what lacks many keys finds them in few runs."""
+GUESS_LENGTH_MAX = 1_000_000
+"""Bytes or elements of the small values that a run may guess: copying them takes time."""
+Guess = Callable[[Name], tuple[Value, int] | None]
+"""A replica's value, and its deadline, for a key that was not fetched; None: nothing is known of it."""
+LOOKS_PER_SIGN = 1000
+"""After so many looks for keys a run shows the other nodes that it goes on."""
+
+
+class _PutBackDatabases:
+    """Inverse of an effect on whole databases."""
+
+    def __init__(self, databases: list[Database]) -> None:
+        self.databases = list(databases)
+
+    def apply(self, space: Keyspace) -> None:
+        space.by_id, space.databases = self.databases, list(self.databases)
+        for id, database in enumerate(self.databases):
+            database.id = id
+
+
+class _ScratchAccess(Access):
+    """Notes what is touched without having been fetched."""
+
+    __slots__ = (
+        "_applied", "_fetched", "_guess", "_guess_length_left", "_keep_alive", "_looks", "_looks_max", "_missing",
+        "_ranges", "_read_other", "_walked",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        space: Keyspace,
+        rng: Random,
+        fetched: set[Name],
+        missing: Missing,
+        guess: Guess,
+        read_other: Guess | None,
+        keep_alive: Callable[[], None],
+        ranges: Ranges,
+    ) -> None:
+        super().__init__(space, rng)
+        self._ranges = ranges
+        self._read_other = read_other
+        self._keep_alive = keep_alive
+        self._looks = 0
+        self.notes_new = True
+        """Has commands go through `apply` that would put a value into the keyspace without having looked there."""
+        self._applied: list[Effect] = []
+        """Effects on keys that were looked for: all there are."""
+        self._fetched = fetched
+        self._guess = guess
+        self._guess_length_left = GUESS_LENGTH_MAX
+        self._missing = missing
+        self._looks_max = max(LOOKS_MIN, LOOKS_PER_KEY * len(fetched))
+        self._walked: list[tuple[int, bytes | None]] = []
+        """Databases, and patterns of keys whose names the run was told there."""
+
+    def begin(self, now_ms: int) -> None:
+        """Another run begins."""
+        self.now_ms = now_ms
+        self._applied = []
+
+    def _look(self, number: int, key: bytes) -> None:
+        part = self.space.by_id[number]
+        assert isinstance(part, Part | Whole)
+        self._looks += 1
+        if not self._looks % LOOKS_PER_SIGN:
+            self._keep_alive()
+        if (part.origin, key) in self._fetched or (isinstance(part, Whole) and part.is_emptied):
+            return
+        if self._read_other is not None:
+            self._load(part, key, self._read_other((part.origin, key)))
+            return
+        if isinstance(part, Whole):
+            if part.get(key) is None:  # and nobody can make it meanwhile
+                self._fetched.add((part.origin, key))
+                return
+            self._miss_walked(part)
+            part.remove(key)  # what stands for its value is for nobody to see
+        name = part.origin, key
+        if name not in self._missing.names:
+            self._missing.names[name] = None
+            if isinstance(part, Part):
+                self._put_guess(part, name)
+        self._missing.looks += 1
+        if self._missing.looks > self._looks_max or len(self._missing.names) + len(self._fetched) > NAMES_MAX:
+            raise Undeclared
+
+    def _load(self, part: Part | Whole, key: bytes, found: tuple[Value, int] | None) -> None:
+        self._fetched.add((part.origin, key))
+        if found is not None:
+            size = part.size  # it counts this key already
+            part.put(key, found[0])
+            part.size = size
+            if found[1]:
+                part.set_deadline(key, found[1])
+
+    def _put_guess(self, part: Part, name: Name) -> None:
+        guess = self._guess(name) if self._guess_length_left > 0 else None
+        if guess is not None:
+            value, deadline_ms = guess
+            if weight(value) < WEIGHT_MIN:
+                self._guess_length_left -= len(value)
+                value = copy_value(value)
+            part.put(name[1], value)
+            if deadline_ms:
+                part.set_deadline(name[1], deadline_ms)
+
+    def _miss_walked(self, part: Whole) -> None:
+        """Whoever uses one of the keys that it was told will use the others, too."""
+        for pattern in {pattern for origin, pattern in self._walked if origin == part.origin}:
+            found = part.keys() if pattern is None else filter(matcher(pattern), part.keys())
+            names = [(part.origin, key) for key in found]
+            self._missing.names.update(dict.fromkeys(name for name in names if name not in self._fetched))
+
+    def get(self, key: bytes) -> Value | None:
+        self._look(self.database.id, key)
+        return super().get(key)
+
+    def peek(self, key: bytes) -> Value | None:
+        self._look(self.database.id, key)
+        return super().peek(key)
+
+    def deadline(self, key: bytes) -> int:
+        self._look(self.database.id, key)
+        return super().deadline(key)
+
+    def walk(self, pattern: bytes | None, kind: type | None = None) -> None:
+        if isinstance(self.database, Part):
+            raise self.database.lacks_names()
+        assert isinstance(self.database, Whole)
+        origin = self.database.origin
+        if kind is None:
+            self._walked.append((origin, pattern))
+            return
+        keys = [key for slot in self.database.slots for key, value in slot.items() if type(value) is kind]
+        if self._read_other is not None:
+            for key in keys:
+                self._look(self.database.id, key)
+        elif not self.database.is_emptied:
+            self._missing.names.update({(origin, key): None for key in keys if (origin, key) not in self._fetched})
+
+    def key_range(self, wanted: KeyRange) -> list[Row]:
+        database, missing = self.database, self._missing
+        assert isinstance(database, Part | Whole)
+        if isinstance(database, Whole) and (database.is_emptied or self._read_other is not None):
+            self.build_key_order(database.size + 1)
+            return super().key_range(wanted)
+        own: dict[bytes, Row | None] = {}
+        view = self.in_database(self.number)
+        view.is_replica = True
+        for key in [key for origin, key in self._fetched if origin == database.origin and wanted.includes(key)]:
+            value = view.peek(key)
+            own[key] = None if value is None else row_of(key, value, wanted)
+        found = self._ranges.read(database.origin, wanted, own)
+        if isinstance(found, list):
+            return found
+        missing.is_building = self._ranges.is_building()
+        if self._read_other is not None and not missing.is_building:
+            missing.walks.add(database.origin)  # its ranges may differ in every run; with all names it needs no more
+        else:
+            missing.ranges[found] = None
+        missing.looks += 1
+        if missing.looks > self._looks_max:
+            raise Undeclared
+        return []
+
+    def is_live(self, key: bytes) -> bool:
+        database = self.database
+        assert isinstance(database, Whole)
+        if database.is_emptied or (database.origin, key) in self._fetched:
+            return super().is_live(key)
+        return not database.is_expired(key, self.now_ms)
+
+    def apply(self, effect: Effect) -> None:
+        if effect.key is not None:
+            self._look(effect.db, effect.key)
+            super().apply(effect)
+            self._applied.append(effect)
+            return
+        if is_change(effect):
+            super().apply(effect)
+            self._applied.append(effect)
+            return
+        databases = self.space.by_id
+        self.undo.append(_PutBackDatabases(databases))
+        if isinstance(effect, FlushDatabase):
+            emptied = databases[effect.db]
+            assert isinstance(emptied, Part | Whole)
+            databases[effect.db] = Whole(effect.db, emptied.origin, is_emptied=True)
+        else:
+            assert isinstance(effect, ExchangeDatabases)
+            first, second = effect.first, effect.second
+            _ = databases[first].size  # known only if all shards take part, as they must
+            databases[first], databases[second] = databases[second], databases[first]
+            databases[first].id, databases[second].id = first, second
+        self.space.databases = list(databases)
+        self.select(self.number)
+        self.effects.append(effect)
+        self._applied.append(effect)
+
+    def note(self, effect: Effect, undo: Undo) -> None:
+        super().note(effect, undo)
+        self._applied.append(effect)
+
+    def has_own_indexes(self) -> bool:
+        return True
+
+    def lacking(self) -> int:
+        return len(self._missing.names)
+
+    def has_looked(self) -> bool:
+        """Whether no command has changed a key behind this view's back, perhaps one that was not fetched."""
+        return len(self._applied) == len(self.effects)
+
+    def swap(self, first: int, second: int) -> None:
+        self.apply(ExchangeDatabases(first, second))
+
+    def in_database(self, number: int) -> Access:
+        other = _ScratchAccess(
+            self.space, self.rng, self._fetched, self._missing, self._guess, self._read_other, self._keep_alive,
+            self._ranges,
+        )  # fmt: skip
+        other.select(number)
+        other.now_ms, other.protocol, other.is_replica, other.origin = (
+            self.now_ms,
+            self.protocol,
+            self.is_replica,
+            self.origin,
+        )
+        other.effects, other.undo, other.notices = self.effects, self.undo, self.notices
+        other._walked, other._applied = self._walked, self._applied
+        return other
+
+
+class Scratch:
+    """The runs of one transaction. `close` has to follow."""
+
+    def __init__(
+        self,
+        node: Node,
+        clock: TurnClock,
+        handlers: Handlers,
+        pubsub: PubSub,
+        names: Iterable[Name],
+        values: Values,
+        surveys: Iterable[Surveyed] = (),
+        seed: int | None = None,
+        guess: Guess = lambda name: None,
+        ranges: Ranges | None = None,
+    ) -> None:
+        """
+        Args:
+            names: all keys that were fetched, existing or not.
+            values: of those that exist.
+            surveys: what is known of all keys: every shard's, or nothing.
+            seed: of chance, where one run has to be like the other; None: the node's.
+            guess: what a run goes on with that is void already.
+            ranges: those that the surveys have.
+        """
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        config = self.node.definitions()
+        self.space = Keyspace(0, config.config)
+        self.space.begins_long = config.begins_long
+        self.missing = Missing()
+        self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
+        counts = self._survey(surveys)
+        self.space.databases = list(self.space.by_id)
+        self.space.scripting = self.handlers.scripting.engine
+        rng = self.node.rng if seed is None else Random(seed)
+        self.access = _ScratchAccess(
+            self.space, rng, set(names), self.missing, guess, values.read_other, self.node.keep_alive,
+            ranges or Ranges(),
+        )  # fmt: skip
+        self.access.count_receivers = pubsub.count_receivers
+        for database, key, value, deadline_ms in values.rows:
+            part = self.space.by_id[database]
+            part.put(key, value)
+            if deadline_ms:
+                part.set_deadline(key, deadline_ms)
+        for database, count in counts.items():
+            self.space.by_id[database].size = count
+        self._are_borrowed = values.are_borrowed or values.read_other is not None
+        self._undo = [effect.apply(self.space) for effect in values.changes]
+        self.effects: list[Effect] = []
+        self.notices: list[tuple[int, bytes, bytes, int]] = []
+
+    def _survey(self, surveys: Iterable[Surveyed]) -> dict[int, int]:
+        """Makes databases whole of which all names are known. Returns the sizes of the others, if they are known."""
+        counts: dict[int, int] = {}
+        for survey in surveys:
+            for number, count in enumerate(survey.sizes):
+                counts[number] = counts.get(number, 0) + count
+            for names in survey.names:
+                self.space.begins_long(len(names.keys))
+                database = self.space.by_id[names.database]
+                if not isinstance(database, Whole):
+                    database = self.space.by_id[names.database] = Whole(names.database, names.database)
+                for key, kind in zip(names.keys, names.kinds):
+                    database.put(key, NAMED_VALUES[kind])
+                for key, deadline_ms in names.deadlines:
+                    database.set_deadline(key, deadline_ms)
+        return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
+
+    def run(self, operation: Run, refusal: str | None = None, seconds_max: float = inf) -> Ran:
+        """Runs commands, behind those before. The results of all are of use only if nothing is `missing`.
+
+        A run that raises is taken back.
+
+        Args:
+            refusal: the error for what writes, as a shard says that would have to write it.
+            seconds_max: after this no further command is run.
+        """
+        self.access.begin(self.clock.now_ms)
+        scripting = self.handlers.scripting
+        scripting.disk_refusal = lambda: refusal
+        try:
+            with lent(self.node.definitions(), self.access) as changes:
+                ran = run(self.handlers, self.access, operation, refusal, seconds_max)
+                assert self.access.has_looked(), "a command has changed a key without looking at it"
+            if changes:
+                ran = changed(ran, definitions=changes)
+            if self.access.effects:
+                self.notices += self.access.notices
+            elif self.access.notices:
+                ran = changed(ran, notices=self.access.notices)
+            self.effects += self.access.effects
+            self._undo += self.access.undo
+            self.access.undo = []
+            return ran
+        except Undeclared:
+            return Ran([])
+        finally:
+            self.access.rollback()
+            scripting.disk_refusal = scripting.refusal_here
+
+    def close(self) -> None:
+        """Leaves what was borrowed, or guessed, as it was."""
+        self.space.begins_long(len(self._undo))
+        while self._undo and (self._are_borrowed or self.missing):
+            self._undo.pop().apply(self.space)
+
+    def effects_by_shard(self, owner: Callable[[bytes], int], everywhere: Iterable[int]) -> dict[int, list[Effect]]:
+        """What was changed, by shard.
+
+        Args:
+            owner: says whose a key is.
+            everywhere: the shards that take part, for what is done to whole databases.
+        """
+        divided: dict[int, list[Effect]] = {}
+        for effect in self.effects:
+            for shard in everywhere if effect.key is None else (owner(effect.key),):
+                divided.setdefault(shard, []).append(effect)
+        return divided

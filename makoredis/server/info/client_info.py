@@ -1,0 +1,98 @@
+"""The line that CLIENT LIST and CLIENT INFO show for a connection."""
+
+import socket
+
+from makoredis.server.acl.control import user_name
+from makoredis.server.clock import TurnClock
+from makoredis.server.net.session import Session
+from makoredis.server.request.router import Router
+from makoredis.server.routes import Routes
+
+
+def client_type(session: Session) -> str:
+    """normal or pubsub; makoredis's replicas are no clients."""
+    return "pubsub" if session.subscription_count() else "normal"
+
+
+def request_bytes(argv: list[bytes]) -> int:
+    """How long a request is on the wire."""
+    return len(str(len(argv))) + 3 + sum(len(str(len(argument))) + len(argument) + 5 for argument in argv)
+
+
+class ClientInfo:
+    """Describes sessions."""
+
+    def __init__(self, clock: TurnClock, routes: Routes, router: Router) -> None:
+        self.clock = clock
+        self.routes = routes
+        self.router = router
+
+    def line(self, session: Session, asks: Session | None = None) -> str:
+        """`id=… addr=… …`, fields in Redis 7.2's order. Sizes in bytes; what has no counterpart here is 0.
+
+        Args:
+            asks: whose request this answers; in Redis its query buffer still holds that request.
+        """
+        queued = (session.in_exec or -1) if session.multi is None else len(session.multi)
+        held = session.parser.held_bytes + (request_bytes(session.last_command) if session is asks else 0)
+        waiting = session.output_bytes()
+        fields = {
+            "id": session.id,
+            "addr": session.address,
+            "laddr": session.laddress,
+            "fd": session.fd,
+            "name": session.name.decode("latin-1"),
+            "age": int(self.clock.now - session.connected_at),
+            "idle": int(self.clock.now - session.last_active),
+            "flags": self._flags(session),
+            "db": session.database,
+            "sub": len(session.channels),
+            "psub": len(session.patterns),
+            "ssub": len(session.shard_channels),
+            "multi": queued,
+            "qbuf": held,
+            "qbuf-free": 0,
+            "argv-mem": 0,
+            "multi-mem": 0,
+            "rbs": 0,
+            "rbp": 0,
+            "obl": 0,
+            "oll": len(session.unsent),
+            "omem": waiting,
+            "tot-mem": waiting + held,
+            "events": "rw" if session.writable_wanted else "r",
+            "cmd": self.routes.display_name(session.last_command),
+            "user": user_name(session).decode("latin-1"),
+            "redir": session.redirect(),
+            "resp": session.protocol,
+            "lib-name": session.library_name.decode("latin-1"),
+            "lib-ver": session.library_version.decode("latin-1"),
+        }
+        return " ".join(f"{name}={value}" for name, value in fields.items())
+
+    def _flags(self, session: Session) -> str:
+        """Redis's letters for what state a connection is in."""
+        letters = ""
+        if session.is_monitor:
+            letters += "O"
+        if session.subscription_count():
+            letters += "P"
+        if session.multi is not None or session.in_exec:
+            letters += "x"
+        if session.id in self.router.waiting.waiters:
+            letters += "b"
+        if session.tracking is not None:
+            letters += "t" + "R" * session.tracking.is_broken + "B" * session.tracking.is_broadcast
+        if session.watch_marks and self.router.transactions.has_dirty_watch(session):
+            letters += "d"
+        if session.close_after_reply:
+            letters += "c"
+        if session.sock is not None and session.sock.family == socket.AF_UNIX:
+            letters += "U"
+        if session.reads_here:
+            letters += "r"
+        if session.no_evict:
+            letters += "e"
+        if session.no_touch:
+            letters += "T"
+        return letters or "N"

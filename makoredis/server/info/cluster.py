@@ -1,0 +1,246 @@
+"""INFO's sections on replication, with Redis's names where Redis has a word for it, and ROLE.
+
+To a Redis client the leader is a master and every other node one of its slaves. `raft` is the consensus core as it is,
+`mako` what execution ahead of the log does.
+"""
+
+from typing import TYPE_CHECKING
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.consensus.core import PeerStatus
+from makoredis.consensus.raft import Raft
+from makoredis.server.info.shards import shards
+from makoredis.server.topology import shown_group, shown_leader, shows_cluster
+from makoredis.storage.layout import table_range
+from resp.replies import Reply
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+Lines = dict[str, object]
+
+_LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send_bulk"}
+"""What Redis calls the states of a leader's link to a follower."""
+
+
+def replication(server: "Server", *, has_tls: bool = False) -> Lines:
+    """Roles as Redis shows them; offsets are log indexes. `has_tls`: the client is told the ports for TLS."""
+    group, leader = shown_group(server.node)
+    lines = _follower(server, group, leader, has_tls) if is_slave(server) else _leader(server, group, has_tls)
+    return {
+        **lines,
+        "master_failover_state": "no-failover",
+        "master_replid": server.run_id,
+        "master_replid2": "0" * 40,
+        "master_repl_offset": group.applied_index,
+        "second_repl_offset": -1,
+        "repl_backlog_active": int(server.node.is_replicated),
+        "repl_backlog_size": server.config.table["repl-backlog-size"],
+        "repl_backlog_first_byte_offset": 0,
+        "repl_backlog_histlen": 0,
+    }
+
+
+def leads_any(server: "Server", node: NodeId) -> bool:
+    """Whether a node calls itself a master."""
+    shards = server.node.shards
+    return any(shards.leaders.of(shard)[0] == node for shard in shards.replicas)
+
+
+def warnings(server: "Server") -> list[str]:
+    """What an operator should change, for the log at the start and for MAKO STATUS."""
+    settings = server.node.settings
+    needs_certificate = settings.tls is not None and not settings.is_tls_optional
+    if settings.listen is None or server.acl.is_open() or server.config.table["masterauth"] or needs_certificate:
+        return []
+    return [
+        "clients need a password, but the peer port does not: any node that connects there can read and write all "
+        "data; run `makoctl each CONFIG SET masterauth SECRET`, and add `masterauth` to the file's parameters"
+    ]
+
+
+def is_slave(server: "Server") -> bool:
+    """Whether this node calls itself one."""
+    return shows_cluster(server.node) and shown_leader(server.node) != server.node.settings.id
+
+
+def _leader(server: "Server", group: ShardReplica, has_tls: bool) -> Lines:
+    """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds."""
+    peers, transport = _shown_peers(server, group), server.node.transport
+    lines: Lines = {"role": "master", "connected_slaves": _live(peers)}
+    for number, (node, peer) in enumerate(sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0]))):
+        host, port = _address(server, node, has_tls)
+        state = _LINK_STATES[peer.state] if peer.is_live else "disconnected"
+        lag = 0 if peer.is_live or transport is None else int(transport.callers.silent_seconds(node))
+        lines[f"slave{number}"] = f"ip={host},port={port},state={state},offset={peer.match_index},lag={lag}"
+    return lines
+
+
+def _shown_peers(server: "Server", group: ShardReplica) -> dict[NodeId, PeerStatus]:
+    return group.core.status().peers if shows_cluster(server.node) else {}
+
+
+def _follower(server: "Server", group: ShardReplica, leader: NodeId | None, has_tls: bool) -> Lines:
+    node = server.node
+    host, port = _address(server, leader, has_tls)
+    return {
+        "role": "slave",
+        "master_host": host,
+        "master_port": port,
+        "master_link_status": "up" if _reaches(server, leader) else "down",
+        "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
+        "master_sync_in_progress": int(node.keepers.is_installing()),
+        "slave_read_repl_offset": group.applied_index,
+        "slave_repl_offset": group.applied_index,
+        "slave_priority": 100,
+        "slave_read_only": 1,
+        "replica_announced": 1,
+        "connected_slaves": 0,
+    }
+
+
+def raft(server: "Server") -> Lines:
+    """The consensus core."""
+    host = server.node.main_group()
+    status = host.core.status()
+    configuration = status.configuration
+    lines: Lines = {
+        "raft_node": status.node,
+        "raft_role": status.role.name.lower(),
+        "raft_term": status.term,
+        "raft_leader": status.leader or 0,
+        "raft_vote": status.vote or 0,
+        "raft_voters": _joined(configuration.voters),
+        "raft_outgoing": _joined(configuration.outgoing),
+        "raft_learners": _joined(configuration.learners),
+        "raft_witnesses": _joined(configuration.witnesses),
+        "raft_configuration_index": status.configuration_index,
+        "raft_transferring_to": status.transferring_to or 0,
+        "raft_first_index": status.first_index,
+        "raft_last_index": status.last_index,
+        "raft_persisted_index": status.persisted_index,
+        "raft_commit_index": status.commit_index,
+        "raft_applied_index": status.applied_index,
+        "raft_log_memory_bytes": status.log_bytes,
+        "raft_leaders_seen": host.leaders_seen,
+        "raft_elections_won": host.elections_won,
+        "raft_is_quiesced": int(status.is_quiesced),
+    }
+    for node, peer in sorted(status.peers.items()):
+        lines[f"raft_peer{node}"] = (
+            f"state={peer.state},live={int(peer.is_live)},caught_up={int(peer.is_caught_up)},"
+            f"match={peer.match_index},next={peer.next_index},lag={max(0, status.commit_index - peer.match_index)}"
+        )
+    return lines
+
+
+def mako(server: "Server") -> Lines:
+    """Speculation, snapshots and what goes between nodes."""
+    node = server.node
+    main, replicas = node.main_group(), node.shards.replicas.values()
+    executed, undone = node.shards.version(), sum(replica.undone_count for replica in replicas)
+    pending = sum(replica.participant.pending.request_count for replica in replicas if replica.participant is not None)
+    snapshots = node.keepers.all_snapshots()
+    receivers, senders = [each.receiver for each in snapshots], [each.sender for each in snapshots]
+    transport = node.transport
+    store_bytes, journal_bytes = node.store.disk_bytes()
+    table_bytes = node.store.engine.approximate_size(*table_range(b"l")) if node.store.is_open else 0
+    return {
+        "consensus_role": "leader" if main.is_leader else "follower",
+        "node_id": node.settings.id,
+        "leader_id": main.leader or 0,
+        "serves": int(_serves(server)),
+        "quiesced_groups": sum(core.quiesced() is not None for core in node.cores().values()),
+        "quiesced_groups_woken": node.quiescence.woken,
+        "executed_transactions": executed,
+        "pending_transactions": pending,
+        "released_transactions": executed - pending - undone,
+        "undone_transactions": undone,
+        "released_index": main.applied_index,
+        "executed_index": main.core.status().last_index if main.is_leader else main.applied_index,
+        "forwarded_requests": server.router.requests.forwarded_count,
+        "waiting_for_leader": server.router.requests.remote_count(),
+        "proxies": server.router.leader.remote_waiter_count(),
+        "remembered_sessions": len(main.snapshot.local[main.shard].requests),
+        "dropped_messages": 0 if transport is None else transport.dropped,
+        "refused_clocks": len(node.clocks.ahead),
+        **{f"clock_offset_us_node{peer}": offset for peer, offset in sorted(node.clocks.offsets_us.items())},
+        "connected_peers": 0 if transport is None else sum(transport.is_up(peer) for peer in transport.links),
+        "snapshots_sent": sum(each.sent_count for each in senders),
+        "snapshots_sending": sum(each.active_count for each in senders),
+        "snapshot_bytes_sent": sum(each.sent_bytes for each in senders),
+        "snapshots_installed": sum(each.installed_count for each in receivers),
+        "snapshot_installing": int(any(each.is_installing for each in receivers)),
+        "snapshot_bytes_received": sum(each.received_bytes for each in receivers),
+        "checkpoints": node.keepers.count(),
+        "log_bytes_since_checkpoint": node.keepers.log_bytes(),
+        "log_disk_bytes": table_bytes + journal_bytes,
+        "store_disk_bytes": store_bytes,
+        **shards(server),
+    }
+
+
+def _serves(server: "Server") -> bool:
+    """Whether transactions may run here."""
+    main = server.node.main_group()
+    return main.is_serving() and not main.core.is_transferring() and _may_serve(main.core)
+
+
+def unserved_groups(server: "Server") -> list[ShardId]:
+    """Shards (0: the metadata group) whose leader this node does not know or reach."""
+    node = server.node
+    slots = node.shards.slots  # the first election of a new shard must not take all nodes out of service
+    leaders = {METADATA: node.metadata.leader or 0}
+    leaders |= {each: node.shards.leaders.of(each)[0] for each in slots.shards if each not in slots.set.founding}
+
+    def is_served(shard: ShardId) -> bool:
+        leader = NodeId(leaders[shard])
+        return _may_serve(node.cores()[shard]) if leader == node.settings.id else node.is_connected(leader)
+
+    return [shard for shard in leaders if not is_served(shard)]
+
+
+def _may_serve(core: Raft) -> bool:
+    """Whether a leader still is one; in a quiesced group after a round. To ask does not keep it awake."""
+    return core.quiesced() is not None or core.lease_valid(is_use=False)
+
+
+def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
+    """ROLE's reply."""
+    group, leader = shown_group(server.node)
+    if is_slave(server):
+        host, port = _address(server, leader, has_tls)
+        state = b"connected" if _reaches(server, leader) else b"connect"
+        if server.node.keepers.is_installing():
+            state = b"sync"
+        return [b"slave", host.encode(), port, state, group.applied_index]
+    slaves = []
+    for peer, status in sorted(_shown_peers(server, group).items()):
+        if status.is_live:
+            host, port = _address(server, peer, has_tls)
+            slaves.append([host.encode(), b"%d" % port, b"%d" % status.match_index])
+    return [b"master", group.applied_index, slaves]
+
+
+def _live(peers: dict[NodeId, PeerStatus]) -> int:
+    return sum(peer.is_live for peer in peers.values())
+
+
+def _address(server: "Server", node: NodeId | None, has_tls: bool) -> tuple[str, int]:
+    """Where a node listens for clients; unknown: `?` and 0, which are no address."""
+    return ("?", 0) if node is None else server.node.client_addresses(has_tls=has_tls).get(node, ("?", 0))
+
+
+def is_link_up(server: "Server") -> bool:
+    """Whether the leader can be asked."""
+    return _reaches(server, server.node.metadata.leader)
+
+
+def _reaches(server: "Server", leader: NodeId | None) -> bool:
+    return leader is not None and server.node.is_connected(leader)
+
+
+def _joined(nodes: tuple[NodeId, ...]) -> str:
+    return ",".join(map(str, nodes))

@@ -1,0 +1,154 @@
+"""INFO's and MAKO STATUS's lines on the shards: who leads each of them, how far everybody is, and how far the
+snapshot is that followers read."""
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, NamedTuple
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.membership.members import notes_of
+from makoredis.consensus.core import Status
+from resp.replies import Map
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+Lines = dict[str, object]
+
+
+def shards(server: "Server") -> Lines:
+    """The lines of INFO mako."""
+    router = server.router
+    shards, borrowing = router.shards, router.combining.borrowing
+    knowledge, snapshot, coordinator = shards.knowledge, shards.snapshot, shards.coordinator
+    lines: Lines = {
+        "shards": len(shards.replicas),
+        "shards_led": sum(replica.is_leader for replica in shards.replicas.values()),
+        "watermark_us": knowledge.global_ts,
+        "watermark_lag_us": _lag_us(server, knowledge.global_ts, shards.replicas.values()),
+        "snapshot_ts_us": snapshot.ts,
+        "snapshot_waiting_transactions": snapshot.waiting_count(),
+        "coordinated_transactions": coordinator.begun,
+        "coordinated_attempts": coordinator.attempts,
+        "coordinated_conflicts": coordinator.conflicts,
+        "bundles_committed": router.combining.bundles.committed,
+        "bundled_requests": router.combining.bundles.committed_jobs,
+        "large_values_borrowed": borrowing.borrowed,
+        "large_values_copied": borrowing.copied,
+    }
+    for shard, replica in shards.replicas.items():
+        watermark = knowledge.watermarks.get(shard, (0, 0))[1]
+        lines[f"shard{shard}"] = f"{_replica(replica)},watermark={watermark}"
+    return lines
+
+
+def _lag_us(server: "Server", watermark: int, replicas: Iterable[ShardReplica]) -> int:
+    """How old what is final is; 0 while all that this node knows of these shards is final."""
+    known = server.node.shards.knowledge.watermarks
+    is_behind = any(
+        known.get(replica.shard, (0, 0))[1] > watermark
+        or (replica.participant is not None and replica.participant.two_phase.prepared)
+        or (status := replica.core.status()).last_index > status.commit_index
+        for replica in replicas
+    )
+    return max(0, server.clock.wall_us - watermark) if is_behind else 0
+
+
+def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
+    """By shard, how old what is final of it is, as this node has heard."""
+    shards = server.node.shards
+    known = {shard: shards.knowledge.watermarks.get(shard, (0, 0))[1] for shard in shards.replicas}
+    return {shard: _lag_us(server, ts, (shards.replicas[shard],)) for shard, ts in known.items() if ts}
+
+
+def _replica(replica: ShardReplica) -> str:
+    status = replica.core.status()
+    lags = [max(0, status.commit_index - peer.match_index) for peer in status.peers.values()]
+    participant = replica.participant
+    return (
+        f"role={'leader' if replica.is_leader else 'follower'},leader={replica.leader or 0},term={replica.term},"
+        f"first={status.first_index},commit={status.commit_index},applied={replica.applied_index},last={status.last_index},"
+        f"lag={max(lags, default=0)},log_bytes={replica.log_size.bytes},elections_won={replica.elections_won},"
+        f"prepared={len(participant.two_phase.prepared) if participant else 0},"
+        f"voided={participant.voided_count if participant else 0},"
+        f"sessions={len(replica.snapshot.local[replica.shard].requests)}"
+    )
+
+
+def shards_status(server: "Server") -> list[Map]:
+    """Each shard as this node knows it; how far the other nodes are, its leader alone knows."""
+    shards = server.node.shards
+    lags_us = watermark_lags_us(server)
+    return [_shard_status(server, shard, replica, lags_us.get(shard)) for shard, replica in shards.replicas.items()]
+
+
+def _shard_status(server: "Server", shard: ShardId, replica: ShardReplica, lag_us: int | None) -> Map:
+    shards = server.node.shards
+    status = replica.core.status()
+    configuration = status.configuration
+    epoch, watermark = shards.knowledge.watermarks.get(shard, (0, 0))
+    return Map(
+        [
+            (b"id", shard),
+            (b"slots", [bound for run in shards.slots.slots_of(shard) for bound in run]),
+            (b"answered_by", status.node),
+            (b"leader", shards.leaders.of(replica.shard)[0] or None),
+            (b"term", status.term),
+            (b"commit_index", status.commit_index),
+            (b"applied_index", replica.applied_index),
+            (b"epoch", epoch),
+            (b"watermark_us", watermark),
+            (b"watermark_lag_us", lag_us),
+            (b"is_changing", int(status.configuration_index > status.commit_index or configuration.is_joint)),
+            (b"goal", notes_of(configuration).goal),
+            (b"pinned", notes_of(configuration).pinned.get(shard)),
+            (b"replicas", [_replica_status(status, node) for node in sorted(configuration.members())]),
+        ]
+    )
+
+
+def _replica_status(status: Status, node: NodeId) -> Map:
+    member = member_status(status, node)
+    return Map(
+        [
+            (b"node", node),
+            (b"role", member.role),
+            (b"state", member.state),
+            (b"live", member.live),
+            (b"match_index", member.match_index),
+            (b"lag", member.lag),
+        ]
+    )
+
+
+class MemberStatus(NamedTuple):
+    """How far one member of a group is; None where this node does not know."""
+
+    role: bytes
+    state: bytes
+    live: int | None
+    match_index: int | None
+    lag: int | None
+
+
+def member_status(status: Status, node: NodeId) -> MemberStatus:
+    """One member's, from the status of its group here."""
+    role = _role(status, node).encode()
+    if node == status.node:
+        state, live, match = b"self", 1, int(status.persisted_index)
+    elif (peer := status.peers.get(node)) is not None:
+        state, live, match = peer.state.encode(), int(peer.is_live), int(peer.match_index)
+    else:
+        return MemberStatus(role, b"unknown", None, None, None)
+    return MemberStatus(role, state, live, match, max(0, status.commit_index - match))
+
+
+def _role(status: Status, node: NodeId) -> str:
+    configuration = status.configuration
+    if node == status.leader:
+        return "leader"
+    if node in configuration.learners:
+        return "learner"
+    if node in configuration.witnesses:
+        return "witness"
+    return "voter" if node in configuration.voters else "leaving"

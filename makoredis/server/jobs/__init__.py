@@ -1,0 +1,8 @@
+"""Commands that fit no batch. Each is a transaction of its own, or part of a group commit.
+
+* `job` is the unit, and `jobs` chooses where it runs
+* `operations` are what a shard is sent; `performing` runs them at its leader
+* sources of jobs: `transactions` (WATCH, EXEC) and `pipelines`
+* commands on all keys: `all_keys`, `shares` (a cluster client's part), `ranges`, `searching`
+* `snapshot_reads` answers READONLY sessions; `definitions` are the functions and indexes of the metadata group
+"""

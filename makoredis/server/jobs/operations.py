@@ -1,0 +1,258 @@
+"""What a shard's leader is asked to do for a transaction: `Part.operation`, and what it answers.
+
+How it does that is in `makoredis.server.jobs.performing`.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
+from makoredis.cluster.net.batch_messages import Blocked, SubmitBatch
+from makoredis.commands.time_series.selections import Found
+from makoredis.data.effects import Effect
+from makoredis.search.definition import Definition
+from makoredis.server.jobs.ranges import Rows, Wanted
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.shard.history import Change
+
+Command = tuple[int, list[bytes]]
+"""Database and words."""
+Notice = tuple[int, bytes, bytes, int]
+"""See `Access.notices`."""
+REFUSAL = -1
+"""In the place of the database of what was `Fetched`: this is no key, but why nothing may be written."""
+
+
+class Run(Wire, tag=1):
+    """Commands, one after the other. Results: `Ran`."""
+
+    protocol: int
+    commands: list[Command]
+    is_read_only: bool
+    """Nothing is changed, not even what is past its deadline is deleted."""
+    may_block: bool = False
+    no_touch: bool = False
+    is_on_all_keys: bool = False
+    """Every shard does this to its part of whole databases, all of them or none."""
+    may_cut: bool = False
+    """The first commands may be answered alone if the answers are long: the others will be asked again."""
+    others: list[tuple[int, bytes]] = field(default_factory=list)
+    """Keys that the commands do not name, and which are locked, too."""
+    has_scripts: bool = False
+    """There are scripts, which may use more keys (`scripts`)."""
+    uncut: list[int] = field(default_factory=list)
+    """The places of commands that are run if the one before is."""
+    is_pipeline: bool = False
+    """The commands need not be atomic, so a waiting client should be served between them (`Ran.awaited`)."""
+
+
+class RunOnAll(Wire, tag=20):
+    """Commands that may touch any key, for a shard that has all slots and is locked whole. Results: `Ran`."""
+
+    run: Run
+    shard: int
+    caller: tuple[int, int] | None
+    """Incarnation and session, if scripts need their client: only its own node can run them then."""
+
+
+class RunOnDefinitions(Wire, tag=21):
+    """For the metadata group: commands on libraries and index definitions. Results: `Ran`."""
+
+    run: Run
+    node: int
+    """The client's."""
+
+
+class Define(Wire, tag=22):
+    """For the metadata group: `Ran.definitions`. Results: nothing."""
+
+    changes: list[Effect]
+
+
+class Administer(Wire, tag=23):
+    """A MAKO subcommand that needs the leader of a group. Results: its encoded reply."""
+
+    protocol: int
+    words: list[bytes]
+
+
+class Announce(Wire, tag=24):
+    """Logs `Ran.notices`. Results: nothing."""
+
+    notices: list[Notice]
+
+
+class Fetch(Wire, tag=2):
+    """Values. Results: list of `Fetched`; nothing at all after a fault."""
+
+    keys: list[tuple[int, bytes]]
+    no_touch: bool = False
+    """Whether that is no use of the keys."""
+    to_write: bool = False
+    """Whether they may be changed: a leader with a full disk says among the results that it takes no writes."""
+    known_ts: int = 0
+    """Who asks has the shard up to here, and takes a `Difference` for a large value; 0: it does not."""
+
+
+class Look(Wire, tag=3):
+    """A command on all keys of the shard. Results: its reply, encoded as a `Looked`.
+
+    `owner` given: the keys from `first` to `last` have to be this shard's."""
+
+    database: int
+    words: list[bytes]
+    owner: int = 0
+    first: int = 0
+    last: int = 0
+
+
+class Expire(Wire, tag=4):
+    """Deletes those of the keys that are past their deadline. Results: nothing."""
+
+    keys: list[tuple[int, bytes]]
+
+
+class Nothing(Wire, tag=5):
+    """Looks at the locked keys only in that it waits until they are final (WATCH). Results: nothing."""
+
+
+class Survey(Wire, tag=6):
+    """Whole values, as `Fetch`, how many keys each database has, and the names of all keys of some. Results:
+    `Surveyed`; nothing at all after a fault."""
+
+    keys: list[tuple[int, bytes]]
+    walks: list[int]
+    to_write: bool = False
+    """As in `Fetch`."""
+    known_ts: int | None = None
+    """If given, a `Delta` is wanted too, for a replica at this timestamp; 0: there is no replica."""
+    ranges: list[Wanted] = field(default_factory=list)
+
+
+class Ask(Wire, tag=8):
+    """A question to an index (`makoredis.commands.search.questions`). Results: `Answered`."""
+
+    definition: Definition
+    name: str
+    """The command's."""
+    words: list[bytes]
+
+
+class RunRequest(Wire, tag=9):
+    """A batch of one request (`makoredis.server.batching`). Results: `Result`."""
+
+    batch: SubmitBatch
+
+
+class Ran(Wire):
+    """Encoded replies, what is left to do, and whether the only command has to wait."""
+
+    replies: list[bytes]
+    notices: list[Notice] = field(default_factory=list)
+    """Those that no transaction has logged, because the commands changed nothing."""
+    blocked: Blocked | None = None
+    micros: list[int] = field(default_factory=list)
+    """How long each command took."""
+    is_cut: bool = False
+    """The other commands were not run."""
+    missing: list[tuple[int, bytes]] = field(default_factory=list)
+    """Keys that have to be locked, too: nothing was done."""
+    awaited: list[tuple[int, bytes]] = field(default_factory=list)
+    """Of a pipeline: keys that clients wait for, and that more than one of its commands names."""
+    definitions: list[Effect] = field(default_factory=list)
+    """Changes of libraries and index definitions, still to be made in the metadata group."""
+    has_dropped_messages: bool = False
+    """Writes were refused, so what the commands published does not count."""
+
+
+class Difference(Wire):
+    """What the leader of an epoch has done to a key above `base_ts` (`delta_fetch`)."""
+
+    epoch: int
+    base_ts: int
+    changes: list[Change]
+
+
+class Fetched(Wire):
+    """A key that exists; `deadline_ms` 0: never expires."""
+
+    database: int
+    key: bytes
+    encoded: bytes
+    deadline_ms: int
+    difference: Difference | None = None
+    """In place of value and deadline."""
+
+
+class Looked(Wire):
+    """Keys, a number (a size, a cursor), or the error text of a look at a whole shard."""
+
+    keys: list[bytes]
+    number: int
+    error: str = ""
+    micros: int = 0
+    """How long it took."""
+    series: list[Found] = field(default_factory=list)
+    """Time series that were selected."""
+    is_partial: bool = False
+    """Whether something was looked for that other shards may have."""
+
+
+class Answered(Wire):
+    """What a shard has found for an `Ask`, encoded, or an error's text."""
+
+    found: bytes
+    error: str = ""
+    micros: int = 0
+
+
+class Names(Wire):
+    """All keys of a database in one shard, past their deadline or not."""
+
+    database: int
+    keys: list[bytes]
+    kinds: bytes
+    """By key, the place of its type in `NAMED_VALUES`."""
+    deadlines: list[tuple[bytes, int]]
+
+
+class Delta(Wire):
+    """How the shard of an epoch's leader differs from a replica at `base_ts` or later (`escalation`)."""
+
+    epoch: int
+    base_ts: int
+    """0: it builds on no replica, and `values` are all keys."""
+    written: list[tuple[int, bytes]]
+    """The keys that were written since."""
+    values: list[Fetched]
+    """Those of them that exist."""
+
+
+class Surveyed(Wire):
+    """What a shard has."""
+
+    values: list[Fetched]
+    sizes: list[int]
+    """By database."""
+    names: list[Names] = field(default_factory=list)
+    table: bytes = b""
+    """Whose slots are whose, as far as the shard itself is concerned."""
+    delta: Delta | None = None
+    ranges: list[Rows] = field(default_factory=list)
+    """For each of `Survey.ranges`."""
+
+
+Operation = (
+    Run | RunOnAll | RunOnDefinitions | RunRequest
+    | Fetch | Look | Expire | Nothing | Survey | Ask | Define | Administer | Announce
+)  # fmt: skip
+
+WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
+"""Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""
+
+decode_operation: Callable[[bytes], Any] = wire_decoder(Operation)
+decode_ran: Callable[[bytes], Ran] = wire_decoder(Ran)
+decode_fetched: Callable[[bytes], list[Fetched]] = wire_decoder(list[Fetched])
+decode_looked: Callable[[bytes], Looked] = wire_decoder(Looked)
+decode_answered: Callable[[bytes], Answered] = wire_decoder(Answered)
+decode_surveyed: Callable[[bytes], Surveyed] = wire_decoder(Surveyed)

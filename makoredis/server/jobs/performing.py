@@ -1,0 +1,416 @@
+"""How a shard's leader does its part of a transaction (`makoredis.server.jobs.operations`).
+
+An operation sees the keyspace of its shard alone, so whoever sends it has made sure that its keys are there.
+"""
+
+import traceback
+from collections import Counter
+from collections.abc import Iterable
+from math import inf
+from time import perf_counter
+from typing import Any
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal
+from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.net.batch_messages import Blocked, Result, Stop
+from makoredis.cluster.node import Node
+from makoredis.cluster.shards import Shards
+from makoredis.commands.registry import WouldBlock
+from makoredis.commands.search.questions import QUESTIONS
+from makoredis.commands.time_series.selections import SELECTIONS, find, parse
+from makoredis.data.access import Access
+from makoredis.data.encoding import encode_moved
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import POSITION_MAX
+from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
+from makoredis.server.batching.execute import blocked_of
+from makoredis.server.batching.leader import Leader
+from makoredis.server.conditions import Conditions
+from makoredis.server.crossshard.delta_fetch import difference
+from makoredis.server.jobs.definitions import apply_changes, lent
+from makoredis.server.jobs.operations import (
+    REFUSAL,
+    Administer,
+    Announce,
+    Answered,
+    Ask,
+    Define,
+    Delta,
+    Expire,
+    Fetch,
+    Fetched,
+    Look,
+    Looked,
+    Names,
+    Ran,
+    Run,
+    RunOnAll,
+    RunOnDefinitions,
+    RunRequest,
+    Survey,
+    Surveyed,
+    decode_operation,
+)
+from makoredis.server.jobs.ranges import read_ranges
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.request import constants
+from makoredis.server.request.constants import INTERNAL_ERROR
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.keys import MESSAGE_KEY, Name, names_of
+from makoredis.server.scripts.bounds import Bounds
+from makoredis.server.scripts.libraries import SameLibraries
+from makoredis.server.scripts.scripting import ServerStops
+from makoredis.txn.shard.slot_migration import moved
+from resp.encode import encode
+from resp.replies import Error
+
+CUT_BYTES = 1024 * 1024
+"""Of answers between nodes; what reads more at once is asked again for the rest. More would hold up heartbeats."""
+
+NAMED_VALUES: tuple[Value, ...] = (
+    *(b"", List(), Hash(), Set(), SortedSet(), Stream()),
+    *(kind() for kind in MODULE_TYPES.values()),
+)
+"""A value of each type, in the place of those that were not fetched."""
+_KINDS = {type(value): kind for kind, value in enumerate(NAMED_VALUES)} | {bytearray: 0}
+
+
+class Performer:
+    """Runs the operations of the shards that this node leads."""
+
+    def __init__(
+        self,
+        node: Node,
+        clients: ClientTable,
+        conditions: Conditions,
+        handlers: Handlers,
+        pubsub: PubSub,
+        leader: Leader,
+    ) -> None:
+        self.node = node
+        self.clients = clients
+        self.conditions = conditions
+        self.handlers = handlers
+        self.pubsub = pubsub
+        self.leader = leader
+        self.routes = handlers.routes
+        self.scripting = handlers.scripting
+        self.libraries = SameLibraries(node, handlers.routes)
+
+    def run_part(self, access: Access, operation: bytes) -> bytes:
+        """Does a shard's part of a transaction."""
+        access.count_receivers = self.pubsub.count_receivers
+        try:
+            results = self._perform(access, operation)
+            self.conditions.oversize.check(access, results)
+            return results
+        except Fatal:
+            raise
+        except ServerStops:
+            access.rollback()
+            return failed(operation)
+        except ClientError as error:  # too large; or a command that a newer version knows, and this does not
+            access.rollback()
+            return failed(operation, self.handlers.stats.error_reply(error))
+        except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
+            console.log("error", f"a command failed:\n{traceback.format_exc()}")
+            access.rollback()
+            return failed(operation)
+
+    def _perform(self, access: Access, encoded: bytes) -> bytes:
+        """Does what an operation says, on the keyspace of its shard."""
+        operation = decode_operation(encoded)
+        access.notes_misses = False
+        if type(operation) is Run:
+            ran = self._run_scripts if operation.has_scripts else self._run_locked
+            return wire_encode(ran(access, operation))
+        if type(operation) is RunRequest:
+            return self.leader.run_alone(access, operation)
+        if type(operation) is RunOnAll:
+            return self._run_on_all(access, operation)
+        if isinstance(operation, RunOnDefinitions | Define | Administer):
+            return self._perform_on_metadata(access, operation)
+        if type(operation) is Announce:
+            access.notices += operation.notices
+        if type(operation) is Fetch:
+            if not operation.no_touch:
+                access.note_uses(operation.keys)
+            return wire_encode(
+                [*fetch(self.node.shards, access, operation.keys, operation.known_ts), *self._refusals(operation)]
+            )
+        if type(operation) is Survey:
+            found = survey(access.space, operation.walks)
+            found.values.extend([*fetch(self.node.shards, access, operation.keys), *self._refusals(operation)])
+            delta = None if operation.known_ts is None else _delta(self.node.shards, access, operation.known_ts)
+            return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
+        if type(operation) is Look:
+            table = access.space.slot_table
+            if (
+                operation.owner
+                and table is not None
+                and not table.owns(operation.owner, operation.first, operation.last)
+            ):
+                return moved(table.runs())
+            started = perf_counter()
+            looked = look(self.handlers, access, operation)
+            took = _micros_since(started)
+            return wire_encode(
+                Looked(looked.keys, looked.number, looked.error, took, looked.series, is_partial=looked.is_partial)
+            )
+        if type(operation) is Ask:
+            return wire_encode(ask(access, operation))
+        if type(operation) is Expire:
+            for number, key in operation.keys:
+                access.select(number)
+                if not access.database.is_expired(key, access.now_ms):
+                    # Perhaps it is in another database by now (SWAPDB), which is to hand it out once more.
+                    for database in access.space.databases:
+                        database.put_back_due(key)
+                access.peek(key)
+        return b""
+
+    def _perform_on_metadata(self, access: Access, operation: RunOnDefinitions | Define | Administer) -> bytes:
+        if isinstance(operation, Define):
+            apply_changes(access, operation.changes)
+            return b""
+        if isinstance(operation, Administer):
+            route, members = self.routes.find(operation.words), self.node.metadata.core
+            last_index = members.status().last_index
+            reply = self.handlers.call_own(self.scripting.nobody, route, operation.words)
+            if members.status().configuration_index > last_index:
+                access.force_record()  # so the reply waits until the new configuration is committed
+            return encode(reply, operation.protocol)
+        access.space.scripting = self.scripting.engine
+        self.scripting.session, self.libraries.asking_node = self.scripting.nobody, operation.node
+        try:
+            return wire_encode(run(self.handlers, access, operation.run, self.node.full_disk.refusal))
+        finally:
+            self.libraries.asking_node = self.node.settings.id
+
+    def _run_on_all(self, access: Access, operation: RunOnAll) -> bytes:
+        """Runs commands in place, with nothing to keep to."""
+        table, caller = access.space.slot_table, self.scripting.nobody
+        if table is not None and not table.owns(operation.shard, 0, POSITION_MAX):
+            return moved(table.runs())
+        if operation.caller is not None:
+            incarnation, session = operation.caller
+            if incarnation != self.node.incarnation or session not in self.clients.by_id:
+                return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
+            caller = self.clients.by_id[session]
+        self.scripting.session, access.space.scripting = caller, self.scripting.engine
+        with lent(self.node.definitions(), access) as changes:
+            ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal())
+        if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
+            access.rollback()
+            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
+        if caller.tracking is not None:
+            caller.tracking.script_reads = access.script_reads
+        return wire_encode(changed(ran, definitions=changes) if changes else ran)
+
+    def _run_locked(self, access: Access, operation: Run) -> Ran:
+        """Runs commands, unless they use keys that are not locked."""
+        access.unnamed = set()
+        refusal = None if operation.is_on_all_keys else self.conditions.leader_refusal()
+        ran = run(self.handlers, access, operation, refusal)
+        if access.unnamed:
+            for number, words in operation.commands:
+                access.unnamed.difference_update((number, key) for key in self.routes.find(words).row.keys(words))
+            missing = access.unnamed.difference(operation.others)
+            if missing:
+                access.rollback()
+                return Ran([], missing=sorted(missing))
+        if operation.is_pipeline and access.effects:
+            return changed(ran, awaited=self._awaited_twice(access, operation))
+        return ran
+
+    def _awaited_twice(self, access: Access, operation: Run) -> list[Name]:
+        """See `Ran.awaited`."""
+        awaited = self.node.shards.leader_on(access.space).awaited.names
+        commands = operation.commands if awaited else []
+        counts = Counter((number, key) for number, words in commands for key in self.routes.find(words).row.keys(words))
+        return [name for name, count in counts.items() if count > 1 and name in awaited]
+
+    def _run_scripts(self, access: Access, operation: Run) -> Ran:
+        """Runs commands among which are scripts, unless these use what is not to be had here."""
+        participant, names = self.node.shards.leader_on(access.space), set[Name]()
+        for number, words in operation.commands:
+            names.update(names_of(self.routes.find(words), words, number, len(access.space.databases)))
+        locked = next(iter(names))
+        if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
+            bounds = Bounds(self.scripting, participant, access, names, is_shared=False)
+            bounds.begin(has_scripts=True)
+            try:
+                seconds_max = constants.PIPELINE_SECONDS_MAX if operation.may_cut else inf
+                ran = run(self.handlers, access, operation, self.conditions.leader_refusal(), seconds_max)
+            finally:
+                counts = bounds.end()
+            if counts:
+                access.unnamed = names
+                return ran
+        access.rollback()
+        return Ran([], missing=[locked])
+
+    def _refusals(self, operation: Fetch | Survey) -> list[Fetched]:
+        """Beside the values, for whoever runs commands on them: why nothing of it may be written."""
+        text = self.conditions.leader_refusal() if operation.to_write else None
+        return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
+
+
+def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
+    """The results of an operation that cannot be run, or ran into a fault of ours; empty for those who only fetch."""
+    operation = decode_operation(encoded)
+    if type(operation) is RunRequest:
+        return wire_encode(Result(b"", 0, [], Stop.DECLINED))
+    if type(operation) is Administer:
+        return encode(error, operation.protocol)
+    if isinstance(operation, RunOnAll | RunOnDefinitions):
+        operation = operation.run
+    if type(operation) is Run:
+        return wire_encode(Ran([encode(error, operation.protocol)] * len(operation.commands)))
+    if type(operation) is Ask:
+        return wire_encode(Answered(b"", error.text.decode()))
+    return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
+
+
+def refusal_among(fetched: Iterable[list[Fetched]]) -> str | None:
+    """Why nothing may be written, if a shard's leader says so."""
+    return next((row.key.decode() for rows in fetched for row in rows if row.database == REFUSAL), None)
+
+
+def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None, seconds_max: float = inf) -> Ran:
+    """Runs commands. An error of one is its reply, and does not keep the others from running.
+
+    Args:
+        refusal: the error for what writes; whether there is disk for more only the leaders of the shards know.
+        seconds_max: after this no further command is run.
+    """
+    access.is_replica = operation.is_read_only
+    access.protocol = operation.protocol
+    access.may_block = operation.may_block
+    access.leaves_no_trace = operation.no_touch
+    replies: list[bytes] = []
+    micros: list[int] = []
+    blocked: Blocked | None = None
+    size, is_cut, is_refused, began = 0, False, False, perf_counter()
+    for number, words in operation.commands:
+        started = perf_counter()
+        is_enough = (operation.may_cut and size > CUT_BYTES) or (len(replies) > 0 and started - began > seconds_max)
+        if is_enough and len(replies) not in operation.uncut:
+            is_cut = True
+            break
+        access.select(number)
+        route = handlers.routes.find(words)
+        reply: Any
+        if refusal is not None and route.is_write:
+            reply, is_refused = handlers.stats.error_reply(ClientError(refusal)), True
+        else:
+            reply = handlers.invoke(access, route, words)
+        if isinstance(reply, WouldBlock):
+            blocked, reply = blocked_of(reply, operation.protocol), None
+        replies.append(encode(reply, operation.protocol))
+        size += len(replies[-1])
+        micros.append(_micros_since(started))
+    if is_refused and access.notices and not access.effects:
+        access.notices = []
+        return Ran(replies, [], blocked, micros, is_cut, has_dropped_messages=True)
+    return Ran(replies, [], blocked, micros, is_cut)
+
+
+def _micros_since(started: float) -> int:
+    return int((perf_counter() - started) * 1e6)
+
+
+def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
+    """The values of the keys that exist, past their deadline or not. For `known_ts` see `Fetch`."""
+    participant = shards.leader_on(access.space) if known_ts else None
+    found: list[Fetched] = []
+    for number, key in keys:
+        database = access.space.databases[number]
+        value = database.get(key)
+        if value is None:
+            continue
+        since = None if participant is None else difference(participant, number, key, value, known_ts)
+        if since is None:
+            found.append(Fetched(number, key, encode_moved(value), database.expires.get(key, 0)))
+        else:
+            found.append(Fetched(number, key, b"", 0, since))
+    return found
+
+
+def _delta(shards: Shards, access: Access, known_ts: int) -> Delta:
+    """What a replica at a timestamp lacks of this leader's shard."""
+    space = access.space
+    participant = shards.leader_on(space)
+    written = participant.written.written_after(known_ts) if known_ts else None
+    if written is None:
+        space.begins_long(sum([database.size for database in space.databases]))
+        keys = [database.keys() for database in space.databases]
+        names = [(number, key) for number, each in enumerate(keys) for key in each]
+        return Delta(participant.epoch, 0, [], fetch(shards, access, names))
+    space.begins_long(len(written))
+    numbers = space.numbers()
+    names = [(numbers[id], key) for id, key in written]
+    return Delta(participant.epoch, known_ts, names, fetch(shards, access, names))
+
+
+def survey(space: Keyspace, walks: Iterable[int]) -> Surveyed:
+    """How many keys a shard has by database, and their names in some. No values."""
+    table = b"" if space.slot_table is None else space.slot_table.encode()
+    return Surveyed([], [each.size for each in space.databases], [_names(space, number) for number in walks], table)
+
+
+def _names(space: Keyspace, number: int) -> Names:
+    database = space.databases[number]
+    space.begins_long(database.size)
+    keys: list[bytes] = []
+    kinds = bytearray()
+    for slot in database.slots:
+        for key, value in slot.items():
+            keys.append(key)
+            kinds.append(_KINDS[type(value)])
+    return Names(number, keys, bytes(kinds), list(database.expires.items()))
+
+
+def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
+    """Runs DBSIZE, KEYS, RANDOMKEY or SCAN on one shard."""
+    access.is_replica = True
+    access.select(operation.database)
+    words = operation.words
+    route = handlers.routes.find(words)
+    if route.name in SELECTIONS:
+        return _select(access, route.name, words[1:])
+    reply: Any = handlers.invoke(access, route, words)
+    if isinstance(reply, list):
+        if route.name == "SCAN":
+            return Looked(reply[1], int(reply[0]))
+        return Looked(reply, len(reply))
+    if isinstance(reply, int):
+        return Looked([], reply)
+    if reply is None or isinstance(reply, bytes):
+        return Looked([] if reply is None else [reply], access.database.size)
+    return Looked([], 0, reply.text.decode())
+
+
+def ask(access: Access, operation: Ask) -> Answered:
+    """What one shard's index answers."""
+    access.is_replica = True
+    access.select(0)
+    started = perf_counter()
+    try:
+        found = QUESTIONS[operation.name].find(access, operation.definition, operation.words)
+    except ClientError as error:
+        return Answered(b"", error.text, _micros_since(started))
+    return Answered(wire_encode(found), "", _micros_since(started))
+
+
+def _select(access: Access, name: str, words: list[bytes]) -> Looked:
+    """The time series of one shard that a command selects."""
+    access.unnamed = set()
+    try:
+        found = find(access, parse(name, words))
+    except ClientError as error:
+        return Looked([], 0, error.text)
+    is_partial = any(access.peek(key) is None for _, key in access.unnamed)
+    return Looked([], len(found), series=found, is_partial=is_partial)

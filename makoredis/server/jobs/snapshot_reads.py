@@ -1,0 +1,142 @@
+"""READONLY sessions: what they read is one snapshot over all shards, the state at the global watermark.
+
+A node follows all shards, and applies what is final on all of them in one step (`makoredis.txn.state.follower`). So
+whatever is read between two steps belongs together. A session that has seen something newer, by a write or by a read at
+a leader, is answered by the leaders until the watermark has passed that.
+"""
+
+from collections.abc import Collection, Iterable
+from time import perf_counter
+
+from makoredis.base.errors import ClientError
+from makoredis.base.record import changed
+from makoredis.cluster.node import Node
+from makoredis.data.access import Access
+from makoredis.data.values import Value
+from makoredis.server.clock import TurnClock
+from makoredis.server.jobs.operations import Answered, Ask, Look, Looked, Surveyed
+from makoredis.server.jobs.performing import ask, look, survey
+from makoredis.server.jobs.ranges import Wanted, read_ranges
+from makoredis.server.net.session import Session
+from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.keys import Name
+from makoredis.server.routes import Route
+from resp.encode import encode
+
+
+class SnapshotReads:
+    """Reads of this node's snapshot."""
+
+    def __init__(self, node: Node, clock: TurnClock, handlers: Handlers, accounts: Accounts) -> None:
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        self.accounts = accounts
+        self.shards = node.shards
+
+    def may_read(self, session: Session) -> bool:
+        """Whether a session's read may be answered from the snapshot, as far as its keys can be read here."""
+        if not session.reads_here:
+            return False
+        self.shards.freshness.read_at = self.node.now()
+        return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
+
+    def read(self, session: Session, shard: int, route: Route, argv: list[bytes]) -> bytes | None:
+        """The reply to a plain command that reads keys of one shard; None: they cannot be read here."""
+        if not self.may_read(session) or not self.has([(session.database, key) for key in route.row.keys(argv)]):
+            return None
+        snapshot, started = self.shards.snapshot, perf_counter()
+        space, rng = snapshot.local[shard].space, self.node.rng
+        access = Access(space, rng, session.database, self.clock.now_ms, session.protocol)
+        access.is_replica = True
+        data = encode(route.answer(self.handlers.stats, access, argv), session.protocol)
+        assert not access.effects, "a read has changed a snapshot"
+        session.seen_ts = max(session.seen_ts, snapshot.ts)
+        self.accounts.count(session, route, argv, perf_counter() - started)
+        return data
+
+    def has(self, names: Iterable[Name]) -> bool:
+        """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
+        key is may be known here before the snapshot shows it there."""
+        slots = self.shards.slots
+        for number, key in names:
+            shard = slots.shard_of(key)
+            if not slots.claims(shard, self.shards.snapshot.local[shard].space, key):
+                return False
+            id = self.shards.snapshot.local[shard].space.databases[number].id
+            if not self.shards.snapshot.may_read_key(shard, id, key):
+                return False
+        return True
+
+    def has_all(self, shard: int = 0) -> bool:
+        """Whether every key can be read here, of all shards or of one."""
+        return self.shards.snapshot.may_read_all(shard)
+
+    def has_run(self, operation: Look) -> bool:
+        """Whether a look at a run of keys can be answered here, as far as it matters whose they are."""
+        table = self.shards.snapshot.local[operation.owner].space.slot_table or self.shards.slots.first_table
+        return table.owns(operation.owner, operation.first, operation.last)
+
+    def is_stale(self) -> bool:
+        """Whether what is here may be older than `max_staleness_ms`."""
+        node = self.node
+        return node.now() - self.shards.freshness.at() > node.settings.max_staleness_seconds
+
+    def refusal(self) -> ClientError | None:
+        """Why READONLY sessions get no answer. A log witness, which has no data, has the leaders answer, and so has a
+        node that is no member (yet, or any more)."""
+        if not self.is_stale() or not self.node.has_replica():
+            return None
+        limit_ms = int(self.node.settings.max_staleness_seconds * 1000)
+        return ClientError(
+            f"STALE this replica lags, or has not heard from a shard's leader, for more than {limit_ms} ms"
+        )
+
+    def values(self, names: Iterable[Name]) -> list[tuple[int, bytes, Value, int]]:
+        """Database, key, value and deadline of those keys that exist. They must not be changed."""
+        found: list[tuple[int, bytes, Value, int]] = []
+        for number, key in names:
+            database = self.shards.snapshot.local[self.shards.slots.shard_of(key)].space.databases[number]
+            value = database.get(key)
+            if value is not None:
+                found.append((number, key, value, database.expires.get(key, 0)))
+        return found
+
+    def guess(self, name: Name) -> tuple[Value, int] | None:
+        """The value that a key had here of late, and its deadline. It has to be left as it is."""
+        number, key = name
+        database = self.shards.snapshot.local[self.shards.slots.shard_of(key)].space.databases[number]
+        value = database.get(key)
+        return None if value is None else (value, database.expires.get(key, 0))
+
+    def read_any(self, name: Name) -> tuple[Value, int] | None:
+        """The same in whichever shard of the snapshot has the key, which need not be its present one."""
+        number, key = name
+        for local in self.shards.snapshot.local.values():
+            database = local.space.databases[number]
+            value = database.get(key)
+            if value is not None:
+                return value, database.expires.get(key, 0)
+        return None
+
+    def survey(self, walks: Collection[int], ranges: list[Wanted]) -> list[Surveyed]:
+        """What commands on all keys need to know of each shard."""
+        rng, local = self.node.rng, self.shards.snapshot.local
+        views = [Access(each.space, rng, now_ms=self.clock.now_ms) for each in local.values()]
+        return [changed(survey(view.space, walks), ranges=read_ranges(view, ranges)) for view in views]
+
+    def ask(self, operation: Ask) -> list[Answered]:
+        """What each shard's index answers."""
+        rng, local = self.node.rng, self.shards.snapshot.local
+        views = [Access(each.space, rng, now_ms=self.clock.now_ms) for each in local.values()]
+        return [ask(view, operation) for view in views]
+
+    def look(self, operation: Look, shard: int = 0) -> list[Looked]:
+        """What a command on all keys finds in each shard, or in one."""
+        local = self.shards.snapshot.local
+        found: list[Looked] = []
+        for each in [shard] if shard else local:
+            access = Access(local[each].space, self.node.rng, now_ms=self.clock.now_ms)
+            found.append(look(self.handlers, access, operation))
+        return found

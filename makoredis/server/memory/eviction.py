@@ -1,0 +1,255 @@
+"""Keeping memory below `maxmemory`: evicting keys, and refusing writes when nothing may be evicted.
+
+Before the requests of each turn are run, as many keys are deleted as are needed to be below the limit again, in one
+transaction, by the leader; replicas learn of it from the log. What a turn adds may go beyond the limit until the next.
+
+Reading the allocator is slow: glibc counts its free pieces, which takes 50 ms in a heap with 100,000 of them. So it is
+read in a fiftieth of the time at most, and `Usage` estimates what happens in between. Keys are evicted on that
+estimate; writes are refused only on a reading. What was evicted is not free before the deletion is final, because it
+could still be undone: until then it counts as free, or far too much would go.
+
+The log and what storage needs have limits of their own and do not count (`mem_not_counted_for_evict`), as Redis's
+buffers of its log and for its replicas do not.
+
+With several shards every node holds keys of shards that others lead. Of what is to be freed, its leaders free the part
+that their keys are of all that it holds and that may go; for the rest it waits, because the others, with as much data
+and the same limit, do likewise. What is still too much after a while is shared out anew. Leaders delete keys in their
+shards' logs, as any transaction does, and none that a transaction has locked.
+"""
+
+import time
+from collections import deque
+from typing import TYPE_CHECKING
+
+from makoredis.data.eviction import POLICIES, Order, Policy
+from makoredis.data.usage import Reading, Usage
+from makoredis.server.memory.victims import Deletion, ShardVictims, Victims, evictable_count, replaced_bytes
+from makoredis.storage.disk import copies_bytes_max
+from makoredis.txn.gate import Gate
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+MEASURING_SHARE = 50
+"""Of the time, one in so many parts at most is spent on measuring."""
+MEASURING_SAVED_SECONDS = 0.02
+"""What was not spent is saved up to this, so that all is exact as long as there is little to do."""
+NOISE_BYTES = 256 << 10
+"""A reading may be off by this, for the objects of requests under way, and by half of the estimate of history."""
+SLACK_SHARE = 1024
+"""Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
+KEYS_BETWEEN_LOOKS = 8
+"""Keys evicted between two looks at the clock."""
+EXPECTED_SECONDS = 0.2
+"""So long other leaders are waited for: deleting, having it chosen, and showing it here."""
+GO_ON_MS = 1
+"""After so long the next keys are evicted when nothing else happens."""
+_TENACITY_LINEAR_MAX = 10
+_TENACITY_LINEAR_SECONDS = 50e-6
+_TENACITY_GROWTH = 1.15
+_TENACITY_MAX = 100
+
+
+def time_limit_seconds(tenacity: int) -> float:
+    """How long evicting may take at once, by `maxmemory-eviction-tenacity`: 0.5 ms by default, as in Redis."""
+    if tenacity <= _TENACITY_LINEAR_MAX:
+        return tenacity * _TENACITY_LINEAR_SECONDS
+    if tenacity >= _TENACITY_MAX:
+        return float("inf")
+    return float(
+        _TENACITY_LINEAR_MAX * _TENACITY_LINEAR_SECONDS * _TENACITY_GROWTH ** (tenacity - _TENACITY_LINEAR_MAX)
+    )
+
+
+class Eviction:
+    """Watches one node's memory.
+
+    Attributes:
+        is_refusing: memory is used up and nothing may be evicted, so that writes that need memory are refused.
+        evicted_count, exceeded_seconds: statistics.
+    """
+
+    def __init__(self, server: "Server") -> None:
+        self.server = server
+        self.limit = 0
+        """Bytes; 0: none."""
+        self.is_refusing = False
+        self.evicted_count = 0
+        self.exceeded_seconds = 0.0
+        self.exceeded_since = 0.0
+        """Monotonic seconds since when memory has been above the limit, 0 if it is not."""
+        self._policy: Policy | None = None
+        self._samples = 5
+        self._seconds_max = 0.0
+        self._of_shards: dict[int, ShardVictims] = {}
+        """Of those that were led here when keys were evicted last."""
+        self._expected: deque[tuple[float, int]] = deque()
+        """What other leaders are to free, and until when; monotonic seconds, bytes."""
+        self._expected_bytes = 0
+        self._usage = Usage(Reading(0, 0, 0, 0, 0))
+        self._version_run = 0
+        """Of the data, before the previous turn: Redis has time to evict before each command."""
+        self._looked_at = 0.0
+        self._measuring_seconds = 0.0
+        """What measuring took the last time."""
+        self._saved_seconds = MEASURING_SAVED_SECONDS
+        self._not_final: deque[tuple[Gate, int]] = deque()
+        self._not_final_bytes = 0
+        self._goes_on = False
+
+    def configure(self) -> None:
+        """Takes over what CONFIG SET has changed; what follows from it happens before the next turn."""
+        server = self.server
+        table = server.config.table
+        limit_before, self.limit = self.limit, server.config.maxmemory_bytes
+        self._policy = POLICIES[table["maxmemory-policy"]]
+        self._samples = table.integer("maxmemory-samples")
+        self._seconds_max = time_limit_seconds(table.integer("maxmemory-eviction-tenacity"))
+        ranks = self.limit > 0 and self._policy is not None and self._policy.order in (Order.USE, Order.FREQUENCY)
+        for space in server.node.spaces():
+            for database in space.by_id:
+                database.ranks_uses = ranks
+        self._measuring_seconds = 0.0  # measure at once
+        self._saved_seconds = MEASURING_SAVED_SECONDS
+        self._goes_on = self.limit > 0
+        if not self.limit:
+            self._within_limit()
+            self._refuse(False)
+            return
+        if self.limit != limit_before:
+            self._usage = Usage(self._read())
+        server.timer.wake_at(server.now_ms)
+
+    def next_deadline_ms(self) -> int | None:
+        """When there is more to be evicted, even if no client asks for anything; Unix milliseconds."""
+        return self.server.now_ms + GO_ON_MS if self._goes_on else None
+
+    def exceeding_seconds(self) -> float:
+        """How long memory has been above the limit by now; 0 if it is not."""
+        return time.monotonic() - self.exceeded_since if self.exceeded_since else 0.0
+
+    def run(self) -> None:
+        """Before each turn, while there is a limit: measures if it is time, and evicts what has to go."""
+        self._goes_on = False
+        now = time.perf_counter()
+        saved_max = max(MEASURING_SAVED_SECONDS, self._measuring_seconds)
+        self._saved_seconds = min(self._saved_seconds + (now - self._looked_at) / MEASURING_SHARE, saved_max)
+        self._looked_at = now
+        if self._saved_seconds >= self._measuring_seconds:
+            self._measure()
+        version = self.version()
+        changes, self._version_run = version - self._version_run, version
+        if self._usage.estimate(version) > self.limit and self._can_evict():
+            self._evict(now, self._seconds_max * max(changes, 1))
+            self.server.note_spike("eviction-cycle", int(1000 * (time.perf_counter() - now)))
+        if self._usage.estimate(self.version()) <= self.limit:
+            self._within_limit()
+        self._refuse(not self._can_evict() and self._is_measured_above())
+
+    def _can_evict(self) -> bool:
+        """Whether this node holds a key that the policy lets go, whoever leads its shard."""
+        policy = self._policy
+        return policy is not None and any(evictable_count(space, policy) for space in self.server.node.spaces())
+
+    def counted_bytes(self) -> int:
+        """What counts against the limit. Without a limit this reads the allocator."""
+        return max(0, self._usage.bytes if self.limit else self._read().low)
+
+    def version(self) -> int:
+        """How many transactions have changed the data here."""
+        node = self.server.node
+        return node.shards.version()
+
+    def _within_limit(self) -> None:
+        self.exceeded_seconds += self.exceeding_seconds()
+        self.exceeded_since = 0.0
+
+    def _refuse(self, refuses: bool) -> None:
+        if self.is_refusing is not refuses:
+            self.is_refusing = refuses
+            self.server.refresh_special()
+
+    def _is_measured_above(self) -> bool:
+        """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next
+        reading would stay: so near the limit that is taken now, on time that is still to be saved."""
+        if self._usage.may_have_crossed(self.limit, self.version()) and self._saved_seconds > -MEASURING_SAVED_SECONDS:
+            self._measure()
+        return self._usage.bytes > self.limit
+
+    def _measure(self) -> None:
+        started = time.thread_time()
+        self._usage.follow(self._read())
+        self._measuring_seconds = time.thread_time() - started
+        self._saved_seconds -= self._measuring_seconds
+
+    def _read(self) -> Reading:
+        """The heap without history, storage, and what is about to be freed."""
+        node = self.server.node
+        # Other threads fill and free the storage's buffers meanwhile. The queue only gets shorter.
+        copies = copies_bytes_max(node.disk.queued_bytes)
+        before = node.memory_beside_data()
+        used = self.server.memory.used() - self._freeing_bytes()
+        least, most = sorted((before, node.memory_beside_data()))
+        noise = NOISE_BYTES + node.keepers.history_bytes() // 2
+        key_count = sum(database.size for space in node.spaces() for database in space.by_id)
+        return Reading(used - most - copies, used - least, noise, self.version(), key_count)
+
+    def _freeing_bytes(self) -> int:
+        """What is deleted and still in memory, and what other leaders are expected to delete."""
+        while self._not_final and (self._not_final[0][0].is_open or self._not_final[0][0].is_void):
+            self._not_final_bytes -= self._not_final.popleft()[1]
+        while self._expected and self._expected[0][0] < time.monotonic():
+            self._expected_bytes -= self._expected.popleft()[1]
+        shards = self.server.node.shards
+        replaced = sum(map(replaced_bytes, shards.snapshot.local.values()))
+        return replaced + self._not_final_bytes + self._expected_bytes
+
+    def _evict(self, started: float, seconds_max: float) -> None:
+        """Deletes keys until enough is free, nothing is left that may go, or the time is over."""
+        policy = self._policy
+        assert policy is not None
+        if not self.exceeded_since:
+            self.exceeded_since = time.monotonic()
+        if not self.server.expiry.may_delete():
+            return
+        groups = self._groups(policy)
+        missing = self._usage.estimate(self.version()) - self.limit + self.limit // SLACK_SHARE
+        is_late = False
+        for victims, share in groups:
+            deletion = Deletion(victims, policy, self._samples, self.server.now_ms)
+            while deletion.freed < missing * share and not is_late and deletion.delete_one():
+                is_late = deletion.count % KEYS_BETWEEN_LOOKS == 0 and time.perf_counter() - started > seconds_max
+            if deletion.count:
+                self._note(deletion, victims.commit())
+        self._leave_to_others(int(missing * (1 - sum(share for _, share in groups))))
+        self._goes_on = bool(groups) and self._usage.estimate(self.version()) > self.limit
+
+    def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
+        """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
+        node = self.server.node
+        counts = {shard: evictable_count(local.space, policy) for shard, local in node.shards.snapshot.local.items()}
+        total = sum(counts.values())
+        groups: list[tuple[Victims, float]] = []
+        for shard, replica in node.shards.replicas.items():
+            participant = replica.participant
+            is_led = participant is not None and replica.is_serving() and replica.has_lease()
+            if participant is not None and is_led and counts[shard]:
+                victims = self._of_shards.get(shard)
+                if victims is None or victims.participant is not participant:
+                    victims = self._of_shards[shard] = ShardVictims(participant)
+                groups.append((victims, counts[shard] / total))
+        return groups
+
+    def _leave_to_others(self, expected: int) -> None:
+        """The leaders of the shards that are not led here free their part: their nodes have as much as this one."""
+        if expected > 0:
+            self._expected.append((time.monotonic() + EXPECTED_SECONDS, expected))
+            self._expected_bytes += expected
+            self._usage.note_eviction(expected, 0)
+
+    def _note(self, deletion: Deletion, gate: Gate | None) -> None:
+        self.evicted_count += deletion.count
+        self._usage.note_eviction(deletion.freed, 1)
+        if gate is not None:
+            self._not_final.append((gate, deletion.freed))
+            self._not_final_bytes += deletion.freed

@@ -1,0 +1,205 @@
+"""Keeps history within its budget, and returns the memory and disk space of what was deleted (docs/adr/0077).
+
+The node compares its resident size and the size of its files with the data that it holds. When either excess has grown
+by enough since it was lowest, a *reclaim* runs in the background: a checkpoint, the deletion of what that replaces, a
+compaction of the store, and the release of in-memory history and free heap pages.
+
+"Enough" is half of the data, so the cost of a reclaim is proportional to what it frees. It is also what the present
+load writes in `HORIZON_SECONDS`: a busy node would fill the space again at once.
+"""
+
+import errno
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from threading import Thread
+from typing import TYPE_CHECKING
+
+from makoredis.cluster.group.log_owner import Written
+from makoredis.cluster.state.budget import budget_for
+from makoredis.server.memory.meter import mapped_bytes, release_free_pages, release_mapped_pages, resident_bytes
+from makoredis.storage.disk import Durability
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+LOOK_SECONDS = 1.0
+EXCESS_BYTES_MIN = 4 << 20
+HORIZON_SECONDS = 30
+RATE_LOOKS = 3
+"""The present load is the highest rate of so many looks."""
+SETTLING_LOOKS = 5
+"""The data is measured for so many looks after a change: deleted values stay until every shard has passed them."""
+MEASURING_SHARE = 500
+"""While the data changes, one part in so many of the time is spent on measuring it at most."""
+FLUSHES_MAX = 8
+"""Threads that flush the write buffer. Each may have to wait for a compaction of LevelDB's."""
+
+
+class _Excess:
+    """By how much a size exceeds the data, beyond the least that it has since the last reclaim."""
+
+    def __init__(self, least: int | None = None) -> None:
+        self._least = least
+
+    def growth(self, size: int, data_bytes: int) -> int:
+        excess = size - data_bytes
+        self._least = excess if self._least is None else min(self._least, excess)
+        return excess - self._least
+
+
+class Reclaimer:
+    """Of one node. Blocking work runs in threads."""
+
+    def __init__(self, server: "Server") -> None:
+        self._server = server
+        self._steps: Iterator[None] | None = None
+        self._is_requested = False
+        self._flushes: list[Thread] = []
+        self._release: Thread | None = None
+        self._mapped_least = mapped_bytes()
+        self._memory = _Excess()
+        self._disk = _Excess(0)
+        self._data_bytes = 0
+        self._rates: deque[float] = deque([0.0], maxlen=RATE_LOOKS)
+        """Bytes written to the store per second."""
+        self._looked_at = 0.0
+        self._written_bytes = 0
+        self._version = -1
+        self._quiet_looks = 0
+        self._measure_due = 0.0
+
+    @property
+    def is_running(self) -> bool:
+        return self._steps is not None
+
+    def request(self) -> None:
+        """Has a reclaim begin soon, whatever it will free."""
+        self._is_requested = True
+
+    def tick(self) -> None:
+        """Applies the budget, and begins or continues a reclaim."""
+        try:
+            self._tick()
+        except OSError as error:
+            # Measuring opens files. Without a free descriptor, a later tick tries again.
+            if error.errno not in (errno.EMFILE, errno.ENFILE):
+                raise
+
+    def _tick(self) -> None:
+        node = self._server.node
+        now = node.now()
+        if now >= self._looked_at + LOOK_SECONDS:
+            self._look(now)
+        budget = budget_for(self._server.eviction.limit, self._data_bytes, len(node.spaces()))
+        node.keepers.set_budget(budget)
+        if not self._may_use_store():
+            return
+        if self._steps is not None:
+            try:
+                next(self._steps)
+            except StopIteration:
+                self._steps = None
+        if self._server.eviction.limit:
+            self._limit_store(budget.buffer_bytes)
+
+    def _limit_store(self, bytes_max: int) -> None:
+        """Keeps the store's write buffer and its mapped pages small. LevelDB cannot change either while it is open."""
+        engine, mapped = self._server.node.store.engine, mapped_bytes()
+        self._flushes = [flush for flush in self._flushes if flush.is_alive()]
+        if engine.buffered_bytes() > bytes_max and len(self._flushes) < FLUSHES_MAX:
+            self._flushes.append(_start(engine.flush, release_free_pages))
+        # A long compaction maps the most pages, and holds up the flushes: this must not wait for them.
+        if self._release is None or not self._release.is_alive():
+            self._mapped_least = min(self._mapped_least, mapped)
+            if mapped > self._mapped_least + bytes_max:
+                self._release = _start(self._release_tables)
+
+    def _release_tables(self) -> None:
+        release_mapped_pages(self._server.node.store.directory.database_path)
+        self._mapped_least = mapped_bytes()
+
+    def _may_use_store(self) -> bool:
+        """Checkpoints and compactions need space before they free any."""
+        node = self._server.node
+        return node.store.is_open and node.full_disk.refusal is None
+
+    def _look(self, now: float) -> None:
+        server, node = self._server, self._server.node
+        written, version = node.disk.submitted_bytes, server.eviction.version()
+        self._rates.append((written - self._written_bytes) / (now - self._looked_at))
+        self._quiet_looks = self._quiet_looks + 1 if version == self._version else 0
+        self._looked_at, self._written_bytes, self._version = now, written, version
+        node.keepers.expire_history(server.wall_us)
+        if self._steps is not None or not self._may_use_store():
+            return
+        if 0 < self._quiet_looks <= SETTLING_LOOKS or (not self._quiet_looks and now >= self._measure_due):
+            self._measure(now)
+        elif not self._quiet_looks and not self._is_requested:
+            return  # the sizes would be compared with data of another time
+        enough = max(EXCESS_BYTES_MIN, self._data_bytes // 2, HORIZON_SECONDS * max(self._rates))
+        is_memory_due = self._memory.growth(resident_bytes(), self._data_bytes) > enough
+        is_disk_due = self._disk.growth(node.store.disk_bytes()[0], self._data_bytes) > enough
+        if is_memory_due or is_disk_due or self._is_requested:
+            self._steps = self._reclaim(compacts=is_disk_due)
+            self._is_requested = False
+
+    def _measure(self, now: float) -> None:
+        started = time.thread_time()
+        self._data_bytes = max(0, self._server.eviction.counted_bytes())
+        self._measure_due = now + MEASURING_SHARE * (time.thread_time() - started)
+
+    def _reclaim(self, *, compacts: bool) -> Iterator[None]:
+        """One step for each tick."""
+        node = self._server.node
+        keepers = node.keepers
+        if node.durability is not Durability.MEMORY:  # that one writes only when it is told to
+            keepers.request()
+        while keepers.is_busy() or not keepers.is_clean():
+            yield
+        keepers.release_history(self._data_bytes)
+        for space in node.spaces():
+            for database in space.by_id:
+                database.shrink(self._server.now_ms)
+            yield
+        yield from _run(release_free_pages, node.store.engine.flush)
+        if compacts:
+            yield from self._compact()
+        yield from _run(release_free_pages, self._release_tables)
+        # What was deleted meanwhile may not be freed yet: compare with the larger amount, so that it counts as excess.
+        before = self._data_bytes
+        self._measure(node.now())
+        data_bytes = max(before, self._data_bytes)
+        self._memory = _Excess(resident_bytes() - data_bytes)
+        if compacts:
+            self._disk = _Excess(node.store.disk_bytes()[0] - data_bytes)
+
+    def _compact(self) -> Iterator[None]:
+        node = self._server.node
+        while node.store.engine.has_views():  # they keep the old tables
+            yield
+        # LevelDB rewrites a table of its last level only if a newer one overlaps it. Every write has the batch number.
+        written: list[bool] = []
+        node.disk.submit([(b"", None)], Written(lambda: written.append(True)))
+        while not written:
+            yield
+        yield from _run(node.store.engine.compact)
+
+
+def _start(*calls: Callable[[], None]) -> Thread:
+    """Makes the calls in a new thread, in order."""
+
+    def run() -> None:
+        for call in calls:
+            call()
+
+    thread = Thread(target=run, name="reclaim", daemon=True)
+    thread.start()
+    return thread
+
+
+def _run(*calls: Callable[[], None]) -> Iterator[None]:
+    """The same, and yields until they have returned."""
+    thread = _start(*calls)
+    while thread.is_alive():
+        yield

@@ -1,0 +1,150 @@
+"""How clients get in: connections are taken, speak TLS first where that is asked for, and become sessions or are
+refused."""
+
+import errno
+import select
+import socket
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from makoredis.base import console
+from makoredis.base.addresses import address_text
+from makoredis.base.tls import Greetings
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.config.config import Config
+from makoredis.server.info.stats import Stats
+from makoredis.server.net.admission import refuse_connection
+
+if TYPE_CHECKING:
+    from makoredis.server.net.reactor import Reactor
+
+ACCEPTS_PER_TURN = 64
+KEEPALIVE_SECONDS_MAX = 32_767
+"""What Linux takes."""
+LINE_SECONDS = 1.0
+"""Between two lines on clients that did not get in."""
+
+
+class Doors:
+    """The listeners of a reactor."""
+
+    def __init__(self, reactor: "Reactor", config: Config, stats: Stats, acl: AccessControl) -> None:
+        self._reactor = reactor
+        self.config = config
+        self.stats = stats
+        self.acl = acl
+        self._listeners: dict[int, socket.socket] = {}
+        """By file descriptor."""
+        self._with_tls: set[int] = set()
+        self.greetings = Greetings(reactor, self._reactor.node.now)
+        self._said_at = 0.0
+
+    def add(self, listener: socket.socket, *, has_tls: bool) -> None:
+        """Begins to take connections there."""
+        listener.setblocking(False)
+        fd = listener.fileno()
+        self._listeners[fd] = listener
+        if has_tls:
+            self._with_tls.add(fd)
+        self._reactor.watch(fd, select.EPOLLIN, lambda event: self._accept(listener))
+
+    def remove(self, listener: socket.socket) -> None:
+        """Stops listening; connections that were taken go on."""
+        fd = listener.fileno()
+        del self._listeners[fd]
+        self._with_tls.discard(fd)
+        self._reactor.unwatch(fd)
+        listener.close()
+
+    def close(self) -> None:
+        """Stops listening altogether."""
+        for listener in list(self._listeners.values()):
+            self.remove(listener)
+        self.greetings.close()
+
+    def __contains__(self, fd: int) -> bool:
+        """Whether somebody is getting in there."""
+        return fd in self._listeners or fd in self.greetings
+
+    def _accept(self, listener: socket.socket) -> None:
+        for _ in range(ACCEPTS_PER_TURN):
+            try:
+                sock, address = listener.accept()
+            except BlockingIOError:
+                return
+            except OSError as error:
+                if error.errno in (errno.EMFILE, errno.ENFILE):
+                    self._say("warning", "cannot accept a connection: too many open files")
+                return
+            sock.setblocking(False)
+            tune(sock, self.config.keepalive_seconds)
+            if listener.fileno() in self._with_tls:
+                self._greet(sock, address)
+            else:
+                self.admit(sock, address)
+
+    def _greet(self, sock: socket.socket, address: object) -> None:
+        """A client begins to speak TLS. Until it has done so it can't be told why it is refused."""
+        if len(self._reactor.sessions) + len(self.greetings) >= self.config.maxclients:
+            self.stats.rejected_connections += 1
+            sock.close()
+            return
+        try:
+            client = self.config.tls.of_client(sock)
+        except OSError:
+            sock.close()  # it has gone
+            return
+
+        def failed(why: str) -> None:
+            client.close()
+            if why:  # else it only wanted to know whether somebody is here
+                self._say("info", f"TLS handshake failed with client {_address_text(client.family, address)}: {why}")
+
+        self.greetings.begin(client, lambda: self.admit(client, address), failed)
+
+    def _say(self, level: str, text: str) -> None:
+        now = self._reactor.node.now()
+        if now - self._said_at >= LINE_SECONDS:
+            self._said_at = now
+            console.log(level, text)
+
+    def admit(self, sock: socket.socket, address: object) -> None:
+        """Makes a client of whoever has got so far, or says why not."""
+        try:
+            own = _address_text(sock.family, sock.getsockname())
+            refusal = refuse_connection(self.config, self.stats, self.acl, sock, len(self._reactor.sessions))
+        except OSError:
+            sock.close()  # it has gone
+            return
+        if refusal is not None:
+            with suppress(OSError):  # it is refused, whether it hears why or not
+                sock.send(refusal)
+            sock.close()
+            return
+        self._reactor.begin(
+            self._reactor.stages.new_session(sock, _address_text(sock.family, address) if address else own, own)
+        )
+
+
+def tune(sock: socket.socket, keepalive_seconds: int) -> None:
+    """Sets the TCP options of a client's connection."""
+    if sock.family != socket.AF_UNIX:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        _keep_alive(sock, keepalive_seconds)
+
+
+def _keep_alive(sock: socket.socket, seconds: int) -> None:
+    """Has the system find out whether a client that says nothing is still there, as Redis does: after so long, and then
+    three times within as long again."""
+    if seconds:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, min(seconds, KEEPALIVE_SECONDS_MAX))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, min(max(1, seconds // 3), KEEPALIVE_SECONDS_MAX))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 3)
+
+
+def _address_text(family: int, address: object) -> str:
+    """As CLIENT LIST shows it."""
+    if family != socket.AF_UNIX and isinstance(address, tuple):
+        return address_text(address[0], address[1])
+    return f"{address}:0"

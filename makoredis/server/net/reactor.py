@@ -1,0 +1,543 @@
+"""The turn: everything that is ready is read, parsed and executed; then one entry, one hand-over to the disk, and one
+send per connection (docs/architecture.md).
+
+The reactor owns an *inner* epoll with all client sockets, the listeners and the disk's eventfd. One trio task waits
+until the inner epoll has something, and handles it without awaiting anything. Measured with `redis-benchmark -c 50` on
+two cores: one trio task per connection serves 33–47 k requests/s, this 126–183 k.
+"""
+
+import errno
+import select
+import socket
+import time
+import traceback
+from collections.abc import Callable, Collection, Iterator
+from typing import Final, Protocol
+
+import trio
+
+from makoredis.base import console
+from makoredis.base.errors import Fatal
+from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
+from makoredis.cluster.net.messages import LONG_BYTES
+from makoredis.cluster.node import Node
+from makoredis.server.batching.request import COMMANDS_MAX
+from makoredis.server.clock import TurnClock
+from makoredis.server.config.config import Config
+from makoredis.server.info.stats import Stats
+from makoredis.server.net.acceptor import Doors
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import INTERNAL, Session, Work
+from makoredis.server.request.constants import INTERNAL_ERROR
+from makoredis.server.request.dispatch import Dispatcher
+from makoredis.server.request.long_requests import LongRequests
+from makoredis.server.request.waits import Waits
+from makoredis.server.timer import Timer
+
+READ_BYTES: Final = 64 * 1024
+"""Read from one connection per turn; more waits for the next turn, so that no client starves the others."""
+VISIT_SECONDS: Final = 0.1
+"""Turns go on for so long before trio's other tasks get their turn: the one that waits for signals."""
+LINGER_SECONDS: Final = 0.05
+"""After a turn the inner epoll itself is waited on for so long before trio is. A wait through trio costs some 30 µs, a
+fifth of a turn with 50 clients; under load the next request is never far, nor the next entry for a follower, and the
+timer runs in between."""
+SHORT_LINGER_SECONDS: Final = 0.001
+"""The same while something is due soon: an entry that gathers, delayed frames."""
+CONGESTION_SLEEP_SECONDS: Final = 0.001
+"""Between looks at the sockets while the disk has to catch up."""
+REQUESTS_PER_LOOK: Final = 64
+"""A client's requests that run before its waiting replies are measured."""
+OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
+"""While more than this waits to be sent to a client, its requests wait too. Lower would be a trap for clients that send
+all of a long pipeline before they read; a limit in `client-output-buffer-limit` closes them earlier."""
+REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
+"""A client's commands run in portions whose replies are likely to be shorter than this."""
+
+
+class Stages(Protocol):
+    """The events that concern all stages, which the server hands to each in order."""
+
+    def begin_turn(self) -> None: ...
+
+    def end_turn(self) -> None: ...
+
+    def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session: ...
+
+    def session_closed(self, session: Session) -> None: ...
+
+
+class Reactor:
+    """Sockets in, replies out."""
+
+    def __init__(
+        self,
+        stages: Stages,
+        node: Node,
+        config: Config,
+        clock: TurnClock,
+        timer: Timer,
+        stats: Stats,
+        clients: ClientTable,
+        dispatcher: Dispatcher,
+        long_requests: LongRequests,
+        waits: Waits,
+    ) -> None:
+        self.stages = stages
+        self.node = node
+        self.config = config
+        self.clock = clock
+        self.timer = timer
+        self.stats = stats
+        self.clients = clients
+        self.dispatcher = dispatcher
+        self.long_requests = long_requests
+        self.waits = waits
+        self.epoll = select.epoll()
+        self.sessions: dict[int, Session] = {}
+        """By file descriptor."""
+        self.flush_queue: list[Session] = []
+        self.visit_seconds: float = VISIT_SECONDS
+        """0: every wait goes through trio."""
+        self._watched: dict[int, Callable[[int], None]] = {}
+        self.doors = Doors(self, config, stats, dispatcher.acl)
+        self._work: Iterator[Work] = iter(())
+        """What is still to be run of what this turn has read."""
+        self._gathered: list[Work] = []
+        """What it has read and not begun to run."""
+
+    def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
+        """Has a function called with what is ready at a descriptor that is no client's (the nodes' connections)."""
+        if fd in self._watched:
+            self.epoll.modify(fd, events)
+        else:
+            self.epoll.register(fd, events)
+        self._watched[fd] = on_event
+
+    def unwatch(self, fd: int) -> None:
+        """Ends that."""
+        if self._watched.pop(fd, None) is not None:
+            self.epoll.unregister(fd)
+
+    async def run(self) -> None:
+        """Serves until cancelled."""
+        disk_fd = self.node.disk_fd
+        if disk_fd is not None:
+            self.epoll.register(disk_fd, select.EPOLLIN)
+        while True:
+            if self.clients.resumed or self.clients.deferred or self.node.is_gathering():
+                await trio.lowlevel.checkpoint()
+            else:
+                with trio.CancelScope() as scope:
+                    self.clients.sleep = scope
+                    await trio.lowlevel.wait_readable(self.epoll.fileno())
+                self.clients.sleep = None
+            if self.node.is_congested():
+                # Requests are left in the sockets, which stay readable: this must not become a busy loop.
+                await trio.sleep(CONGESTION_SLEEP_SECONDS)
+            until = time.monotonic() + self.visit_seconds
+            is_active = self.turn()
+            timer = self.timer
+            due = due_at = 0.0
+            while is_active and (now := time.monotonic()) < until and not self.node.is_congested():
+                if due != timer.due:  # to ask trio's clock in each turn would be slow
+                    due, due_at = timer.due, now + timer.seconds_left()
+                seconds_left = max(0.0, due_at - now)
+                is_active = self.turn(self._linger_seconds(seconds_left))
+                if not (is_active and seconds_left):
+                    is_active = timer.run_if_due() or is_active
+                if not is_active and self.node.outbox.is_sparing():
+                    self.node.outbox.hurry()
+                    is_active = True
+            if self.node.outbox.is_sparing():
+                self.node.outbox.hurry()
+
+    def _linger_seconds(self, seconds_left: float) -> float:
+        node = self.node
+        is_short = node.is_gathering() or node.settings.peer_delay_seconds
+        longest = node.outbox.slow_seconds() if node.outbox.is_sparing() else LINGER_SECONDS
+        return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
+
+    def turn(self, linger_seconds: float = 0) -> bool:
+        """One turn, waiting at most so long for something to do. Returns whether anything was."""
+        has_work = bool(self.clients.resumed or self.clients.deferred)
+        events = self.epoll.poll(0 if has_work else linger_seconds)
+        if not events and not has_work and not self.node.is_gathering():
+            return False
+        self._turn(events)
+        return True
+
+    def _turn(self, events: list[tuple[int, int]]) -> None:
+        """Reads and runs what is there, proposes and sends what comes of it."""
+        sessions = self.sessions
+        self.stages.begin_turn()
+        is_congested = self.node.is_congested()
+        work = self._gathered
+        for fd, event in events:
+            session = sessions.get(fd)
+            if session is None:
+                self._other_event(fd, event)
+                continue
+            if event & ~select.EPOLLOUT and not is_congested:
+                self._readable(session, work)
+            if event & select.EPOLLOUT:
+                session.want_flush()
+        if work:
+            self._gathered = []
+            self._execute(work)
+        self.run_resumed()
+        if self.clients.deferred:
+            deferred, self.clients.deferred = self.clients.deferred, []
+            for go_on in deferred:
+                go_on()
+        self.stages.end_turn()
+        self.flush()
+        if self.timer.is_idle:
+            self.timer.look_again()
+
+    def _execute(self, work: Collection[Work]) -> None:
+        """Runs requests. A session whose request goes wrong ends: what it ran into must not end the others'."""
+        outer, self._work = self._work, iter(work)
+        dispatcher = self.dispatcher
+        while True:
+            try:
+                dispatcher.run(self._work)
+                break
+            except Fatal:
+                raise
+            except Exception:  # noqa: BLE001 - see above
+                assert dispatcher.running is not None
+                self._broken(dispatcher.running)
+        self._work = outer
+
+    def serve_while_busy(self, running: Session | None) -> None:
+        """A small turn within one, while a script of `running` runs: other clients are read and answered, nothing else.
+
+        Nothing that they may do now changes the state, so there is nothing to propose.
+        """
+        work = [*self._work, *self._gathered]  # of this turn; `running` is not in it
+        self._gathered.clear()
+        for fd, event in self.epoll.poll(0):
+            session = self.sessions.get(fd)
+            if session is None:
+                if fd in self.doors:
+                    self._other_event(fd, event)
+            elif session is not running:
+                if event & ~select.EPOLLOUT:
+                    self._readable(session, work)
+                if event & select.EPOLLOUT:
+                    session.want_flush()
+        caller = self.dispatcher.running
+        self._execute(work)
+        self.dispatcher.running = caller
+        queue = [session for session in self.flush_queue if session is not running]
+        self.flush_queue[:] = [session for session in self.flush_queue if session is running]
+        self._flush_sessions(queue)
+
+    def _other_event(self, fd: int, event: int) -> None:
+        on_event = self._watched.get(fd)
+        if on_event is None:
+            if fd == self.node.disk_fd:
+                self.node.disk_written()
+        elif fd not in self.doors:
+            on_event(event)
+        else:
+            try:
+                on_event(event)
+            except Fatal:
+                raise
+            except Exception:  # noqa: BLE001 - the connection has no session yet, and is closed with its last reference
+                console.log("error", f"accepting a client failed:\n{traceback.format_exc()}")
+                self.doors.greetings.forget(fd)
+
+    # -- reading
+
+    def _readable(self, session: Session, work: list[Work]) -> None:
+        """Reads and parses; what is to be run is added to `work`. What goes wrong ends this session alone."""
+        try:
+            self._read(session, work)
+        except Fatal:
+            raise
+        except Exception:  # noqa: BLE001 - as in `_execute`
+            self._broken(session)
+
+    def _read(self, session: Session, work: list[Work]) -> None:
+        sock = session.sock
+        assert sock is not None
+        try:
+            data = sock.recv(READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self.close(session, error.strerror or "error")
+            return
+        if not data:
+            self._input_ended(session)
+            return
+        session.last_active = self.clock.now
+        self.stats.input_bytes += len(data)
+        if session.is_special and session.blocked is not None:
+            session.backlog_bytes += len(data)
+            if session.backlog_bytes > self.config.request_limits.query_buffer_bytes_max:
+                self.close(session, "query buffer limit")
+                return
+        self._parse(session, data, work)
+
+    def _parse(self, session: Session, data: bytes, work: list[Work]) -> None:
+        if not session.authenticated:
+            self._login(session, data)
+            return
+        parser = session.parser
+        held_bytes = 0 if parser.at_boundary else parser.held_bytes
+        requests = parser.parse(data)
+        if requests:
+            long_requests = self.long_requests
+            if held_bytes > AHEAD_BYTES:
+                long_requests.expect(session)
+                if held_bytes > LONG_BYTES:
+                    self.node.outbox.begin_long_value(held_bytes)
+            is_held = session.backlog or session.blocked is not None or session in long_requests.sessions
+            if is_held or parser.broken or len(requests) > REQUESTS_PER_LOOK:
+                self._run_parsed(session, requests)
+            else:
+                if session.flush_queue is not None:
+                    session.want_flush()
+                work.append((session, requests))
+        if parser.broken:
+            self._protocol_error(session)
+
+    def _login(self, session: Session, data: bytes) -> None:
+        """Before authentication the parser hands out one request at a time, because AUTH changes its limits."""
+        requests = session.parser.parse(data)
+        while requests:
+            self._run_parsed(session, requests)
+            if session.parser.broken:
+                break
+            requests = session.parser.parse()
+        if session.parser.broken:
+            self._protocol_error(session)
+
+    def _input_ended(self, session: Session) -> None:
+        """A client that has shut down its side may still read (`socat`, `nc -N`): it gets what waits for the log.
+
+        Who waits for keys must not get an element that it may never see.
+        """
+        if session.parser.broken and not session.close_after_reply:
+            self._protocol_error(session)
+            return
+        if not session.close_after_reply and session.has_more():
+            session.has_ended = True
+            self._update_events(session)
+            return
+        if not (session.out or session.unsent) or session.close_after_reply or session.blocked is not None:
+            self.close(session, None)
+            return
+        session.close_after_reply = True
+        session.refresh_special()
+        session.want_flush()
+        self._update_events(session)
+
+    def _run_parsed(self, session: Session, requests: list[list[bytes]]) -> None:
+        if session.backlog or session.blocked is not None:
+            session.backlog.extend(requests)
+        else:
+            self._run(session, requests)
+
+    def _run(self, session: Session, requests: list[list[bytes]]) -> None:
+        """Runs requests as long as nothing keeps the session from it; the rest waits in its backlog."""
+        session.want_flush()
+        if session in self.long_requests.sessions:
+            requests = self.long_requests.hold_back(session, requests)
+        # Each portion may be a transaction that waits for the disks of its shards.
+        step = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
+        for at in range(0, len(requests), step):
+            if session.blocked is not None or session.close_after_reply or session.closed_reason is not None:
+                session.backlog.extend(requests[at:])
+                return
+            if at and session.pending_bytes() > OUTPUT_BYTES_PAUSE:
+                session.backlog.extend(requests[at:])
+                self._hold_up(session)
+                return
+            self._execute(((session, requests[at : at + step]),))
+
+    def _hold_up(self, session: Session) -> None:
+        """Its requests wait until enough of its replies have been sent."""
+        session.is_full = True
+        self._update_events(session)
+
+    def _broken(self, session: Session) -> None:
+        """A command failed in a way that it should not: says so, and ends the session."""
+        console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
+        session.send_reply(INTERNAL_ERROR)
+        session.close_after_reply = True
+        session.refresh_special()
+        session.want_flush()
+
+    def _protocol_error(self, session: Session) -> None:
+        """Answers what came before the error, then says what is wrong, then closes."""
+        if session.has_more():
+            session.has_ended = True  # `_input_ended` comes back here
+        else:
+            if session.parser.error is not None:
+                session.send_reply(session.parser.error)
+            session.close_after_reply = True
+            session.refresh_special()
+            session.want_flush()
+        self._update_events(session)
+
+    def run_resumed(self) -> None:
+        while self.clients.resumed:
+            resumed, self.clients.resumed = self.clients.resumed, []
+            for session in resumed:
+                if session.closed_reason is not None or session.is_full:
+                    continue  # it goes on, if at all, when that is over
+                try:
+                    self._run_backlog(session)
+                except Fatal:
+                    raise
+                except Exception:  # noqa: BLE001 - as in `_execute`
+                    self._broken(session)
+
+    def _run_backlog(self, session: Session) -> None:
+        if session.backlog and session.blocked is None:
+            requests = list(session.backlog)
+            session.backlog.clear()
+            session.backlog_bytes = 0
+            self._run(session, requests)
+        if session.has_ended and not session.close_after_reply:
+            self._input_ended(session)
+
+    # -- writing
+
+    def flush(self) -> None:
+        """Sends what this turn has made ready."""
+        queue = self.flush_queue[:]
+        self.flush_queue.clear()
+        self._flush_sessions(queue)
+        if self.waits.waiting:
+            self.node.outbox.hurry()  # they count all replicas
+        else:
+            self.node.outbox.flush()
+
+    def _flush_sessions(self, queue: list[Session]) -> None:
+        bytes_free = self.config.output_bytes_free
+        sent_bytes = 0
+        for session in queue:
+            session.flush_queue = self.flush_queue
+            if session.closed_reason is not None:
+                continue
+            try:
+                self._send(session, bytes_free)
+            except Fatal:
+                raise
+            except Exception:  # noqa: BLE001 - sending touches nothing but this connection
+                self.abort(session)
+            sent_bytes += session.sent_bytes
+            session.sent_bytes = 0
+        self.stats.output_bytes += sent_bytes
+
+    def _send(self, session: Session, bytes_free: int) -> None:
+        """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
+        try:
+            done = session.flush(bytes_free)
+        except OSError as error:
+            self.close(session, error.strerror or "error")
+            return
+        if done and session.close_after_reply:
+            self.close(session, None)
+            return
+        if session.writable_wanted == done:
+            self._want_writable(session, not done)
+        if not done:
+            self.check_output_limit(session)
+        if session.is_full and session.closed_reason is None:
+            self._go_on(session)
+
+    def check_output_limit(self, session: Session) -> None:
+        """Closes a client that does not read what it is sent."""
+        kind = "pubsub" if session.subscription_count() else "normal"
+        hard, soft, soft_seconds = self.config.output_limits[kind]
+        size = session.output_bytes()
+        if hard and size > hard:
+            self.close(session, "output buffer limit")
+        elif soft and size > soft:
+            if not session.soft_limit_since:
+                session.soft_limit_since = self.node.now()
+            elif self.node.now() - session.soft_limit_since > soft_seconds:
+                self.close(session, "output buffer limit")
+        else:
+            session.soft_limit_since = 0.0
+
+    def check_clients(self) -> None:
+        """Once a second: closes the clients that are idle for too long, or do not read."""
+        timeout = self.config.timeout_seconds
+        for session in list(self.clients.by_id.values()):
+            session.last_command = session.last_command[:2]  # its name: values are long
+            waits = session.blocked is not None or session.subscription_count() or session.is_monitor
+            if timeout and not waits and self.clock.now - session.last_active > timeout:
+                self.close(session, "idle")
+            elif session.unsent_bytes:
+                self.check_output_limit(session)
+
+    def _go_on(self, session: Session) -> None:
+        """Ends `_hold_up` if there is room again."""
+        if session.output_bytes() <= OUTPUT_BYTES_PAUSE // 2:
+            session.is_full = False
+            self._update_events(session)
+            self.clients.resume(session)
+
+    def _want_writable(self, session: Session, wanted: bool) -> None:
+        session.writable_wanted = wanted
+        self._update_events(session)
+
+    def _update_events(self, session: Session) -> None:
+        """Tells the inner epoll what this session waits for."""
+        if session.closed_reason is not None:
+            return  # its descriptor may be another connection's by now
+        reading = 0 if session.close_after_reply or session.is_full or session.has_ended else select.EPOLLIN
+        self.epoll.modify(session.fd, reading | (select.EPOLLOUT if session.writable_wanted else 0))
+
+    # -- connections
+
+    def adopt(self, sock: socket.socket, database: int) -> None:
+        """Begins a session of this server's own, which may do everything; somebody else has the other end."""
+        sock.setblocking(False)
+        session = self.stages.new_session(sock, INTERNAL, INTERNAL)
+        session.user = None
+        session.authenticated = session.parser.authenticated = True
+        session.database = database
+        session.refresh_special()
+        self.begin(session)
+
+    def begin(self, session: Session) -> None:
+        """Serves a new session."""
+        session.flush_queue = self.flush_queue
+        self.sessions[session.fd] = session
+        self.epoll.register(session.fd, select.EPOLLIN)
+
+    def close(self, session: Session, reason: str | None) -> None:
+        """Ends a connection; what it waited for is forgotten."""
+        if session.closed_reason is not None:
+            return
+        session.closed_reason = reason or "closed"
+        self.sessions.pop(session.fd, None)
+        try:
+            self.epoll.unregister(session.fd)
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.EBADF):
+                raise
+        if session.sock is not None:
+            session.sock.close()
+        self.stages.session_closed(session)
+        session.blocked = None
+
+    def abort(self, session: Session) -> None:
+        """Logs the exception being handled and closes the connection at once, because its output may be incomplete."""
+        console.log("error", f"serving client {session.address} failed:\n{traceback.format_exc()}")
+        self.close(session, "internal error")
+
+    def close_all(self) -> None:
+        """Ends everything that concerns clients, listeners first."""
+        self.doors.close()
+        for session in list(self.sessions.values()):
+            self.close(session, "shutdown")

@@ -1,0 +1,185 @@
+"""What clients of other nodes listen to, so that PUBLISH and PUBSUB can say how many get a message, whichever node is
+asked, and so that keyspace notifications are noted there for them.
+
+Every node tells all others how many of its clients listen to what: all of it when a connection is new, later at a
+turn's end what has changed. Messages go to all nodes with the log, so only these numbers rest on it, and which
+notifications there are. It may be out of date: a subscription counts elsewhere a moment after it was
+confirmed, and so does `notify-keyspace-events`, which every node has for its own clients.
+
+Another node notes the classes of notifications that this node wants, beyond those of its own
+`notify-keyspace-events`. That ends with the connection to it, so the subscribers are closed then.
+"""
+
+import re
+from collections.abc import Iterable
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from makoredis.base.ids import NodeId
+from makoredis.cluster.net.messages import Listeners
+from makoredis.cluster.node import Node
+from makoredis.commands.glob import Matcher, matcher
+from makoredis.data import events
+from makoredis.server.conditions import Conditions
+from makoredis.server.config.config import Config
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session
+
+if TYPE_CHECKING:
+    from makoredis.server.notify.pubsub import PubSub
+
+_LITERAL_START = re.compile(rb"[^*?[\\]*")
+_KEYSPACE_PREFIX = b"__key"
+
+CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS = range(4)
+
+Interest = tuple[int, bytes]
+"""One of the kinds above, and a name."""
+OWN_EVENTS: Interest = (EVENTS, b"")
+"""Has a mask of `makoredis.data.events` classes instead of a count."""
+
+
+class Interests:
+    """The other nodes' subscribers, and what they have to be told of this one's."""
+
+    def __init__(
+        self, pubsub: "PubSub", node: Node, config: Config, clients: ClientTable, conditions: Conditions
+    ) -> None:
+        self.pubsub = pubsub
+        self.node = node
+        self.config = config
+        self.clients = clients
+        self.conditions = conditions
+        self.changed: set[Interest] = set()
+        """Of this node, since it told the others last."""
+        self._elsewhere: dict[NodeId, dict[Interest, int]] = {}
+        self._matchers: dict[bytes, Matcher] = {}
+        """Of the other nodes' patterns."""
+        self._configured: dict[NodeId, int] = {}
+        """The `notify-keyspace-events` of each node as it was told last, kept when the node is gone."""
+        self._situation: tuple[list[int], list[NodeId]] | None = None
+        """The terms of all groups and the unreachable nodes at the last `check_leaders`."""
+
+    def count(self, channel: bytes, is_sharded: bool) -> int:
+        """How many clients of other nodes would get a message, as often as they would."""
+        total = 0
+        for known in self._elsewhere.values():
+            total += known.get((SHARD_CHANNEL if is_sharded else CHANNEL, channel), 0)
+        if self._matchers and not is_sharded:
+            for pattern, matches in self._matchers.items():
+                if matches(channel):
+                    total += sum(known.get((PATTERN, pattern), 0) for known in self._elsewhere.values())
+        return total
+
+    def names(self, kind: int) -> list[bytes]:
+        """All channels or patterns that somebody listens to."""
+        pubsub = self.pubsub
+        names: dict[bytes, None] = dict.fromkeys((pubsub.channels, pubsub.patterns, pubsub.shard_channels)[kind])
+        for known in self._spoken_for():
+            names.update(dict.fromkeys(name for each, name in known if each == kind))
+        return list(names)
+
+    def subscribers(self, kind: int, name: bytes) -> int:
+        """How many clients listen to one."""
+        return self._own((kind, name)) + sum(known.get((kind, name), 0) for known in self._spoken_for())
+
+    def _spoken_for(self) -> Iterable[dict[Interest, int]]:
+        """The other nodes' clients, unless whoever asks takes the nodes for a Redis Cluster, and sums up over them."""
+        return () if self.node.settings.redirects else self._elsewhere.values()
+
+    # -- telling the others
+
+    def end_turn(self) -> None:
+        """Tells everybody what has changed."""
+        transport = self.node.transport
+        changed, self.changed = self.changed, set()
+        if transport is not None and changed:
+            message = Listeners(False, [(*each, self._own(each)) for each in sorted(changed)])
+            for node in transport.links:
+                transport.send(node, message)
+
+    def peer_connected(self, node: NodeId) -> None:
+        """A connection is new: tells everything."""
+        pubsub, transport = self.pubsub, self.node.transport
+        own = [
+            *((CHANNEL, name) for name in pubsub.channels),
+            *((PATTERN, name) for name in pubsub.patterns),
+            *((SHARD_CHANNEL, name) for name in pubsub.shard_channels),
+            OWN_EVENTS,
+        ]
+        if transport is not None:
+            transport.send(node, Listeners(True, [(*each, self._own(each)) for each in own]))
+
+    def _own(self, interest: Interest) -> int:
+        kind, name = interest
+        if kind == EVENTS:
+            return self.config.notify_events
+        pubsub = self.pubsub
+        if kind == PATTERN:
+            return len(pubsub.patterns[name].subscribers) if name in pubsub.patterns else 0
+        return len((pubsub.channels if kind == CHANNEL else pubsub.shard_channels).get(name, ()))
+
+    # -- being told
+
+    def learn(self, sender: NodeId, message: Listeners) -> None:
+        """Another node has told what its clients listen to."""
+        known = self._elsewhere.setdefault(sender, {})
+        if message.is_all:
+            known.clear()
+        for kind, name, count in message.counts:
+            if count:
+                known[kind, name] = count
+            else:
+                known.pop((kind, name), None)
+        self._configured[sender] = known.get(OWN_EVENTS, 0)
+        if message.is_all:  # a connection is new
+            self._check_notes([sender])
+        self._find_patterns()
+        self._find_events()
+
+    def peer_gone(self, node: NodeId) -> None:
+        """Nothing is known of a node any more."""
+        if self._elsewhere.pop(node, None):
+            self._find_patterns()
+            self._find_events()
+
+    def check_leaders(self) -> None:
+        """A node that has become unreachable may still lead, and one that is unreachable may have been elected."""
+        node = self.node
+        if not self.config.notify_events or node.transport is None:
+            self._situation = None
+            return
+        unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
+        situation: tuple[list[int], list[NodeId]] = ([log.term for log in node.shards.replicas.values()], unreachable)
+        if self._situation is not None and situation != self._situation:
+            self._check_notes(unreachable)
+        self._situation = situation
+
+    def _check_notes(self, peers: Iterable[NodeId]) -> None:
+        """These nodes may have executed transactions without knowing which notifications this one wants."""
+        wanted = self.config.notify_events & ~(events.KEYSPACE | events.KEYEVENT)
+        for peer in peers:
+            if wanted & ~self._configured.get(peer, 0):
+                reason = f"node {peer} was away and has a different notify-keyspace-events"
+                self.clients.close_listeners(reason, _gets_notifications)
+
+    def _find_events(self) -> None:
+        wanted = 0
+        for known in self._elsewhere.values():
+            wanted |= known.get(OWN_EVENTS, 0)
+        self.config.notify_others(wanted)
+        self.conditions.refresh()
+
+    def _find_patterns(self) -> None:
+        patterns = {name for known in self._elsewhere.values() for kind, name in known if kind == PATTERN}
+        self._matchers = {name: self._matchers.get(name) or matcher(name) for name in patterns}
+
+
+def _gets_notifications(session: Session) -> bool:
+    return any(map(_may_be_of_keys, chain(session.channels, session.patterns)))
+
+
+def _may_be_of_keys(name: bytes) -> bool:
+    """Whether a channel or a pattern may get keyspace notifications."""
+    literal = _LITERAL_START.findall(name[: len(_KEYSPACE_PREFIX)])[0]
+    return literal == _KEYSPACE_PREFIX or (literal != name and _KEYSPACE_PREFIX.startswith(literal))

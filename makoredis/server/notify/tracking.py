@@ -1,0 +1,321 @@
+"""Client side caching: which client may hold which keys in its own memory, and telling it when they change.
+
+A client that tracks is told of a key once: then it is expected to forget it, and is not told again until it reads it
+again. A broadcasting client is told of every change of keys with its prefixes, once per turn.
+
+Invalidations follow from the effects of *final* transactions (`Announcement`), so that nobody forgets a value for a
+change that never took place. A read may show a change before it is final (its reply waits, the change's announcement
+comes later): what was read is remembered with its timestamp, and an older one's
+announcement doesn't invalidate it. A client may hold the results of several reads of a key (HGET of two fields), so the
+first and the last of them are remembered: a change between the two is told, and the key stays tracked.
+"""
+
+from collections import OrderedDict, deque
+from collections.abc import Iterable, Sequence
+
+from makoredis.cluster.node import Node
+from makoredis.server.config.config import Config
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session
+from makoredis.server.notify.announcement import Announcement
+from makoredis.server.notify.caching import Tracking
+from makoredis.server.routes import Route
+from resp.encode import encode
+from resp.replies import Push
+
+_TOLD_ALL_MAX = 64
+"""Remembered so that the parts of one transaction in several shards are told once."""
+
+CHANNEL = b"__redis__:invalidate"
+"""Where a client of RESP2 hears of another client's keys."""
+
+Readers = dict[int, tuple[int, int]]
+"""By session, the numbers of the last transactions before its first and its last read of a key."""
+
+
+class Prefix:
+    """A prefix that somebody wants to hear of, and the keys changed in this turn with the client that did it last."""
+
+    __slots__ = ("changed", "sessions")
+
+    def __init__(self) -> None:
+        self.sessions: dict[int, Session] = {}
+        self.changed: dict[bytes, int] = {}
+
+
+class TrackingTable:
+    """Who has read what since it last changed. Clients are forgotten lazily, as in Redis."""
+
+    def __init__(self, node: Node, config: Config, clients: ClientTable) -> None:
+        self.node = node
+        self.config = config
+        self.clients = clients
+        self.keys: OrderedDict[bytes, Readers] = OrderedDict()
+        """By key, the sessions that have read it."""
+        self.item_count = 0
+        self.prefixes: dict[bytes, Prefix] = {}
+        self.sessions: dict[int, Session] = {}
+        self._told_all: deque[int] = deque(maxlen=_TOLD_ALL_MAX)
+        """The last transactions by which everything was to be forgotten, by their versions."""
+
+    # -- who tracks
+
+    def enable(self, session: Session, wanted: Tracking) -> None:
+        """Begins to track for a session, or changes how; prefixes add up."""
+        if session.tracking is not None:
+            for prefix in session.tracking.prefixes:
+                wanted.prefixes.setdefault(prefix)
+            wanted.is_caching = session.tracking.is_caching
+        for prefix in wanted.prefixes:
+            entry = self.prefixes.get(prefix)
+            if entry is None:
+                entry = self.prefixes[prefix] = Prefix()
+            entry.sessions[session.id] = session
+        session.tracking = wanted
+        self.sessions[session.id] = session
+        session.refresh_special()
+
+    def disable(self, session: Session) -> None:
+        """Ends a session's tracking. Its entries stay in the table until their keys change or are evicted."""
+        if session.tracking is None:
+            return
+        for prefix in session.tracking.prefixes:
+            entry = self.prefixes[prefix]
+            del entry.sessions[session.id]
+            if not entry.sessions:
+                del self.prefixes[prefix]
+        session.tracking = None
+        del self.sessions[session.id]
+        session.refresh_special()
+        if not self.sessions:
+            # Nobody hears of changes from now on, so nothing in the table would be current.
+            self.keys.clear()
+            self.item_count = 0
+
+    # -- what is read
+
+    def _note_reader(self, key: bytes, id: int, version: int) -> None:
+        readers = self.keys.get(key)
+        if readers is None:
+            readers = self.keys[key] = {}
+        self.item_count += id not in readers
+        readers[id] = (readers[id][0] if id in readers else version, version)
+
+    def asks(
+        self, session: Session, commands: Iterable[tuple[Route, Sequence[bytes]]], *, is_retry: bool = False
+    ) -> None:
+        """Notes what a client is about to be answered. The commands take effect together, so the change of a key that
+        they also read has the timestamp of that read."""
+        tracking = _wishes(session)
+        if is_retry:  # a blocking command's last attempt gave the client nothing to keep
+            self._forget_keys(session, tracking.provisional)
+        tracking.provisional = []
+        tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
+        tracking.may_change, tracking.meanwhile = False, {}
+        if not tracking.caches():
+            return
+        for route, argv in commands:
+            may_change = route.is_write or (route.runs_scripts and "readonly" not in route.row.flags)
+            tracking.may_change |= may_change and not tracking.no_loop
+            if may_change and route.runs_scripts:
+                tracking.stale.update(tracking.reading)  # it need not name what it changes
+            if route.row.group == "scripting" or "readonly" in route.row.flags:
+                for key in route.row.keys(argv):
+                    self._note_asked(session, key)
+            elif route.is_write and tracking.reading:
+                written = tracking.reading.keys() & (route.row.keys(argv) if route.row.key_specs else tracking.reading)
+                tracking.stale |= written
+                tracking.reread -= written
+        tracking.provisional = [key for key in tracking.reading if key not in tracking.stale]
+
+    def _note_asked(self, session: Session, key: bytes) -> None:
+        tracking = _wishes(session)
+        tracking.reread.add(key)
+        if key not in tracking.reading:
+            tracking.reading[key] = None
+            if session.id in self.keys.get(key, ()):
+                tracking.stale.add(key)
+            # Until it is known as of when the answer is; a change that is announced before goes behind it.
+            self._note_reader(key, session.id, 0)
+
+    def answered(self, session: Session, ts: int) -> None:
+        """What the session asked for is as of this timestamp."""
+        tracking = _wishes(session)
+        for key in tracking.reading:
+            readers = self.keys.get(key)
+            if readers is None or session.id not in readers:
+                continue
+            seen = ts - (tracking.may_change and key in tracking.stale)
+            readers[session.id] = (min(readers[session.id][0] or seen, seen), seen)
+            if tracking.meanwhile.get(key, 0) > ts:
+                self._forget(key, readers, session.id)
+                self._send(session, [key])
+        if tracking.reading:
+            tracking.reread_ts = ts if tracking.may_change else 0
+            tracking.reading = {}
+
+    def script_ended(self, session: Session) -> None:
+        """If the script has not called any command that reads, its keys are not its client's to keep."""
+        tracking = _wishes(session)
+        keys, tracking.provisional = tracking.provisional, []
+        if not tracking.script_reads:
+            tracking.reread.clear()
+            self._forget_keys(session, keys)
+
+    def _forget_keys(self, session: Session, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            readers = self.keys.get(key)
+            if readers is not None and session.id in readers:
+                self._forget(key, readers, session.id)
+
+    # -- what changes
+
+    def announce(self, announcement: Announcement) -> None:
+        """Tells those who have read what a final transaction has changed."""
+        author = announcement.origin
+        request = announcement.request
+        if request is not None and request.incarnation == self.node.incarnation:
+            author = request.session
+        has_told_all = False
+        for effect in announcement.effects:
+            if effect.key is None:
+                if not has_told_all:
+                    self._invalidate_all(announcement.version)
+                has_told_all = True
+            else:
+                self._invalidate_key(effect.key, author, announcement.version)
+
+    def _invalidate_key(self, key: bytes, author: int, version: int) -> None:
+        if self.prefixes:
+            for prefix, entry in self.prefixes.items():
+                if key.startswith(prefix):
+                    entry.changed[key] = author
+        readers = self.keys.get(key)
+        if readers is None:
+            return
+        for id, (first, last) in list(readers.items()):
+            if first >= version:
+                continue
+            session = self.sessions.get(id)
+            if session is not None and last >= version:
+                is_told = self._hears_of(session, id == author)
+                readers[id] = (last if is_told else version, last)
+                if is_told:
+                    self._send(session, [key])
+                continue
+            if session is not None and self._waits_for_answer(session, key, version):
+                continue
+            if session is not None and id == author:
+                tracking = _wishes(session)
+                if tracking.rereads(key, version):
+                    readers[id] = (version, version)
+                    self._send(session, [key])
+                    continue
+                if tracking.no_loop and key in tracking.reading:
+                    continue  # it reads the key again, behind its own change, and would not be told to forget that
+            self._forget(key, readers, id)
+            if session is not None and self._hears_of(session, id == author):
+                self._send(session, [key])
+
+    def _hears_of(self, session: Session, is_author: bool) -> bool:
+        """Whether a client is told of the change of a key that it has read."""
+        tracking = _wishes(session)
+        return not tracking.is_broadcast and not (tracking.no_loop and is_author)
+
+    def _waits_for_answer(self, session: Session, key: bytes, version: int) -> bool:
+        """Whether a client is reading a key of which it holds nothing. If the answer shows this change already, there
+        is nothing to be forgotten; `answered` will see to it."""
+        tracking = _wishes(session)
+        if key not in tracking.reading or key in tracking.stale:
+            return False
+        tracking.meanwhile[key] = max(version, tracking.meanwhile.get(key, 0))
+        return True
+
+    def _forget(self, key: bytes, readers: Readers, id: int) -> None:
+        del readers[id]
+        self.item_count -= 1
+        if not readers:
+            del self.keys[key]
+
+    def _invalidate_all(self, version: int) -> None:
+        """A whole database has changed. Keys are remembered without theirs.
+
+        Each shard says so. A client is told once, and again if it has read meanwhile
+        what another shard showed before.
+        """
+        is_told = version in self._told_all
+        forgotten: set[int] = set()
+        for key, readers in list(self.keys.items()):
+            for id, (first, last) in list(readers.items()):
+                session = self.sessions.get(id)
+                if first < version <= last:
+                    readers[id] = (last, last)
+                    forgotten.add(id)
+                elif last < version and (session is None or not self._waits_for_answer(session, key, version)):
+                    self._forget(key, readers, id)
+                    forgotten.add(id)
+        if not is_told:
+            self._told_all.append(version)
+        for session in list(self.sessions.values()):
+            if not is_told or session.id in forgotten:
+                self._send(session, None)
+
+    def emptied(self, ts: int) -> None:
+        """Databases were emptied that may have been empty, which no shard logs."""
+        if ts not in self._told_all:
+            self._invalidate_all(ts)
+
+    def end_turn(self) -> None:
+        """Tells the broadcasting clients of this turn's changes, and keeps the table within its limit."""
+        for _, entry in sorted(self.prefixes.items()):
+            if entry.changed:
+                changed, entry.changed = entry.changed, {}
+                self._broadcast(entry, changed)
+        limit = self.config.tracking_keys_max
+        while limit and len(self.keys) > limit:
+            key, readers = self.keys.popitem(last=False)
+            self.item_count -= len(readers)
+            for id in readers:
+                session = self.sessions.get(id)
+                if session is not None and not _wishes(session).is_broadcast:
+                    self._send(session, [key])
+
+    def _broadcast(self, entry: Prefix, changed: dict[bytes, int]) -> None:
+        keys = sorted(changed)
+        for id, session in list(entry.sessions.items()):
+            others = [key for key in keys if changed[key] != id] if _wishes(session).no_loop else keys
+            if others:
+                self._send(session, others)
+
+    def tell(self, session: Session, keys: Iterable[bytes]) -> None:
+        """Has a client forget keys of which it is not known whether they have changed."""
+        for key in keys:
+            self._send(session, [key])
+
+    def _send(self, session: Session, keys: list[bytes] | None) -> None:
+        """Tells a client, or the one that it has named, which keys to forget; None = all."""
+        tracking = _wishes(session)
+        if not tracking.redirect:
+            if session.protocol >= 3:
+                session.push(_invalidate(keys))
+            return
+        target = self.clients.by_id.get(tracking.redirect)
+        if target is None:
+            tracking.is_broken = True
+            if session.protocol >= 3:
+                session.push(encode(Push((b"tracking-redir-broken", tracking.redirect)), 3))
+        elif target.protocol >= 3:
+            target.push(_invalidate(keys))
+        elif target.subscription_count():
+            target.push(encode((b"message", CHANNEL, keys), 2))
+
+
+def _wishes(session: Session) -> Tracking:
+    """Those of a session that tracks."""
+    tracking = session.tracking
+    assert tracking is not None
+    return tracking
+
+
+def _invalidate(keys: list[bytes] | None) -> bytes:
+    return encode(Push((b"invalidate", keys)), 3)

@@ -1,8 +1,0 @@
-"""Constants that all stages of a request share."""
-
-from resp.replies import Error
-
-ARGUMENTS_MANY = 1000
-"""With more a request may take long, whatever it is about (`Keyspace.begins_long`)."""
-INTERNAL_ERROR = Error(b"ERR internal error, see the server's log")
-"""To a request that ran into a fault of ours."""

@@ -1,0 +1,234 @@
+"""Admits commands: to a batch, to the router, or to a handler on this node.
+
+`process` is an ordered list of refusals, as in Redis's `processCommand`.
+"""
+
+from collections.abc import Iterable, Sequence
+from time import perf_counter
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.conditions import OUT_OF_MEMORY, Conditions
+from makoredis.server.config.config import Config
+from makoredis.server.info.stats import Stats
+from makoredis.server.net.admission import is_local
+from makoredis.server.net.session import Session, Work
+from makoredis.server.notify.feed import Feed
+from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.constants import ARGUMENTS_MANY
+from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.keys import is_routed, lacks_leader, names_of
+from makoredis.server.request.outage import OVERDUE
+from makoredis.server.request.pause import Pause
+from makoredis.server.request.router import Router
+from makoredis.server.request.witness import witness_refusal
+from makoredis.server.routes import NO_REPLY, Route, Routes
+from resp.replies import QUEUED
+
+_NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
+_BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
+
+
+class Dispatcher:
+    """The first stage behind the parser."""
+
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        stats: Stats,
+        routes: Routes,
+        acl: AccessControl,
+        conditions: Conditions,
+        pause: Pause,
+        feed: Feed,
+        handlers: Handlers,
+        accounts: Accounts,
+        router: Router,
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.stats = stats
+        self.routes = routes
+        self.acl = acl
+        self.conditions = conditions
+        self.pause = pause
+        self.feed = feed
+        self.handlers = handlers
+        self.accounts = accounts
+        self.router = router
+        self.batcher = router.batcher
+        self.running: Session | None = None
+        """The session whose commands are taken now, or were taken last."""
+
+    def run(self, work: Iterable[Work]) -> None:
+        """Takes commands, those of one session in order. What it raises concerns `running`."""
+        for session, commands in work:
+            if session.closed_reason is not None:
+                continue
+            self.running = session
+            session.last_command = commands[-1]
+            if len(commands[-1]) > ARGUMENTS_MANY:
+                self.node.outbox.begin_long_command(len(commands[-1]))
+            self._take(session, commands)
+
+    def _take(self, session: Session, commands: Sequence[list[bytes]]) -> None:
+        """Takes a session's commands, up to one that has to wait."""
+        permitted: Sequence[list[bytes]] = ()
+        at = 0
+        while at < len(commands):
+            count = 0
+            if not self.conditions.is_special and not (session.is_special and session.is_occupied()):
+                if at >= len(permitted):
+                    permitted = self.router.pipelines.permitted(session, commands, at)
+                count = self.batcher.begin(session, permitted, at) if at < len(permitted) else 0
+            if not count:
+                self.process(session, commands[at])
+                if commands[at][0] not in self.batcher.batchable:
+                    permitted = ()  # it may have been AUTH
+            at += count or 1
+            if session.blocked is not None or session.close_after_reply:
+                if at < len(commands):
+                    session.backlog.extend(commands[at:])
+                return
+
+    def process(self, session: Session, argv: list[bytes]) -> None:
+        """Everything that a request can be refused for, in Redis's order, then `call`."""
+        session.last_command = argv
+        is_overdue = session.overdue > 0
+        if is_overdue:
+            session.overdue -= 1
+            session.refresh_special()
+        try:
+            route = self.routes.find(argv)
+            refusal = self._refusal(session, route, argv)
+            if refusal is None and is_overdue and self._lacks_leader(session, route, argv):
+                refusal = OVERDUE
+        except ClientError as error:
+            if argv[0].lower() in _OF_HTTP:
+                self._hang_up(session)
+                return
+            route, refusal = None, error
+        if refusal is not None:
+            if route is not None:
+                route.rejected += 1
+            if session.multi is not None:
+                session.multi_failed = True
+            if argv[0].upper() == b"EXEC":
+                reason = refusal.text.removeprefix("ERR ")
+                refusal = ClientError(f"EXECABORT Transaction discarded because of: {reason}")
+                session.leave_transaction()
+            session.answer(self.stats.error_reply(refusal))
+            self.after_reply(session)
+            return
+        assert route is not None
+        if session.multi is not None and route.name not in _NOT_QUEUED:
+            self._queue(session, route, argv)
+            return
+        if self.pause.holds(session, route, argv):
+            self.pause.park(session, argv)
+            return
+        if self.feed.holds(session, route, argv):
+            return
+        session.reply_mode_waiting = session.reply_mode
+        self.call(session, route, argv)
+        self.after_reply(session)
+        if session.tracking is not None and session.multi is None and not route.name.startswith("CLIENT|"):
+            session.tracking.is_caching = False
+
+    def _hang_up(self, session: Session) -> None:
+        """A browser was made to talk to this port: whatever follows comes from somebody else's page."""
+        console.log(
+            "warning",
+            f"possible attack: {session.address} sends HTTP, maybe a cross protocol scripting attempt; closed",
+        )
+        session.close_after_reply = True
+        session.refresh_special()
+        session.want_flush()
+
+    def _refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
+        if "protected" in route.row.flags and not self._allows_protected(session, route):
+            return _protected(route)
+        if not session.authenticated and route.name not in _BEFORE_AUTH:
+            return ClientError("NOAUTH Authentication required.")
+        if session.multi is not None and "no_multi" in route.row.flags:
+            return ClientError("ERR Command not allowed inside a transaction")
+        denied: ClientError | None = self.acl.refusal(session, route.row, argv)
+        if denied is not None:
+            return denied
+        if (
+            self.node.settings.is_witness
+            and (denied := witness_refusal(self.node.shards.slots, route, argv)) is not None
+        ):
+            return denied
+        if route.is_write or "denyoom" in route.row.flags:
+            refused: ClientError | None = self.conditions.write_refusal(route)
+            if refused is not None:
+                return refused
+        if session.multi is not None and self.conditions.is_out_of_memory and route.name not in _NOT_QUEUED:
+            return OUT_OF_MEMORY  # a queue takes memory, whatever is in it
+        if self.conditions.is_busy and "allow_busy" not in route.row.flags:
+            return self.handlers.scripting.busy_error()
+        if session.protocol == 2 and session.subscription_count() and not route.allowed_in_subscribe:
+            return ClientError(
+                f"ERR Can't execute '{route.name.lower()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / "
+                "RESET are allowed in this context"
+            )
+        return None
+
+    def _allows_protected(self, session: Session, route: Route) -> bool:
+        """Whether `enable-debug-command` or `enable-module-command` lets this client have such a command."""
+        allowed = self.config.table[f"enable-{route.name.split('|')[0].lower()}-command"]
+        return allowed == "yes" or (allowed == "local" and session.sock is not None and is_local(session.sock))
+
+    def _lacks_leader(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Whether a command would have to wait for a leader that does not answer."""
+        if not is_routed(route, self.node):
+            return False
+        return lacks_leader(self.node.shards, names_of(route, argv, session.database, self.config.databases))
+
+    def _queue(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        assert session.multi is not None
+        session.multi.append((route, argv))
+        session.answer(QUEUED)
+
+    def after_reply(self, session: Session) -> None:
+        """CLIENT REPLY SKIP is about one request."""
+        if session.reply_mode == "skip":
+            session.reply_mode = ""
+            session.refresh_special()
+        elif session.reply_mode == "skip_next":
+            session.reply_mode = "skip"
+
+    def call(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        """Runs a request and sends its reply, with all that is common to every command."""
+        if is_routed(route, self.node):
+            self.router.start(session, route, argv)
+            return
+        if self.conditions.monitors.sessions and route.row.group == "scripting":
+            self.conditions.monitors.feed(session, route.row, argv)
+        started = perf_counter()
+        reply = self.handlers.call_here(session, route, argv)
+        elapsed = perf_counter() - started
+        if self.conditions.monitors.sessions and route.row.group != "scripting":
+            self.conditions.monitors.feed(session, route.row, argv)
+        if reply is None:
+            route.missed += 1
+        self.accounts.count(session, route, argv, elapsed)
+        if reply is not NO_REPLY:
+            session.answer(reply)
+
+
+def _protected(route: Route) -> ClientError:
+    word = route.name.split("|")[0]
+    option = f"enable-{word.lower()}-command"
+    return ClientError(
+        f'ERR {word} command not allowed. If the {option} option is set to "local", you can run it from a local '
+        "connection, otherwise you need to set this option in the configuration file, and then restart the server."
+    )
+
+
+_OF_HTTP = frozenset((b"post", b"host:"))
+"""First words of lines in a request of HTTP, as Redis looks for them."""

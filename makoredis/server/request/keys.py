@@ -1,0 +1,84 @@
+"""What a request touches: which databases and keys, in which shards, and whether it says so before it runs."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import pairwise
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.node import Node
+from makoredis.cluster.shards import Shards
+from makoredis.commands.arguments import database_number
+from makoredis.commands.search.questions import QUESTIONS
+from makoredis.commands.time_series.selections import SELECTIONS
+from makoredis.server.request.reach import Reach
+from makoredis.server.routes import Route
+from makoredis.txn.commit.messages import KeyLock
+
+Name = tuple[int, bytes]
+"""Database and key."""
+
+
+MESSAGE_KEY = b""
+"""A message goes to the shard of its transaction. Without keys it goes to this key's shard."""
+
+OTHER_DATABASES = frozenset(("MOVE", "COPY"))
+"""They name keys of databases that are not selected."""
+_NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN", "FT._DROPINDEXIFX")) | SELECTIONS
+
+
+def wants_names(route: Route) -> bool:
+    """Whether a command on all keys has to know their names; how many there are would not do."""
+    return route.name in _NAMES_WANTED or route.name in QUESTIONS
+
+
+def names_of(route: Route, argv: Sequence[bytes], database: int, databases: int) -> list[Name]:
+    """The keys that a request names, in all databases that it can mean them in.
+
+    Args:
+        databases: how many there are. Where there is none, the command itself will refuse.
+    """
+    keys = [] if route.row.group == "pubsub" else route.row.keys(argv)
+    names = [(database, key) for key in keys]
+    for word in _other_databases(route.name, argv) if route.name in OTHER_DATABASES else ():
+        with suppress(ClientError):
+            number = database_number(word, databases)
+            names += [(number, key) for key in keys if number != database]
+    return names
+
+
+def _other_databases(name: str, argv: Sequence[bytes]) -> list[bytes]:
+    """Where MOVE and COPY … DB go, as far as they say."""
+    if name == "MOVE":
+        return [argv[2]]
+    return [after for word, after in pairwise(argv[3:]) if word.upper() == b"DB"]
+
+
+def divide(slots: SlotMap, names: Iterable[Name]) -> dict[int, list[Name]]:
+    """The names of each shard that has any, each once."""
+    divided: dict[int, list[Name]] = {}
+    for name in dict.fromkeys(names):
+        divided.setdefault(slots.shard_of(name[1]), []).append(name)
+    return divided
+
+
+def locks_on(names: Iterable[Name], *, is_exclusive: bool) -> list[KeyLock]:
+    return [KeyLock(database, key, is_exclusive) for database, key in names]
+
+
+def lock_on_all(*, is_exclusive: bool) -> list[KeyLock]:
+    """On a shard as a whole."""
+    return [KeyLock(0, None, is_exclusive)]
+
+
+def is_routed(route: Route, node: Node) -> bool:
+    """Whether a command goes to a leader. The others need nothing but this node."""
+    if route.reach is Reach.DEFINITIONS:
+        return route.is_write or not node.has_replica()
+    return route.reach is not Reach.ELSEWHERE
+
+
+def lacks_leader(shards: Shards, names: list[Name]) -> bool:
+    """Whether a shard of these keys, or without keys any shard, has no leader that answers."""
+    silent = shards.leaders.silent()
+    return any(shard in silent for shard in divide(shards.slots, names)) if names else bool(silent)

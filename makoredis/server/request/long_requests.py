@@ -1,0 +1,76 @@
+"""Requests with long values, of clients of a leader: they wait until the followers have the values
+(`cluster.net.long_values`). Those of other nodes' clients wait in front of the server."""
+
+from makoredis.base.errors import ClientError
+from makoredis.base.ids import ShardId
+from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
+from makoredis.cluster.net.long_values import Ahead
+from makoredis.cluster.node import Node
+from makoredis.server.batching.batcher import Batcher
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session, Wait
+from makoredis.server.routes import Routes
+
+
+class LongRequests:
+    """Clients that have sent one."""
+
+    def __init__(self, node: Node, routes: Routes, clients: ClientTable, batcher: Batcher) -> None:
+        self.node = node
+        self.routes = routes
+        self.clients = clients
+        self.batcher = batcher
+        self.sessions: dict[Session, tuple[list[bytes], Ahead] | None] = {}
+        """With the request that waits or is the next to run, if there is one."""
+
+    def expect(self, session: Session) -> None:
+        """A long request of this client is there."""
+        if self.node.is_replicated:
+            self.sessions.setdefault(session, None)
+
+    def hold_back(self, session: Session, requests: list[list[bytes]]) -> list[list[bytes]]:
+        """Returns those of a client's next requests that may run. What is behind them waits on the connection."""
+        known = self.sessions[session]
+        for at, argv in enumerate(requests):
+            values = [word for word in argv if len(word) > AHEAD_BYTES]
+            if not values or (known is not None and argv is known[0]):
+                continue
+            is_divided = self._is_divided(session, argv)
+            if not is_divided and not self._leads(session, argv):
+                continue
+            self._end(session)
+            self.sessions[session] = (argv, self.node.long_values.send(values, is_kept=is_divided))
+            session.block(Wait.LONG_VALUE)
+            session.backlog.extend(requests[at:])
+            return requests[:at]
+        self._end(session)
+        return requests
+
+    def _is_divided(self, session: Session, argv: list[bytes]) -> bool:
+        """Whether several shards may take part: then this node and their leaders all send each other its values."""
+        return not self.node.shards.slots.sole_shard() and (
+            session.multi is not None or not self.batcher.shard_of(argv)
+        )
+
+    def _leads(self, session: Session, argv: list[bytes]) -> bool:
+        """Whether this node's log will have the request."""
+        try:
+            keys = self.routes.find(argv).row.keys(argv)
+        except ClientError:
+            return False
+        shard = ShardId(self.node.shards.slots.table.shard_of_all(keys))
+        return bool(shard) and self.node.shards.serving(shard) is not None
+
+    def _end(self, session: Session) -> None:
+        known = self.sessions.pop(session)
+        if known is not None:
+            self.node.long_values.end(known[1])
+
+    def end_turn(self) -> None:
+        """Lets those go on whose values are there."""
+        for session, known in list(self.sessions.items()):
+            if session.closed_reason is not None:
+                self._end(session)
+            elif session.blocked is Wait.LONG_VALUE and known is not None and self.node.long_values.is_there(known[1]):
+                self.node.outbox.begin_long_value(sum(map(len, known[0])))  # it is about to be executed
+                self.clients.release(session)

@@ -1,0 +1,93 @@
+"""CLIENT PAUSE: requests that wait until a moment in time. Nothing expires meanwhile: deletions would be writes."""
+
+from makoredis.base.errors import ClientError
+from makoredis.commands.lua.function_libraries import Function
+from makoredis.commands.lua.scripts import Script
+from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import Conditions
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session, Wait
+from makoredis.server.routes import Route
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.timer import Timer
+
+_MAY_WRITE = frozenset(("PUBLISH", "SPUBLISH", "PFCOUNT"))
+"""PFCOUNT keeps its result in the key; messages are replicated."""
+_EXEMPT = frozenset(("CLIENT|UNPAUSE", "CLIENT|PAUSE"))
+
+
+class Pause:
+    """While one lasts, requests (or only those that may write) are kept."""
+
+    def __init__(
+        self, clock: TurnClock, timer: Timer, clients: ClientTable, conditions: Conditions, scripting: Scripting
+    ) -> None:
+        self.clock = clock
+        self.timer = timer
+        self.clients = clients
+        self.conditions = conditions
+        self.scripting = scripting
+        self.writes_only = False
+        self._parked: list[Session] = []
+
+    def start(self, until_ms: int, *, writes_only: bool) -> None:
+        """Begins or extends a pause; the stricter kind wins while one is on."""
+        if self.conditions.is_paused():
+            until_ms = max(until_ms, self.conditions.paused_until_ms)
+            writes_only = writes_only and self.writes_only
+        self.conditions.paused_until_ms, self.writes_only = until_ms, writes_only
+        self.timer.wake_at(until_ms)
+        self.conditions.refresh()
+
+    def count(self) -> int:
+        """How many clients wait for its end."""
+        return sum(session.blocked is Wait.PAUSE for session in self._parked)
+
+    def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Whether this request has to wait."""
+        if not self.conditions.is_paused() or route.name in _EXEMPT:
+            return False
+        if not self.writes_only:
+            return True
+        if route.name == "EXEC":
+            return any(self._may_write(*queued) for queued in session.multi or ())
+        return self._may_write(route, argv)
+
+    def _may_write(self, route: Route, argv: list[bytes]) -> bool:
+        return route.is_write or route.name in _MAY_WRITE or self._may_write_in_script(route.name, argv)
+
+    def _may_write_in_script(self, name: str, argv: list[bytes]) -> bool:
+        """Whether it is a script or a function that has not declared `no-writes`."""
+        engine = self.scripting.engine
+        try:
+            if name == "EVAL":
+                found: Script | Function | None = engine.scripts.evaluated(argv[1])
+            elif name == "EVALSHA":
+                found = engine.scripts.find(argv[1])
+            elif name == "FCALL":
+                found = engine.find_function(self.scripting.definitions_access(), argv[1])
+            else:
+                return False
+        except ClientError:
+            return False  # it will only say what is wrong with it
+        return found is None or b"no-writes" not in (found.flags or ())
+
+    def park(self, session: Session, argv: list[bytes]) -> None:
+        """Keeps a request, and with it all of the session's that follow."""
+        session.block(Wait.PAUSE)
+        session.backlog.appendleft(argv)
+        self._parked.append(session)
+
+    def end(self) -> None:
+        """Lets everybody go on."""
+        self.conditions.paused_until_ms = 0
+        parked, self._parked = self._parked, []
+        for session in parked:
+            if session.blocked is Wait.PAUSE:
+                self.clients.release(session)
+        self.conditions.refresh()
+
+    def end_if_over(self) -> None:
+        """Ends a pause whose time has come."""
+        if self.conditions.paused_until_ms and self.conditions.paused_until_ms <= self.clock.now_ms:
+            self.end()

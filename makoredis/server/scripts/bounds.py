@@ -1,0 +1,178 @@
+"""Scripts where their keys are.
+
+If all keys that a script names are in one shard, its leader runs it on the shard's state, as it runs any command: no
+value has to travel. The script may use more keys than it names, as long as they are there too and nobody has locked
+them. As soon as it wants others, its run is void, and it runs on its client's node with the values of all keys
+(`workspace`). That is also where it runs from the start if its caller matters: for users who may not do everything, and
+clients that are told of changes to what they have read.
+
+It is first tried in a batch (`makoredis.server.batching`), within narrower bounds.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import sha1
+from typing import Final
+
+from makoredis.base.errors import ClientError
+from makoredis.base.record import changed
+from makoredis.cluster.node import Node
+from makoredis.commands.lua.run import RunEnded
+from makoredis.commands.table import CommandRow
+from makoredis.data.access import Access
+from makoredis.server.jobs.operations import Command, Run
+from makoredis.server.net.session import Session
+from makoredis.server.request import constants
+from makoredis.server.request.keys import OTHER_DATABASES, Name, names_of
+from makoredis.server.request.reach import Reach
+from makoredis.server.routes import Route
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.txn.shard.participant import Participant
+
+_BY_SHA1: Final = ("EVALSHA", "EVALSHA_RO")
+_TEXTS: Final = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+_WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
+"""Commands that are not on keys, and do the same for everybody."""
+
+
+class Bounds:
+    """What the commands of one transaction may use beside the keys that they name."""
+
+    def __init__(
+        self, scripting: Scripting, participant: Participant, access: Access, names: set[Name], *, is_shared: bool
+    ) -> None:
+        """
+        Args:
+            access: to the state of that leader's shard.
+            names: the keys that nobody else has locked.
+            is_shared: whether it is one of several clients. Then a script must not take long, or see what
+                depends on other shards: all would wait for it.
+        """
+        self.scripting = scripting
+        self.participant = participant
+        self.access = access
+        self.names = names
+        """What was used, or may be."""
+        self.is_shared = is_shared
+        self._added: list[Name] = []
+        self._are_crossed = False
+        self._has_scripts = False
+        self._latest = 0.0
+        """Where it is shared, until when the present scripts may run; monotonic seconds."""
+        self._caller = scripting.session
+        self._libraries = access.space.libraries
+
+    def begin(self, *, has_scripts: bool) -> None:
+        """Commands are run that have to keep to them. `end` has to follow."""
+        self._are_crossed, self._has_scripts = False, has_scripts
+        self.access.unnamed = set()
+        if has_scripts:
+            scripting, space = self.scripting, self.access.space
+            space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
+            scripting.bounds, scripting.session = self, scripting.nobody
+            scripting.hold()
+            self._latest = scripting.node.now() + constants.PIPELINE_SECONDS_MAX
+
+    def end(self, *, is_void: bool = False) -> bool:
+        """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
+        unnamed, self.access.unnamed = self.access.unnamed, None
+        counts = not is_void and not self._are_crossed and (not unnamed or all(map(self._is_here, unnamed)))
+        if self._has_scripts:
+            scripting = self.scripting
+            scripting.let_go(is_void=not counts)
+            scripting.bounds, scripting.session = None, self._caller
+            self.access.space.libraries = self._libraries
+        return counts
+
+    def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
+        """A script calls a command. Raises: RunEnded if it is not to be had here."""
+        self.check_time()
+        route = self.scripting.routes.by_name[row.name]
+        reach = route.reach
+        if reach is Reach.NAMED:
+            access, has_one_key = self.access, row.first_key == row.last_key == 1 and row.name not in OTHER_DATABASES
+            if has_one_key and (access.number, argv[1]) in self.names:
+                return
+            for name in names_of(route, argv, access.number, len(access.space.databases)):
+                if not self._is_here(name):
+                    self._cross()
+            return
+        if reach is not Reach.MESSAGE and row.name not in _WITHOUT_CALLER:
+            self._cross()
+
+    def check_time(self) -> None:
+        """Raises: RunEnded if others have waited long enough."""
+        if self.is_shared and self.scripting.node.now() > self._latest:
+            self._cross()
+
+    def _cross(self) -> None:
+        self._are_crossed = True
+        raise RunEnded("ERR it is run once more elsewhere")  # nobody gets to see this
+
+    def _is_here(self, name: Name) -> bool:
+        if name in self.names:
+            return True
+        in_place = self.participant.in_place
+        if not in_place.is_free([name], is_exclusive=True):
+            return False
+        if self.is_shared and in_place.awaited_shards([name]):
+            return False
+        self.names.add(name)
+        self._added.append(name)
+        return True
+
+    def take_added(self) -> list[Name]:
+        """The keys that were used without being named, since the last call."""
+        added, self._added = self._added, []
+        return added
+
+
+def needs_caller(scripting: Scripting, session: Session) -> bool:
+    """Whether a session's scripts have to run on its own node: for its permissions, its cache, or MONITOR."""
+    return session.is_restricted() or session.tracking is not None or bool(scripting.conditions.monitors.sessions)
+
+
+def with_texts(scripting: Scripting, run: Run) -> Run:
+    """Commands for a leader, which may not know this node's scripts."""
+    commands: list[Command] = []
+    for number, argv in run.commands:
+        route = scripting.routes.find(argv)
+        if route.runs_scripts:
+            if is_unknown(scripting, route, argv):
+                argv = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
+            argv = with_text(argv, text_of(scripting, route, argv))
+        commands.append((number, argv))
+    return changed(run, commands=commands)
+
+
+def is_unknown(scripting: Scripting, route: Route, argv: list[bytes]) -> bool:
+    """Whether this node answers with NOSCRIPT. A leader may still have the script, after SCRIPT FLUSH here."""
+    return route.name in _BY_SHA1 and not scripting.engine.scripts.has(argv[1])
+
+
+def text_of(scripting: Scripting, route: Route, argv: list[bytes]) -> bytes | None:
+    """A request goes to a leader, who need not know the scripts of this node. Returns the text of the one that it names
+    by its SHA1, if any. One that it brings is known here from now on, as if it had run here."""
+    scripts = scripting.engine.scripts
+    if route.name in ("EVAL", "EVAL_RO"):
+        with suppress(ClientError):  # whoever runs it says so
+            scripts.evaluated(argv[1])
+    script = scripts.find(argv[1]) if route.name in _BY_SHA1 else None
+    return None if script is None else script.body
+
+
+def with_text(argv: list[bytes], text: bytes | None) -> list[bytes]:
+    """EVALSHA as EVAL, if its text is known."""
+    name = None if text is None else _TEXTS.get(argv[0].upper())
+    return argv if name is None or text is None else [name, text, *argv[2:]]
+
+
+def library_digests(node: Node) -> list[bytes]:
+    """Equal on nodes that have the same libraries of functions."""
+    return sorted([_digest(source) for source in node.definitions().libraries.values()])
+
+
+@lru_cache(maxsize=256)
+def _digest(source: bytes) -> bytes:
+    return sha1(source, usedforsecurity=False).digest()

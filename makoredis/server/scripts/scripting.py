@@ -1,0 +1,301 @@
+"""What the server does for scripts: time, permissions, other commands, and clients that wait while one runs.
+
+A script stops the turn until it ends. After `busy-reply-threshold` milliseconds the server serves other clients from
+within the interpreter's hook, but only to tell them that it is busy, and to take SCRIPT KILL, FUNCTION KILL and
+SHUTDOWN.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
+from makoredis.commands.counters import Counters
+from makoredis.commands.lua.engine import ScriptEngine
+from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surroundings
+from makoredis.commands.table import CommandRow
+from makoredis.data.access import Access
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
+from makoredis.server.config.config import Config
+from makoredis.server.info.stats import Stats
+from makoredis.server.net.session import INTERNAL, Session
+from makoredis.server.routes import NO_REPLY, Routes
+from resp.replies import OK, Error, Reply
+
+if TYPE_CHECKING:
+    from makoredis.server.scripts.bounds import Bounds
+
+_VOID_SECONDS_MAX: Final = 0.05
+"""After this long a script ends that has touched keys which it did not name, and comes upon no others: it saw what is
+not so, and may loop."""
+_LOAD_SECONDS_MAX: Final = 0.5
+"""How long FUNCTION LOAD may run a library's code, which only has to register functions."""
+
+BUSY_WITH_SCRIPT: Final = ClientError(
+    "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+)
+BUSY_WITH_FUNCTION: Final = ClientError(
+    "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+)
+_NOT_BUSY: Final = ClientError("NOTBUSY No scripts in execution right now.")
+_UNKILLABLE: Final = ClientError(
+    "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script "
+    "termination or kill the server in a hard way using the SHUTDOWN NOSAVE command."
+)
+_LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
+
+
+class ServerStops(Exception):
+    """SHUTDOWN while a script runs: the transaction that it is part of is taken back, as nobody heard of it yet."""
+
+
+class Scripting(Surroundings):
+    """The surroundings of scripts on one node."""
+
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        clock: TurnClock,
+        stats: Stats,
+        routes: Routes,
+        acl: AccessControl,
+        conditions: Conditions,
+        stop_event: trio.Event,
+        serve_others: Callable[[Session | None], None],
+    ) -> None:
+        """
+        Args:
+            serve_others: answers all clients but one from within a script (`Reactor.serve_while_busy`).
+        """
+        self.node = node
+        self.config = config
+        self.clock = clock
+        self.stats = stats
+        self.routes = routes
+        self.acl = acl
+        self.conditions = conditions
+        self.stop_event = stop_event
+        self.serve_others = serve_others
+        self.run_of_now: ScriptRun | None = None
+        self.kind = RunKind.SCRIPT
+        self.name = b""
+        self.caller: Session | None = None
+        """Whose request it is."""
+        self.command: list[bytes] = []
+        """That request, if the script may take long."""
+        self.session: Session | None = None
+        """The caller of the handler that runs now, or ran last."""
+        self._started = 0.0
+        self._is_killed = False
+        self.kill_count = 0
+        self.bounds: Bounds | None = None
+        """What the present run may use, if it runs on a shard's leader."""
+        self.nobody = Session(0, None, INTERNAL, INTERNAL, 0.0)
+        """Who calls scripts that are run for clients of any node."""
+        self.disk_refusal: Callable[[], str | None] = self.refusal_here
+        """The error for writes of the present run: this node's disk, or those of the shards' leaders, is full."""
+        self._held: list[Callable[[], None]] | None = None
+        """What scripts have said, and nobody may hear yet."""
+        self._counts: dict[Counters, tuple[int, int, int]] = {}
+        """Of the commands that were counted meanwhile: calls, failed and rejected ones before that."""
+        self._lacking = 0
+        """How many keys the run lacked when it was looked at last."""
+        self.engine = ScriptEngine(self, self.routes.by_name, redis_version=self.config.redis_version)
+        self.engine.rename(self.config.renamed)
+
+    def definitions_access(self) -> Access:
+        """An access to this node's replica of the libraries and index definitions."""
+        node = self.node
+        space = node.definitions()
+        space.scripting = self.engine
+        return Access(space, node.rng, now_ms=self.clock.now_ms)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether other clients are being told that a script runs."""
+        return self.conditions.is_busy
+
+    def answers_within(self, session: Session) -> bool:
+        """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
+        return bool(session.in_exec) or self.run_of_now is not None
+
+    def refusal_here(self) -> str | None:
+        """Why this node's disk takes no writes."""
+        return self.node.full_disk.refusal
+
+    # -- a run
+
+    def begin(self, kind: RunKind, name: bytes, run: ScriptRun) -> None:
+        """Takes the time, and remembers who asked."""
+        self.kind, self.name, self.run_of_now = kind, name, run
+        self._started = time.monotonic()
+        self._lacking = 0
+        self.caller = self.session
+
+    def end(self) -> None:
+        """Lets other clients go on."""
+        self.run_of_now, self.command = None, []
+        self._is_killed = False
+        if self.conditions.is_busy:
+            self.conditions.is_busy = False
+            self.conditions.refresh()
+
+    def running_seconds(self) -> float:
+        """How long the present run takes."""
+        return time.monotonic() - self._started
+
+    def interrupt(self) -> None:
+        """Raises: RunEnded when the run took too long or is to be killed."""
+        if self.run_of_now is None:
+            return
+        self.node.keep_alive()
+        elapsed = self.running_seconds()
+        if self.kind is RunKind.LIBRARY:
+            if elapsed > _LOAD_SECONDS_MAX:
+                raise RunEnded("ERR FUNCTION LOAD timeout")
+            return
+        if self.bounds is not None and self.bounds.is_shared:
+            self.bounds.check_time()
+            return  # nobody is served in the middle of a batch
+        earlier, self._lacking = self._lacking, self.run_of_now.lacking()
+        if elapsed > _VOID_SECONDS_MAX and 0 < self._lacking == earlier:
+            raise RunEnded("ERR the keys that it has touched come first")  # nobody gets to see this
+        threshold_ms = self.config.table.integer("busy-reply-threshold")
+        if threshold_ms <= 0 or elapsed * 1000 < threshold_ms:
+            return
+        if not self.conditions.is_busy:
+            self._become_busy(elapsed)
+        self._serve_others()
+        if self.stop_event.is_set():
+            raise ServerStops
+        if self._is_killed:
+            self.kill_count += 1
+            raise RunEnded("ERR Script killed by user with SCRIPT KILL...")
+
+    def _become_busy(self, elapsed: float) -> None:
+        self.conditions.is_busy = True
+        self.conditions.refresh()
+        command = "SCRIPT KILL" if self.kind is RunKind.SCRIPT else "FUNCTION KILL"
+        name, duration_ms = self.name.decode("latin-1"), int(elapsed * 1000)
+        console.log("warning", f"slow script {name}: still running after {duration_ms} ms; {command} ends it")
+
+    def _serve_others(self) -> None:
+        session = self.session
+        self.serve_others(session)
+        self.session = session
+
+    # -- what scripts may do
+
+    def is_plain(self) -> bool:
+        session = self.session
+        is_watched = self._held is not None or self.conditions.is_special
+        return session is not None and not (session.is_special or is_watched)
+
+    def is_restricted(self) -> bool:
+        session = self.session
+        is_user = session is not None and session.is_restricted()
+        return is_user or self.bounds is not None
+
+    def permission_refusal(self, row: CommandRow, argv: Sequence[bytes]) -> ClientError | None:
+        session, acl = self.caller, self.acl
+        if self.bounds is not None:
+            self.bounds.check(row, argv)
+        if session is None or session is self.nobody:
+            return None
+        denied = acl.check(session, row, list(argv), "lua")
+        if denied is not None:
+            return ClientError(f"ERR ACL failure in script: {acl.text_of(session, row, denied)}")
+        return acl.unnamed_refusal(session, row, list(argv))
+
+    def is_permitted(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
+        user = None if self.caller is None else self.caller.user
+        return user is None or user.check(row, list(argv)) is None
+
+    def write_refusal(self, *, is_write: bool, denies_oom: bool) -> ClientError | None:
+        full = self.disk_refusal() if is_write else None
+        if full is not None:
+            return ClientError(full)
+        if is_write and self.conditions.lacks_replicas():
+            return NO_REPLICAS
+        if denies_oom and self.conditions.is_out_of_memory:
+            return OUT_OF_MEMORY
+        return None
+
+    def run(self, row: CommandRow, argv: Sequence[bytes]) -> Reply:
+        session, route = self.session, self.routes.by_name.get(row.name)
+        if session is None or route is None:
+            raise ClientError("ERR Unknown Redis command called from script")
+        reply: Reply = route.handler(session, *argv[route.skip :])
+        return None if reply is NO_REPLY else reply
+
+    def has_monitors(self) -> bool:
+        return bool(self.conditions.monitors.sessions)
+
+    def notes_misses(self, row: CommandRow) -> bool:
+        return self.conditions.notes_misses and self.routes.by_name[row.name].reads
+
+    def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
+        if self._held is not None:
+            self._held.append(partial(self._monitor, self.caller, row, number, argv))
+        else:
+            self._monitor(self.caller, row, number, argv)
+
+    def _monitor(self, caller: Session | None, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
+        if caller is not None:
+            self.conditions.monitors.feed(caller, row, argv, script_db=number)
+
+    def error_reply(self, error: ClientError) -> Error:
+        return self.stats.error_reply(error)
+
+    def log(self, level: int, message: bytes) -> None:
+        show = partial(console.log, _LOG_LEVELS[level], message.decode("utf-8", "replace"))
+        if self._held is not None:
+            self._held.append(show)
+        else:
+            show()
+
+    # -- runs that may count for nothing
+
+    def hold(self) -> None:
+        """What scripts say from now on is not heard, nor counted for good, before it is known that their run counts."""
+        self._held = []
+
+    def will_count(self, counters: Counters) -> None:
+        if self._held is not None and counters not in self._counts:
+            self._counts[counters] = (counters.calls, counters.failed, counters.rejected)
+
+    def let_go(self, *, is_void: bool) -> None:
+        """It is known."""
+        held, self._held = self._held, None
+        counts, self._counts = self._counts, {}
+        if is_void:
+            for each, before in counts.items():
+                each.calls, each.failed, each.rejected = before
+        for show in () if is_void else held or ():
+            show()
+
+    # -- from other clients
+
+    def busy_error(self) -> ClientError:
+        """What other clients are told meanwhile."""
+        return BUSY_WITH_SCRIPT if self.kind is RunKind.SCRIPT else BUSY_WITH_FUNCTION
+
+    def kill(self, kind: RunKind) -> Reply:
+        """SCRIPT KILL and FUNCTION KILL. Raises: ClientError when there is nothing that may be killed."""
+        run = self.run_of_now
+        if run is None:
+            raise _NOT_BUSY
+        if run.has_written:
+            raise _UNKILLABLE
+        if self.kind is not kind:
+            raise self.busy_error()
+        self._is_killed = True
+        return OK

@@ -1,0 +1,63 @@
+"""The files of Redis beside a data directory, and which of them hold nothing that this server has not seen.
+
+The data directory keeps a list of fingerprints: of the files that its first start loaded, and of the dumps that it
+wrote. Any other file may hold the only copy of something, so it is never overwritten.
+"""
+
+import hashlib
+import json
+import os
+from pathlib import Path
+
+from makoredis.base.files import replace_file
+from makoredis.server.config.parameters import ParameterTable
+
+KNOWN_FILE = "redis-files.json"
+_SAMPLE_BYTES = 1 << 16
+
+
+class RedisFiles:
+    """Where a configuration says that they are."""
+
+    def __init__(self, directory: Path, table: ParameterTable) -> None:
+        self.dump = directory / table["dbfilename"]
+        self.append_directory = directory / table["appenddirname"]
+        self.manifest = self.append_directory / f"{table['appendfilename']}.manifest"
+        self.single_append_file = directory / table["appendfilename"]
+        """That of Redis before 7.0."""
+
+    def has_append_only(self) -> bool:
+        has_parts = self.append_directory.is_dir() and any(self.append_directory.iterdir())
+        return has_parts or self.single_append_file.exists()
+
+    def exist(self) -> bool:
+        return self.dump.exists() or self.has_append_only()
+
+
+def fingerprint(path: Path) -> str:
+    """Of the size and both ends of a file. An RDB file begins with its time and ends with its checksum, and an
+    append-only file only grows. Raises: OSError."""
+    with path.open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        head = file.read(_SAMPLE_BYTES)
+        file.seek(max(0, size - _SAMPLE_BYTES))
+        return f"{size}-{hashlib.sha256(head + file.read()).hexdigest()}"
+
+
+def read_known(data_directory: Path) -> dict[str, list[str]]:
+    """Fingerprints by file name. A list that is missing or damaged is empty, which errs on the safe side."""
+    try:
+        known = json.loads((data_directory / KNOWN_FILE).read_bytes())
+        return {str(name): [str(each) for each in fingerprints] for name, fingerprints in known.items()}
+    except (OSError, ValueError, AttributeError, TypeError):
+        return {}
+
+
+def write_known(data_directory: Path, known: dict[str, list[str]]) -> None:
+    """Raises: OSError."""
+    replace_file(data_directory / KNOWN_FILE, json.dumps(known, indent=2).encode() + b"\n")
+
+
+def is_known(data_directory: Path, path: Path) -> bool:
+    """Raises: OSError."""
+    return fingerprint(path) in read_known(data_directory).get(path.name, ())

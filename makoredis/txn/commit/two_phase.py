@@ -1,0 +1,410 @@
+"""A shard's part in transactions over several shards: prepare, vote, commit; and what becomes of a transaction whose
+coordinator is silent (Mako §4; docs/protocol.md).
+
+A prepared transaction holds its locks and is not in the keyspace: it was run once, for its results and effects, and
+taken back. A commit appends its effects. Whoever hears nothing asks the other participants, and while it asks its vote
+is frozen: then only their answers decide, not the coordinator (`resolution`).
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Hashable, Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from makoredis.base.record import record
+from makoredis.data.effects import Effect
+from makoredis.txn.commit.messages import (
+    Abort,
+    Aborted,
+    Answer,
+    Commit,
+    Committed,
+    Fate,
+    KeyLock,
+    Prepare,
+    Prepared,
+    Query,
+    Refusal,
+    Refused,
+    ShardMessage,
+    TransactionId,
+    sending_us,
+)
+from makoredis.txn.commit.resolution import Inquiry
+from makoredis.txn.entries import CrossShard, TransactionRecord
+from makoredis.txn.shard.pending import PendingTransaction, depend_on, latest_ts, vector_of
+from makoredis.txn.watermark.vectors import Vector, from_wire, to_wire
+
+if TYPE_CHECKING:
+    from makoredis.txn.shard.participant import Participant
+    from makoredis.txn.watermark.tracker import Knowledge
+
+REFUSED_MAX = 100_000
+"""Refused attempts that are remembered. Beyond it the oldest goes, and everything that started before it is refused."""
+
+
+@dataclass(slots=True, eq=False)
+class PreparedTransaction:
+    """One that holds its locks here, and is undecided."""
+
+    prepare: Prepare
+    locks: list[KeyLock]
+    """Those that it holds."""
+    lacking: list[KeyLock]
+    """The others of its part."""
+    proposal_ts: int
+    """Its timestamp will be no lower."""
+    vector: Vector
+    results: bytes
+    effects: list[Effect]
+    notices: list[tuple[int, bytes, bytes, int]]
+    """Of its own effects (`Access.notices`)."""
+    deadline_us: int
+    inquiry: Inquiry | None = None
+    """Set when the vote is frozen."""
+    may_vote: bool = True
+    """Synchronous execution: whether the vote is durable."""
+    repeat_us: int = 0
+    """When a copy of the prepare is answered again. A long vote is still on its way before."""
+
+    def vote(self, shard: int, epoch: int) -> Prepared:
+        """What to answer: yes."""
+        vector = to_wire(self.vector)
+        return Prepared(self.prepare.id, shard, epoch, self.proposal_ts, vector, self.results, self.lacking)
+
+
+@record
+class Outcome:
+    """What was committed."""
+
+    ts: int
+    vector: Vector
+    effects: list[tuple[int, list[Effect]]]
+    notices: list[tuple[int, bytes, bytes, int]]
+
+
+class Refusals:
+    """Attempts that a shard has said no to, and says no to for ever."""
+
+    def __init__(self) -> None:
+        self.floors: dict[int, int] = {}
+        """By coordinator, since the time is its own: what has started before is refused, remembered or not."""
+        self._started: OrderedDict[TransactionId, int] = OrderedDict()
+
+    def __contains__(self, id: TransactionId) -> bool:
+        return id in self._started
+
+    def add(self, id: TransactionId, started_ts: int) -> None:
+        """Remembers one, in place of the oldest if there are too many."""
+        self._started[id] = started_ts
+        if len(self._started) > REFUSED_MAX:
+            (incarnation, _), oldest_ts = self._started.popitem(last=False)
+            self.floors[incarnation] = max(self.floors.get(incarnation, 0), oldest_ts)
+
+
+class TwoPhaseCommit:
+    """The side of a participant that votes in transactions which others coordinate."""
+
+    def __init__(self, participant: "Participant") -> None:
+        self.participant = participant
+        self.shard, self.epoch = participant.shard, participant.epoch
+        self.prepared: dict[TransactionId, PreparedTransaction] = {}
+        self.outcomes: dict[TransactionId, Outcome] = {}
+        """Committed ones that somebody may still ask about: those above `W`."""
+        self._refused = Refusals()
+        self._queued: dict[TransactionId, Prepare] = {}
+        """They wait for locks."""
+        self._handlers: dict[type, Callable[[Any], None]] = {
+            Prepare: self._on_prepare,
+            Commit: self._on_commit,
+            Abort: self._on_abort,
+            Query: self._on_query,
+            Answer: self._on_answer,
+        }
+
+    # -- what the participant calls
+
+    def tick(self, now_us: int) -> None:
+        """Asks about what has been silent for too long."""
+        for transaction in [item for item in self.prepared.values() if item.deadline_us <= now_us]:
+            self._inquire(transaction)
+
+    def step(self, message: ShardMessage) -> None:
+        """A message from a coordinator or another shard's leader."""
+        self._handlers[type(message)](message)
+
+    def granted(self, owner: Hashable) -> None:
+        """Somebody has got the locks that it waited for."""
+        if owner in self._queued:
+            message = self._queued.pop(owner)
+            self._prepare(message, message.part.locks, [])
+
+    def closable_ts(self, last_ts: int) -> int:
+        """Up to where nothing is undecided, of what has a timestamp up to `last_ts`."""
+        if not self.prepared:
+            return last_ts
+        return min(last_ts, min(item.proposal_ts for item in self.prepared.values()) - 1)
+
+    def row_ts(self, written_ts: int, db: int, key: bytes) -> int:
+        """Up to which timestamp a key's row goes, last written at `written_ts`: what is undecided is not in it."""
+        for transaction in self.prepared.values():
+            if transaction.proposal_ts <= written_ts and any(
+                lock.is_exclusive and lock.covers(db, key) for lock in transaction.locks
+            ):
+                written_ts = transaction.proposal_ts - 1
+        return written_ts
+
+    def void(self, knowledge: "Knowledge") -> None:
+        """Gives up what depends on something lost."""
+        for transaction in [item for item in self.prepared.values() if knowledge.is_broken(item.vector)]:
+            self._abort(transaction.prepare.id, transaction.prepare.started_ts)
+
+    def forget(self, global_ts: int) -> None:
+        """Nobody asks any more about what is at or below `W`; that it is committed the replica keeps for a while."""
+        participant = self.participant
+        for id, outcome in [item for item in self.outcomes.items() if item[1].ts <= global_ts]:
+            del self.outcomes[id]
+            if not participant.knowledge.is_broken(outcome.vector):
+                participant.replica.committed[id] = outcome.ts
+
+    def refuse(
+        self, message: Prepare, reason: Refusal, moved: bytes = b"", blocked: Iterable[KeyLock] = ()
+    ) -> None:
+        """Says no to a coordinator."""
+        refusal = Refused(message.id, self.shard, self.epoch, reason, moved, list(blocked))
+        self.participant.output.to_nodes.append((message.coordinator, refusal))
+
+    def vote_durably(self, id: TransactionId) -> None:
+        """Synchronous execution: the entry is chosen that names a vote."""
+        transaction = self.prepared.get(id)
+        if transaction is not None:
+            transaction.may_vote = True
+            self._vote(transaction)
+
+    def tell_released(self, message: Commit) -> None:
+        """Its read-only transaction is over: a majority has confirmed that its locks were good."""
+        transaction = self.prepared.get(message.id)
+        if transaction is not None:
+            self._tell(message, Committed(message.id, self.shard))
+            self._end(transaction)
+
+    # -- votes
+
+    def _on_prepare(self, message: Prepare) -> None:
+        participant = self.participant
+        id = message.id
+        known = self.prepared.get(id)
+        if known is not None:
+            known.prepare = message  # it may say that more patience is needed now
+            if known.inquiry is None:
+                known.deadline_us = participant.now_us + participant.resolve_after_us + message.patience_us
+            if message.earliest_ts:  # the vote has arrived
+                known.proposal_ts = max(known.proposal_ts, message.earliest_ts)
+            elif participant.now_us >= known.repeat_us:
+                self._vote(known)
+        elif dict(message.epochs)[self.shard] != self.epoch:
+            self.refuse(message, Refusal.EPOCH)
+        elif id in self._refused or message.started_ts <= self._refused.floors.get(id[0], 0):
+            self.refuse(message, Refusal.OVER)
+        elif id in self.outcomes or id in participant.replica.committed or id in self._queued:
+            return  # a late copy: what is committed must not be prepared, and committed, once more
+        elif self._try_lock(message):
+            self._prepare(message, message.part.locks, [])
+        elif message.may_wait:
+            self._queued[id] = message
+            participant.locks.wait(id, message.part.locks)
+        elif message.may_lack:
+            self._prepare_without(message, participant.locks.blocked(message.part.locks))
+        else:
+            self.refuse(message, Refusal.CONFLICT, blocked=participant.locks.blocked(message.part.locks))
+
+    def _try_lock(self, message: Prepare) -> bool:
+        locks = self.participant.locks
+        replaced = None if message.replaces is None else self.prepared.get(message.replaces)
+        if replaced is None or replaced.inquiry is not None:
+            return locks.try_lock(message.id, message.part.locks)
+        has_locks = locks.try_inherit(message.id, message.part.locks, replaced.prepare.id)
+        if has_locks:
+            self._abort(replaced.prepare.id, replaced.prepare.started_ts)
+        return has_locks
+
+    def _prepare_without(self, message: Prepare, lacking: list[KeyLock]) -> None:
+        blocked = set(lacking)
+        locks = [lock for lock in message.part.locks if lock not in blocked]
+        is_locked = self.participant.locks.try_lock(message.id, locks)
+        assert is_locked, "they were free"
+        self._prepare(message, locks, lacking)
+
+    def _prepare(self, message: Prepare, locks: list[KeyLock], lacking: list[KeyLock]) -> None:
+        """The locks are held: runs it, takes it back, votes."""
+        participant = self.participant
+        part = message.part
+        moved = participant.misrouted(message)
+        if moved:
+            self.refuse(message, Refusal.MOVED, moved)
+            participant.unlock(message.id)
+            return
+        if not participant.watches_hold(part.watches):
+            self.refuse(message, Refusal.WATCH)
+            participant.unlock(message.id)
+            return
+        seen = participant.pending.seen_by(locks)
+        access = participant.new_access()
+        results = participant.program(access, part.operation)
+        effects, notices = list(access.effects), access.notices
+        access.rollback()
+        if not any(lock.is_exclusive for lock in locks):
+            effects, notices = [], []  # deletions of what has expired: for whoever holds the key exclusively
+        vector = vector_of(seen, participant.knowledge)
+        depend_on(vector, self.shard, self.epoch, latest_ts(seen))
+        deadline_us = participant.now_us + participant.resolve_after_us + message.patience_us
+        participant.clock.observe(part.after_ts)
+        proposal_ts = participant.clock.tick(participant.wall_us)
+        transaction = PreparedTransaction(
+            message, locks, lacking, proposal_ts, vector, results, effects, notices, deadline_us
+        )
+        self.prepared[message.id] = transaction
+        if participant.is_synchronous and not message.is_read_only:
+            transaction.may_vote = False
+            participant.proposals.votes.append(message.id)
+        else:
+            self._vote(transaction)
+
+    def _vote(self, transaction: PreparedTransaction) -> None:
+        if transaction.may_vote:
+            transaction.repeat_us = self.participant.now_us + sending_us(len(transaction.results))
+            vote = transaction.vote(self.shard, self.epoch)
+            self.participant.output.to_nodes.append((transaction.prepare.coordinator, vote))
+
+    def _on_commit(self, message: Commit) -> None:
+        transaction = self.prepared.get(message.id)
+        if transaction is not None and message.epoch == self.epoch:
+            if transaction.inquiry is not None:
+                return  # the vote is frozen; the other participants know more
+            if transaction.prepare.is_read_only:
+                self._release(transaction, message)
+            elif self._commit(transaction, message):
+                self._tell(message, Committed(message.id, self.shard))
+            else:
+                self._tell(message, Aborted(message.id, self.shard))
+        elif message.id in self.outcomes or message.id in self.participant.replica.committed:
+            self._tell(message, Committed(message.id, self.shard))
+        elif message.id in self._refused:
+            self._tell(message, Aborted(message.id, self.shard))
+        elif message.epoch == self.epoch and message.id[0] not in self._refused.floors:
+            # This leader has voted for it, and what it gave up it remembers.
+            self._tell(message, Committed(message.id, self.shard))
+        elif message.epoch <= self.epoch and message.ts > self.participant.replica.committed_floor:
+            # Whatever is committed that late is known; what is not known is committed nowhere, or void.
+            self._tell(message, Aborted(message.id, self.shard))
+
+    def _tell(self, message: Commit, answer: Committed | Aborted) -> None:
+        self.participant.output.to_nodes.append((message.coordinator, answer))
+
+    def _release(self, transaction: PreparedTransaction, message: Commit) -> None:
+        """Ends a read-only transaction. That its locks were good until now, the leadership has to prove."""
+        participant = self.participant
+        participant.clock.observe(message.ts)
+        if participant.has_lease:
+            self.tell_released(message)
+        elif participant.held.may_ask:
+            participant.held.releases.setdefault(message.id, (participant.held.next_round(), message))
+        else:
+            self._tell(message, Aborted(message.id, self.shard))
+            self._abort(message.id, transaction.prepare.started_ts)
+
+    def _commit(self, transaction: PreparedTransaction, decision: Commit | Answer) -> bool:
+        """Appends the record and unlocks. False if it is void already: then there is nothing to append."""
+        participant = self.participant
+        if decision.ts < transaction.proposal_ts:
+            # No vote is later than the decision. So the prepare was a copy that came after all of it was forgotten.
+            self._end(transaction)
+            return True
+        id, vector = decision.id, from_wire(decision.vector)
+        if participant.knowledge.is_broken(vector):
+            self._abort(id, transaction.prepare.started_ts)
+            return False
+        participant.want(decision.ts)
+        by_shard = dict(decision.effects)
+        effects = by_shard.get(self.shard, []) if by_shard else transaction.effects
+        participant.space.begins_long(sum([len(each) for each in by_shard.values()]))  # all of them are logged
+        notices = (decision.notices if self.shard == min(by_shard) else []) if by_shard else transaction.notices
+        cross = CrossShard(id, decision.vector, decision.effects, decision.notices)
+        record_ = TransactionRecord(decision.ts, effects, None, notices, [], cross)
+        item = participant.append(PendingTransaction(record_, vector))
+        participant.shared_ts = max(participant.shared_ts, decision.ts)
+        self.outcomes[id] = Outcome(decision.ts, vector, decision.effects, decision.notices)
+        if participant.is_synchronous:
+            item.lock_owner = id
+            del self.prepared[id]
+        else:
+            self._end(transaction)
+        return True
+
+    def _on_abort(self, message: Abort) -> None:
+        transaction = self.prepared.get(message.id)
+        if message.id not in self.outcomes and (transaction is None or transaction.inquiry is None):
+            self._abort(message.id, message.started_ts)
+
+    def _abort(self, id: TransactionId, started_ts: int) -> None:
+        """This shard will never commit it."""
+        self._refused.add(id, started_ts)
+        transaction = self.prepared.get(id)
+        if transaction is not None:
+            self._end(transaction)
+        elif self._queued.pop(id, None) is not None:
+            self.participant.unlock(id)
+
+    def _end(self, transaction: PreparedTransaction) -> None:
+        id = transaction.prepare.id
+        del self.prepared[id]
+        self.participant.unlock(id)
+
+    # -- a silent coordinator
+
+    def _inquire(self, transaction: PreparedTransaction) -> None:
+        participant = self.participant
+        prepare = transaction.prepare
+        transaction.deadline_us = participant.now_us + participant.resolve_after_us + prepare.patience_us
+        if prepare.is_read_only:
+            self._abort(prepare.id, prepare.started_ts)
+            return
+        inquiry = self._freeze(transaction)
+        if inquiry.verdict() is Fate.ABORTED:  # it takes part alone: there is nobody to ask
+            self._abort(prepare.id, prepare.started_ts)
+            return
+        for shard, epoch in prepare.epochs:
+            if shard != self.shard and shard not in inquiry.frozen:
+                query = Query(prepare.id, self.shard, epoch, prepare.started_ts)
+                participant.output.to_shards.append((shard, query))
+
+    def _freeze(self, transaction: PreparedTransaction) -> Inquiry:
+        if transaction.inquiry is None:
+            others = tuple(shard for shard, _ in transaction.prepare.epochs if shard != self.shard)
+            transaction.inquiry = Inquiry(others)
+        return transaction.inquiry
+
+    def _on_query(self, message: Query) -> None:
+        if self.epoch < message.epoch:
+            return
+        transaction, outcome = self.prepared.get(message.id), self.outcomes.get(message.id)
+        answer = Answer(message.id, self.shard, Fate.ABORTED, 0, [], [])
+        if outcome is not None:
+            vector, effects = to_wire(outcome.vector), outcome.effects
+            answer = Answer(message.id, self.shard, Fate.COMMITTED, outcome.ts, vector, effects, outcome.notices)
+        elif transaction is not None:
+            self._freeze(transaction)
+            answer = Answer(message.id, self.shard, Fate.FROZEN, 0, [], [])
+        else:
+            self._abort(message.id, message.started_ts)
+        self.participant.output.to_shards.append((message.shard, answer))
+
+    def _on_answer(self, message: Answer) -> None:
+        transaction = self.prepared.get(message.id)
+        if transaction is None or transaction.inquiry is None:
+            return
+        fate = transaction.inquiry.take(message)
+        if fate is Fate.COMMITTED:
+            self._commit(transaction, message)
+        elif fate is Fate.ABORTED:
+            self._abort(message.id, transaction.prepare.started_ts)

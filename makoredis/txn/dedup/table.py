@@ -1,0 +1,293 @@
+"""The answers that are kept so that no request is executed twice.
+
+An answer is dropped once the client has it, or is gone (`sessions`); the number of sessions is bounded, oldest out
+first, whichever node's they are.
+"""
+
+from collections.abc import Collection, Iterable
+
+from makoredis.txn.dedup.records import JointAnswers, Origin, RequestRecord
+from makoredis.txn.dedup.sessions import GoneSessions, SessionRange
+
+SESSIONS_MAX = 100_000
+"""Sessions whose answers are kept; a session beyond that loses its protection against a second execution."""
+
+
+class LatestAnswers:
+    """The last answers of one process's sessions, where the client has had all before. Numbers and bytes are apart, so
+    that those of many clients are recorded by two operations."""
+
+    __slots__ = ("replies", "sequences")
+
+    def __init__(self) -> None:
+        self.sequences: dict[int, int] = {}
+        """By session, the number of its last request."""
+        self.replies: dict[int, bytes] = {}
+
+
+class RequestTable:
+    """Answers by origin and sequence."""
+
+    __slots__ = ("acknowledged", "gone", "latest", "order", "sessions")
+
+    def __init__(self) -> None:
+        self.order: dict[Origin, None] = {}
+        """All sessions, oldest first. Each is in `latest` or in `sessions`."""
+        self.latest: dict[int, LatestAnswers] = {}
+        """By incarnation."""
+        self.sessions: dict[Origin, dict[int, bytes]] = {}
+        """Those that may ask for several answers, or for none."""
+        self.acknowledged: dict[Origin, int] = {}
+        """By session, up to where its client has had the answers."""
+        self.gone = GoneSessions()
+        """Sessions whose answers nobody will ask for."""
+
+    def __len__(self) -> int:
+        """How many sessions are remembered."""
+        return len(self.order)
+
+    def find(self, incarnation: int, session: int, sequence: int) -> bytes | None:
+        """The answer that was given, None if the request was not executed."""
+        latest = self.latest.get(incarnation)
+        if latest is not None and latest.sequences.get(session) == sequence:
+            return latest.replies[session]
+        answers = self.sessions.get((incarnation, session))
+        return None if answers is None else answers.get(sequence)
+
+    def is_past(self, incarnation: int, session: int, sequence: int) -> bool:
+        """Whether a request without an answer here is a late copy: the client has the answer and has gone on, or is
+        gone."""
+        latest = self.latest.get(incarnation)
+        if latest is not None and session in latest.sequences:
+            return sequence < latest.sequences[session]
+        origin = (incarnation, session)
+        return sequence <= self.acknowledged.get(origin, -1) or origin in self.gone
+
+    def add(self, request: RequestRecord) -> "ForgetRequest":
+        """Records an answer, and drops those that the client has. Returns what takes the record back."""
+        return ForgetRequest(self, request, self.record(request))
+
+    def add_all(self, answers: JointAnswers) -> "ForgetAnswers":
+        """The same for requests of several clients."""
+        return ForgetAnswers(self, answers, self.record_all(answers))
+
+    def record(self, request: RequestRecord) -> bool:
+        """The same for an answer that will not be taken back. Returns whether it is the client's first."""
+        if request.acknowledged >= request.sequence - 1 and not request.earlier:
+            return self._record_latest(request.incarnation, request.session, request.sequence, request.reply)
+        origin = (request.incarnation, request.session)
+        is_new = origin not in self.order
+        if is_new and not self._begin(origin):
+            return False
+        self._move(origin)
+        answers = self.sessions.setdefault(origin, {})
+        _drop(answers, request.acknowledged)
+        self.acknowledged[origin] = request.acknowledged
+        if request.earlier:
+            answers.update(request.earlier)
+        answers[request.sequence] = request.reply
+        return is_new
+
+    def record_all(self, answers: JointAnswers) -> list[bool]:
+        """The same for several clients' answers."""
+        incarnation, sessions = answers.incarnation, answers.sessions
+        latest = self.latest.get(incarnation)
+        if latest is not None and latest.sequences.keys() >= set(sessions):
+            latest.sequences.update(zip(sessions, answers.sequences))
+            latest.replies.update(zip(sessions, answers.replies))
+            return [False] * len(sessions)
+        return [
+            self._record_latest(incarnation, session, sequence, reply)
+            for session, sequence, reply in zip(sessions, answers.sequences, answers.replies)
+        ]
+
+    def _record_latest(self, incarnation: int, session: int, sequence: int, reply: bytes) -> bool:
+        """Records the answer of a client that has had all before. Returns whether it is its first."""
+        latest = self.latest.get(incarnation)
+        is_new = False
+        if latest is None or session not in latest.sequences:
+            origin = (incarnation, session)
+            is_new = origin not in self.order
+            if is_new and not self._begin(origin):
+                return False
+            self.sessions.pop(origin, None)
+            self.acknowledged.pop(origin, None)
+            latest = self.latest.setdefault(incarnation, LatestAnswers())
+        latest.sequences[session] = sequence
+        latest.replies[session] = reply
+        return is_new
+
+    def _begin(self, origin: Origin) -> bool:
+        """Makes room for a session that had no answer yet. Returns whether it is to be remembered."""
+        if origin in self.gone:
+            return False
+        self.order[origin] = None
+        if len(self.order) > SESSIONS_MAX:
+            self.close(next(iter(self.order)))
+        return True
+
+    def _move(self, origin: Origin) -> None:
+        """A session that had one answer may have several from now on."""
+        incarnation, session = origin
+        latest = self.latest.get(incarnation)
+        if latest is not None and session in latest.sequences:
+            sequence = latest.sequences.pop(session)
+            self.sessions[origin] = {sequence: latest.replies.pop(session)}
+            self.acknowledged[origin] = sequence - 1
+
+    def forget(self, request: RequestRecord, is_first: bool) -> None:
+        """Takes back what `record` did, and returned. Answers that the client has acknowledged are not needed again."""
+        origin = (request.incarnation, request.session)
+        self._move(origin)
+        answers = self.sessions.get(origin)
+        if answers is not None:
+            answers.pop(request.sequence, None)
+            for sequence, _ in request.earlier:
+                answers.pop(sequence, None)
+            if is_first:
+                self.close(origin)
+
+    def close(self, origin: Origin) -> None:
+        """Forgets a session that is gone."""
+        self._move(origin)
+        self.order.pop(origin, None)
+        self.sessions.pop(origin, None)
+        self.acknowledged.pop(origin, None)
+        latest = self.latest.get(origin[0])
+        if latest is not None and not latest.sequences:
+            del self.latest[origin[0]]
+
+    def close_range(self, incarnation: int, first: int, last: int) -> None:
+        """Forgets all these sessions of a node: they are gone, and what still comes of them is a late copy."""
+        for low, high in self.gone.add(incarnation, first, last):
+            for origin in self._within(incarnation, low, high):
+                self.close(origin)
+
+    def keeps(self, incarnation: int, first: int, last: int) -> bool:
+        """Whether there are answers for any of these sessions."""
+        return bool(self._within(incarnation, first, last))
+
+    def _within(self, incarnation: int, first: int, last: int) -> list[Origin]:
+        return origins_within(self.order, incarnation, first, last)
+
+    def dump(self) -> list[tuple[int, int, dict[int, bytes]]]:
+        """All answers, for a checkpoint."""
+        rows = []
+        for origin in self.order:
+            incarnation, session = origin
+            answers = self.sessions.get(origin)
+            if answers is None:
+                latest = self.latest[incarnation]
+                answers = {latest.sequences[session]: latest.replies[session]}
+            rows.append((incarnation, session, dict(answers)))
+        return rows
+
+    def load(self, rows: list[tuple[int, int, dict[int, bytes]]], gone: Iterable[SessionRange] = ()) -> None:
+        """Takes over what `dump` gave, and `gone.dump`."""
+        self.gone = GoneSessions(gone)
+        self.latest, self.sessions, self.acknowledged = {}, {}, {}
+        self.order = {(incarnation, session): None for incarnation, session, _ in rows}
+        for incarnation, session, answers in rows:
+            if len(answers) == 1:
+                [(sequence, reply)] = answers.items()
+                latest = self.latest.setdefault(incarnation, LatestAnswers())
+                latest.sequences[session], latest.replies[session] = sequence, reply
+            else:
+                self.sessions[incarnation, session] = answers
+                if answers:
+                    self.acknowledged[incarnation, session] = min(answers) - 1
+
+
+def origins_within(origins: Collection[Origin], incarnation: int, first: int, last: int) -> list[Origin]:
+    """Those that are sessions of an interval of numbers; costs what the smaller of both does."""
+    if last - first < len(origins):
+        candidates = [(incarnation, session) for session in range(first, last + 1)]
+        return [origin for origin in candidates if origin in origins]
+    return [origin for origin in origins if origin[0] == incarnation and first <= origin[1] <= last]
+
+
+def numbers_within(numbers: Collection[int], first: int, last: int) -> list[int]:
+    """The same for numbers alone."""
+    if last - first < len(numbers):
+        return [number for number in range(first, last + 1) if number in numbers]
+    return [number for number in numbers if first <= number <= last]
+
+
+def _drop(answers: dict[int, bytes], acknowledged: int) -> None:
+    """Drops what the client has: the front, because answers are recorded in order."""
+    stale = []
+    for sequence in answers:
+        if sequence > acknowledged:
+            break
+        stale.append(sequence)
+    for sequence in stale:
+        del answers[sequence]
+
+
+class AskedLast:
+    """What one leadership was asked last by each session. An answer that changed nothing is not kept, and a copy of the
+    request that comes after the client has had it, and has gone on, might change something. So a client goes by the
+    answer to its last attempt alone, and no attempt is taken up behind a later one."""
+
+    __slots__ = ("_by_incarnation",)
+
+    def __init__(self) -> None:
+        self._by_incarnation: dict[int, dict[int, tuple[int, int]]] = {}
+        """By session, sequence and attempt."""
+
+    def is_new(self, request: RequestRecord, attempt: int) -> bool:
+        """Takes note of a request. False: it is a late copy."""
+        return self.note(request.incarnation, request.session, request.sequence, attempt)
+
+    def note(self, incarnation: int, session: int, sequence: int, attempt: int) -> bool:
+        """The same by the request's id."""
+        known = self._by_incarnation.setdefault(incarnation, {})
+        last = known.get(session)
+        if last is not None and (sequence < last[0] or (sequence == last[0] and attempt <= last[1])):
+            return False
+        known[session] = (sequence, attempt)
+        return True
+
+    def knows(self, incarnation: int, session: int) -> bool:
+        """Whether a session has sent anything."""
+        known = self._by_incarnation.get(incarnation)
+        return known is not None and session in known
+
+    def is_last(self, incarnation: int, session: int, sequence: int) -> bool:
+        """Whether the first attempt of a request is the last that its session has sent."""
+        known = self._by_incarnation.get(incarnation)
+        return known is not None and known.get(session) == (sequence, 1)
+
+    def close_range(self, incarnation: int, first: int, last: int) -> None:
+        """Forgets all these sessions."""
+        known = self._by_incarnation.get(incarnation, {})
+        for session in numbers_within(known, first, last):
+            del known[session]
+        if not known:
+            self._by_incarnation.pop(incarnation, None)
+
+
+class ForgetRequest:
+    """Inverse of recording an answer."""
+
+    def __init__(self, table: RequestTable, request: RequestRecord, is_first: bool) -> None:
+        self.table = table
+        self.request = request
+        self.is_first = is_first
+
+    def apply(self, space: object) -> None:
+        self.table.forget(self.request, self.is_first)
+
+
+class ForgetAnswers:
+    """Inverse of recording several clients' answers."""
+
+    def __init__(self, table: RequestTable, answers: JointAnswers, are_first: list[bool]) -> None:
+        self.table = table
+        self.answers = answers
+        self.are_first = are_first
+
+    def apply(self, space: object) -> None:
+        answers = self.answers
+        for session, sequence, is_first in zip(answers.sessions, answers.sequences, self.are_first):
+            self.table.forget(RequestRecord(answers.incarnation, session, sequence, sequence - 1, b""), is_first)

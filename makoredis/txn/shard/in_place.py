@@ -1,0 +1,114 @@
+"""Transactions of one shard that the driver runs itself, on the leader's keyspace, for clients of its own node.
+
+1. `is_free`, for all keys; if not, it has to be submitted.
+2. The driver runs it, with `access`, and nothing of it waits for anything.
+3. What has changed something is handed over (`commit`); what has only read asks `gate_of`. The reply leaves when the
+   gate opens, at once if there is none. If the gate is void, the transaction has to be submitted, under the same name:
+   perhaps it was chosen after all.
+
+Reads need the leader's lease, which is the driver's to look at. With synchronous execution `commit` locks the keys
+until the entry is chosen, so whoever wants them meanwhile has to be submitted, and waits.
+"""
+
+from collections.abc import Sequence
+from random import Random
+from typing import TYPE_CHECKING
+
+from makoredis.data.access import Access
+from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.gate import Gate, JointGate
+from makoredis.txn.shard.locks import Name
+from makoredis.txn.shard.pending import PendingTransaction
+
+if TYPE_CHECKING:
+    from makoredis.txn.shard.participant import Participant
+
+
+class InPlace:
+    """The side of a participant that runs what does not wait."""
+
+    __slots__ = ("access", "entry_gate", "participant")
+
+    def __init__(self, participant: "Participant", rng: Random) -> None:
+        self.participant = participant
+        self.access = Access(participant.space, rng)
+        self.entry_gate: Gate | None = None
+        """Of the next entry's transactions that depend on their place in the log alone: they are final together."""
+
+    def is_free(self, names: Sequence[Name], *, is_exclusive: bool) -> bool:
+        """Whether a transaction that touches these may run now: they are here, and not `locked`."""
+        participant = self.participant
+        table = participant.space.slot_table
+        if table is not None:
+            shard, shard_of = participant.shard, table.shard_of
+            for _, key in names:
+                if shard_of(key) != shard:
+                    return False
+        return not self.locked(names, is_exclusive=is_exclusive)
+
+    def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
+        """Those of them that somebody holds; with synchronous execution also those that somebody waits for."""
+        locks, is_brief = self.participant.locks, not self.participant.is_synchronous
+        return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
+
+    def commit(
+        self,
+        names: Sequence[Name],
+        request: RequestRecord | None = None,
+        others: JointAnswers | None = None,
+        count: int = 0,
+    ) -> Gate:
+        """Takes what a transaction did that touches these. Its reply waits at the gate.
+
+        Args:
+            others: requests of several clients, in place of one. They are chosen or lost together, so it is no matter
+                who wrote what.
+            count: how many requests it was, if the record does not say it.
+        """
+        participant = self.participant
+        item = participant.execute(self.access, participant.pending.seen_on(names), request, others, count)
+        if participant.is_synchronous:
+            self._lock(item, names)
+        if item.vector:
+            return participant.gate_of_item(item)
+        if self.entry_gate is None:
+            self.entry_gate = Gate(item.position)
+        item.gate = self.entry_gate
+        return item.gate
+
+    def _lock(self, item: PendingTransaction, names: Sequence[Name]) -> None:
+        written = {effect.key for effect in item.record.effects}
+        is_locked = self.participant.locks.try_lock(item, [KeyLock(db, key, key in written) for db, key in names])
+        assert is_locked, "they were free"
+        item.lock_owner = item
+
+    def awaited_shards(self, names: Sequence[Name]) -> dict[Name, frozenset[int]]:
+        """Of the keys that show unfinished work of other shards, of which. Only those that wait for the same shards are
+        run for several clients together, so that no client waits on another's account for a shard that is down."""
+        pending = self.participant.pending
+        return pending.awaited_shards(names) if pending.has_bound else {}
+
+    def admit(self, incarnation: int, session: int, sequence: int) -> bool:
+        """Takes note of a request's first attempt. False: it is a late copy, and must not run."""
+        participant = self.participant
+        if not participant.asked.knows(incarnation, session) and (incarnation, session) in participant.requests.gone:
+            return False
+        return participant.asked.note(incarnation, session, sequence, 1)
+
+    def add_answer(self, request: RequestRecord) -> None:
+        """Logs the answer to one more request of the transaction that was just committed. The record is in the same
+        entry and has the same dependencies, so it is final or void together with that transaction."""
+        self.participant.execute(self.access, self.participant.pending.items[-1:], request)
+
+    def gate_of(self, names: Sequence[Name]) -> Gate | None:
+        """The gate of a reply that has looked at these; None if nothing it saw is pending."""
+        seen = self.participant.pending.seen_on(names)
+        if not seen:
+            return None
+        gates = list(dict.fromkeys(map(self.participant.gate_of_item, seen)))
+        return JointGate(gates) if len(gates) > 1 else gates[0]
+
+    def ts_of(self, names: Sequence[Name]) -> int:
+        """The timestamp of that reply, for WATCH: whatever is written to them later, is later than this."""
+        return self.participant.ts_behind(self.participant.pending.seen_on(names))

@@ -1,0 +1,301 @@
+"""Shared and exclusive locks on the keys of one shard, for the time between prepare and commit.
+
+A request gets all its locks at once or none, so nobody holds some and waits for others on the same shard. Who may wait
+queues in order of arrival, and is passed by nobody that wants what it wants; over several shards only those wait that
+go in shard order, so there is no cycle of waiters.
+
+The exception is what is *brief*: a transaction of this shard alone, which is over before anything else happens. It
+takes no locks, so it costs those in the queues nothing, and waits for holders only.
+"""
+
+from collections.abc import Hashable, Iterable, Sequence
+
+from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
+from makoredis.txn.commit.messages import KeyLock
+
+Name = tuple[int, bytes]
+"""Database and key."""
+
+
+class _Claim:
+    """Who wants what, numbered in order of arrival."""
+
+    __slots__ = ("is_brief", "keys", "number", "owner", "wanted")
+
+    def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock], keys: "list[_Key]") -> None:
+        self.number = number
+        self.owner = owner
+        self.wanted = wanted
+        self.keys = keys
+        """One for each of `wanted`."""
+        self.is_brief = False
+
+
+class _Key:
+    """One key, or a run of positions: who holds it and who waits for it, with how they want it."""
+
+    __slots__ = ("exclusive_waiters", "holders", "waiters")
+
+    def __init__(self) -> None:
+        self.holders: dict[_Claim, bool] = {}
+        self.waiters: dict[_Claim, bool] = {}
+        """In order of arrival."""
+        self.exclusive_waiters = 0
+
+    def is_taken(self, is_exclusive: bool) -> bool:
+        """Whether a holder is in the way."""
+        holders = self.holders
+        return len(holders) > 0 and (is_exclusive or True in holders.values())
+
+    def has_queue(self, is_exclusive: bool) -> bool:
+        """Whether somebody who waits would be passed."""
+        return bool(self.waiters) if is_exclusive else self.exclusive_waiters > 0
+
+    def is_blocked(self, is_exclusive: bool, is_brief: bool) -> bool:
+        """Whether a newcomer has to wait."""
+        return self.is_taken(is_exclusive) or (not is_brief and self.has_queue(is_exclusive))
+
+    def is_first(self, claim: _Claim, is_exclusive: bool) -> bool:
+        """Whether nobody is in the way of this one in the queue."""
+        for other, other_exclusive in self.waiters.items():
+            if other is claim:
+                return True
+            if is_exclusive or other_exclusive:
+                return False
+        return True
+
+    def next_ones(self) -> list[_Claim]:
+        """Those at the front of the queue: one that wants it alone, or all that share."""
+        front: list[_Claim] = []
+        for claim, is_exclusive in self.waiters.items():
+            if front and is_exclusive:
+                break
+            front.append(claim)
+            if is_exclusive:
+                break
+        return front
+
+
+class LockTable:
+    """Who holds what, and who waits.
+
+    Invariant: two held claims never conflict, no waiting claim could be granted (`release` returns those that
+    have become grantable, and they hold their locks then), and a holder is in the way of each brief one that waits.
+    """
+
+    def __init__(self) -> None:
+        self._held: dict[Hashable, _Claim] = {}
+        self._waiting: dict[Hashable, _Claim] = {}
+        self._keys: dict[Name, _Key] = {}
+        self._areas: dict[tuple[int, int], _Key] = {}
+        """Runs of positions; few, and most of the time none."""
+        self._arrivals = 0
+        self._brief_count = 0
+        """Of those that wait."""
+
+    def __len__(self) -> int:
+        return len(self._held) + len(self._waiting)
+
+    def __contains__(self, owner: Hashable) -> bool:
+        """Whether somebody holds locks."""
+        return owner in self._held
+
+    def try_lock(self, owner: Hashable, wanted: Sequence[KeyLock]) -> bool:
+        """Takes all locks if nobody holds or waits for a conflicting one."""
+        if self.is_blocked(wanted):
+            return False
+        self._grant(self._claim(owner, wanted))
+        return True
+
+    def try_inherit(self, owner: Hashable, wanted: Sequence[KeyLock], holder: Hashable) -> bool:
+        """The same, but what `holder` has counts as free, whoever waits for it. That one has to `release` next."""
+        held = set(self._held[holder].wanted)
+        if self.is_blocked([lock for lock in wanted if lock not in held]):
+            return False
+        self._grant(self._claim(owner, wanted))
+        return True
+
+    def is_blocked(self, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> bool:
+        """Whether a newcomer would have to wait."""
+        return len(self) > 0 and any(self._is_blocked(lock, is_brief) for lock in wanted)
+
+    def blocked(self, wanted: Iterable[KeyLock]) -> list[KeyLock]:
+        """Those for which `try_lock` would fail."""
+        return [lock for lock in wanted if self._is_blocked(lock, False)]
+
+    def blocked_keys(self, names: Sequence[Name], *, is_exclusive: bool, is_brief: bool) -> list[Name]:
+        """The keys that a newcomer would have to wait for, without a lock's being made for each."""
+        if self._areas:
+            return [name for name in names if self._is_blocked(KeyLock(*name, is_exclusive), is_brief)]
+        keys = self._keys
+        return [name for name in names if name in keys and keys[name].is_blocked(is_exclusive, is_brief)]
+
+    def wait(self, owner: Hashable, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> None:
+        """Queues; a later `release` returns the owner."""
+        claim = self._waiting[owner] = self._claim(owner, wanted)
+        claim.is_brief = is_brief
+        self._brief_count += is_brief
+        for lock, key in zip(wanted, claim.keys):
+            was_exclusive = key.waiters.get(claim, False)
+            key.waiters[claim] = was_exclusive or lock.is_exclusive
+            key.exclusive_waiters += lock.is_exclusive and not was_exclusive
+
+    def waiting(self) -> list[Hashable]:
+        """Who waits, in order."""
+        return list(self._waiting)
+
+    def release(self, owner: Hashable) -> list[Hashable]:
+        """Gives up locks, or the place in the queue. Returns who is to go on, in this order: brief ones, which get no
+        locks and have to be run at once; then those that have got theirs."""
+        claim = self._held.pop(owner, None)
+        if claim is not None:
+            for key in claim.keys:
+                key.holders.pop(claim, None)
+        else:
+            claim = self._waiting.get(owner)
+            if claim is None:
+                return []
+            self._leave_queues(claim)
+        if not self._waiting:
+            self._drop(claim)
+            return []
+        brief = [other for other in self._brief_behind(claim) if self._is_free(other)]
+        for other in brief:
+            self._leave_queues(other)
+        granted = self._grant_waiting([claim, *brief])
+        for other in (claim, *brief):
+            self._drop(other)
+        return [other.owner for other in brief] + granted
+
+    def _claim(self, owner: Hashable, wanted: Sequence[KeyLock]) -> _Claim:
+        assert owner not in self._held and owner not in self._waiting, "all locks are taken at once"
+        self._arrivals += 1
+        return _Claim(self._arrivals, owner, wanted, [self._key(lock) for lock in wanted])
+
+    def _key(self, lock: KeyLock) -> _Key:
+        word = lock.key
+        if word is None:
+            return self._areas.setdefault((lock.first, lock.last), _Key())
+        return self._keys.setdefault((lock.db, word), _Key())
+
+    def _grant(self, claim: _Claim) -> None:
+        self._held[claim.owner] = claim
+        for lock, key in zip(claim.wanted, claim.keys):
+            key.holders[claim] = lock.is_exclusive or key.holders.get(claim, False)
+
+    def _leave_queues(self, claim: _Claim) -> None:
+        del self._waiting[claim.owner]
+        self._brief_count -= claim.is_brief
+        for key in claim.keys:
+            key.exclusive_waiters -= key.waiters.pop(claim, False)
+
+    def _drop(self, claim: _Claim) -> None:
+        """Forgets those of its keys that nobody wants any more."""
+        for lock, key in zip(claim.wanted, claim.keys):
+            if not key.holders and not key.waiters:
+                word = lock.key
+                if word is None:
+                    self._areas.pop((lock.first, lock.last), None)
+                else:
+                    self._keys.pop((lock.db, word), None)
+
+    def _brief_behind(self, released: _Claim) -> list[_Claim]:
+        """The brief ones that it may have been in the way of, in order of arrival."""
+        if not self._brief_count:
+            return []
+        if self._concerns_all([released]):
+            return [claim for claim in self._waiting.values() if claim.is_brief]
+        return sorted({claim for key in released.keys for claim in key.waiters if claim.is_brief}, key=_number)
+
+    def _grant_waiting(self, gone: list[_Claim]) -> list[Hashable]:
+        granted: list[Hashable] = []
+        for claim in self._candidates(gone):
+            if self._is_free(claim) and self._is_next(claim):
+                self._leave_queues(claim)
+                self._grant(claim)
+                granted.append(claim.owner)
+        return granted
+
+    def _candidates(self, gone: list[_Claim]) -> list[_Claim]:
+        """Who may have something from it that these are gone, in order of arrival."""
+        if self._concerns_all(gone):
+            return list(self._waiting.values())
+        keys = {key for claim in gone for key in claim.keys if key.waiters}
+        return sorted({claim for key in keys for claim in key.next_ones()}, key=_number)
+
+    def _concerns_all(self, gone: list[_Claim]) -> bool:
+        """Whether who has waited for these need not be in the queues of their keys."""
+        return bool(self._areas) and (
+            any(lock.key is None for claim in gone for lock in claim.wanted)
+            or any(area.waiters for area in self._areas.values())
+        )
+
+    def _is_free(self, claim: _Claim) -> bool:
+        """Whether no holder is in its way."""
+        for lock, key in zip(claim.wanted, claim.keys):
+            is_exclusive = lock.is_exclusive
+            if key.is_taken(is_exclusive) or any(other.is_taken(is_exclusive) for other in self._overlapping(lock)):
+                return False
+        return True
+
+    def _is_next(self, claim: _Claim) -> bool:
+        """Whether granting it passes nobody that has waited longer."""
+        for lock, key in zip(claim.wanted, claim.keys):
+            if lock.key is None:
+                if self._is_awaited_before(claim, lock):
+                    return False
+            elif not key.is_first(claim, lock.is_exclusive) or any(
+                (lock.is_exclusive or is_exclusive) and other.number < claim.number
+                for area in self._overlapping(lock)
+                for other, is_exclusive in area.waiters.items()
+            ):
+                return False
+        return True
+
+    def _is_awaited_before(self, claim: _Claim, lock: KeyLock) -> bool:
+        """Whether somebody who has waited longer wants something of a run of positions."""
+        for earlier in self._waiting.values():
+            if earlier is claim:
+                break
+            for other in earlier.wanted:
+                if (lock.is_exclusive or other.is_exclusive) and _overlap(lock, other):
+                    return True
+        return False
+
+    def _is_blocked(self, lock: KeyLock, is_brief: bool) -> bool:
+        """Whether a newcomer with this lock would have to wait."""
+        word = lock.key
+        if word is not None:
+            key = self._keys.get((lock.db, word))
+            if key is not None and key.is_blocked(lock.is_exclusive, is_brief):
+                return True
+            if not self._areas:
+                return False
+        return any(other.is_blocked(lock.is_exclusive, is_brief) for other in self._overlapping(lock))
+
+    def _overlapping(self, lock: KeyLock) -> list[_Key]:
+        """The runs of positions that share keys with a lock; and, if that is of such a run, the keys in it."""
+        word = lock.key
+        if word is None:
+            areas = [area for (first, last), area in self._areas.items() if first <= lock.last and last >= lock.first]
+            return areas + [key for name, key in self._keys.items() if lock.covers(*name)]
+        if not self._areas:
+            return []
+        is_in_run = lock.db != SLOT_TABLE_DB
+        position = position_of(word)
+        return [
+            area
+            for (first, last), area in self._areas.items()
+            if (first == 0 and last == POSITION_MAX) or (is_in_run and first <= position <= last)
+        ]
+
+
+def _overlap(one: KeyLock, other: KeyLock) -> bool:
+    """Whether a lock on a run of positions and another lock mean some key both."""
+    if other.key is not None:
+        return one.covers(other.db, other.key)
+    return one.first <= other.last and other.first <= one.last
+
+
+def _number(claim: _Claim) -> int:
+    return claim.number

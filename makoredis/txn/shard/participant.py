@@ -1,0 +1,636 @@
+"""A shard's leader in one epoch: executes ahead of the log, takes part in cross-shard commits, and decides what may
+be shown (Mako §4, §5; docs/protocol.md).
+
+Inputs: `tick`, `submit`, `step`, `proposed`, `chosen`, `settle` (after the node's `Knowledge` has grown), `advance_to`
+(with the node's snapshot). Outputs: `take_entry` (to propose), `take_output` (messages, replies, a watermark to
+announce), and gates. Time comes in by `tick` and `now_us`. What it does for transactions over several shards is in
+`two_phase`.
+
+A transaction of this shard alone is run in one of two ways. `submit` queues it behind locks and answers with its
+ticket. Or the driver runs it on the keyspace itself (`in_place`), and lets the reply wait at a gate.
+
+Rules, each of which some test breaks on purpose:
+* A reply leaves only when every transaction whose effects it shows, its own included, is final.
+* `closed_ts` of an entry stays below the proposal of every prepared, undecided transaction.
+* A prepared transaction's effects are not in the keyspace; it is run under its locks and taken back at once, and its
+  effects are applied when it is committed. So `PendingList` knows nothing of undecided transactions.
+* Facts that voided something are in the next entry, before what was executed on the roll-back.
+* Nothing is served before the entry that closes the earlier epochs is chosen.
+* Nothing is run on keys that belong to another shard (`slot_migration`); that they do is a state like any other, so the
+  answer waits for the transaction that moved them.
+
+With `is_synchronous` the same is done as two-phase commit over consensus, to be measured against: a vote is given when
+an entry that names it is chosen, and all locks of what writes are held until its entry is. Locks are not held until it
+is final: its watermark may wait for somebody prepared beside it, who waits for its locks elsewhere.
+"""
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Sequence
+from random import Random
+
+from makoredis.base.clock import HybridClock
+from makoredis.data.access import Access
+from makoredis.data.effects import Effect, PutSlotTable, Undo
+from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
+from makoredis.txn.commit.messages import KeyLock, Part, Prepare, Refusal, ShardMessage, WatchedKey, Watermark
+from makoredis.txn.commit.two_phase import TwoPhaseCommit
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.dedup.sessions import Interval
+from makoredis.txn.dedup.table import AskedLast
+from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, encode_payload
+from makoredis.txn.gate import Gate, void
+from makoredis.txn.shard.awaited import AwaitedKeys
+from makoredis.txn.shard.held import Held, Submission, Waiting
+from makoredis.txn.shard.history import LAG_MAX_US, Change, History
+from makoredis.txn.shard.in_place import InPlace
+from makoredis.txn.shard.locks import LockTable
+from makoredis.txn.shard.output import Output, Turned
+from makoredis.txn.shard.pending import PendingList, PendingTransaction, latest_ts, vector_of
+from makoredis.txn.shard.proposals import Proposals
+from makoredis.txn.shard.slot_migration import Program, elsewhere, moved
+from makoredis.txn.state.checkpoint import ShardCheckpoint
+from makoredis.txn.state.replica import LoggedTransaction, Replica
+from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.txn.watermark.vectors import to_wire
+
+RESOLVE_AFTER_US = 300_000
+"""A participant that has heard nothing for this long asks the others, and again after as long."""
+IDLE_ADVANCE_US = 1_000_000
+"""How often an idle shard follows the others' watermarks by itself, which costs every node a write each time. Whoever
+wants it sooner asks (`want`)."""
+
+
+class Participant:
+    """The leader of one shard in one epoch. Made by `recovery`; `step_down` ends it."""
+
+    def __init__(self, replica: Replica, epoch: int, knowledge: Knowledge, program: Program, rng: Random) -> None:
+        self.shard = replica.shard
+        self.epoch = epoch
+        self.knowledge = knowledge
+        self.program = program
+        self.replica = replica
+        """Knows what is chosen; its keyspace is this leader's as long as it leads."""
+        self.space = replica.space
+        self.rng = rng
+        self.clock = HybridClock()
+        self.now_us = 0
+        """Kept by the driver: a clock that nobody sets, for who waits so long for something."""
+        self.wall_ahead_us = 0
+        """Kept by the driver: by how much the wall clock is ahead of that one (or behind, if negative)."""
+        self.has_lease = True
+        """Kept by the driver: whether nobody else can have been elected."""
+        self.is_serving = False
+        self.is_synchronous = False
+        """Kept by the driver: whether locks are held until what they are for is durable."""
+        self.first_table: SlotTable | None = None
+        """Kept by the driver: how slots are divided as long as the log does not say it."""
+        self.set_version = 0
+        """Kept by the driver: of the latest shard set that is committed in this shard's log."""
+        self.resolve_after_us = RESOLVE_AFTER_US
+        self.reports = False
+        """Whether the driver wants to hear of what has become final."""
+        self.opening_index = 0
+        self.requests = replica.requests
+        self.asked = AskedLast()
+        self.in_place = InPlace(self, rng)
+        self.pending = PendingList(self.space, self.requests, replica.ts)
+        self.locks = LockTable()
+        self.two_phase = TwoPhaseCommit(self)
+        self.closed_ts = replica.closed_ts
+        """Of the last entry proposed."""
+        self.chosen_index = replica.index
+        self.final_ts = 0
+        """The highest timestamp of what has become final in this leadership."""
+        self.voided_count = 0
+        self.written = replica.written
+        """When keys were last written or rolled back."""
+        self.history = History()
+        self.awaited = AwaitedKeys()
+        self.proposals = Proposals(epoch)
+        self._own: list[ClosedEpochs] = []
+        """How this shard's earlier epochs ended; true once the first entry is chosen."""
+        self._locked: deque[PendingTransaction] = deque()
+        """Synchronous execution: what holds its locks until its entry is chosen."""
+        self.held = Held()
+        self.shared_ts = 0
+        """Of the last transaction over several shards: others wait for the watermark to get there."""
+        self._wanted_ts = 0
+        """Somebody waits for the watermark to get here."""
+        self._last_entry_us = 0
+        self.output = Output()
+        self._settled = (-1, -1)
+        """What was known and chosen when `settle` was called last."""
+        self._facts_seen = -1
+
+    # -- what the driver calls
+
+    def tick(self, now_us: int) -> None:
+        """Time has passed. Asks about silent coordinators' transactions; follows the others' watermarks when idle."""
+        self.now_us = now_us
+        self.two_phase.tick(now_us)
+        self.history.forget(self.wall_us, self.pending.kept_ts)
+        if now_us - self._last_entry_us >= IDLE_ADVANCE_US:
+            highest = max((ts for _, ts in self.knowledge.watermarks.values()), default=0)
+            if highest > self.closed_ts:
+                self.want(highest)
+
+    def submit(self, ticket: Hashable, part: Part, request: RequestRecord | None = None, attempt: int = 1) -> bool:
+        """A transaction of this shard alone. A `Reply` follows when it is final, or `Turned`.
+
+        Args:
+            request: what the client calls it, if it may come again; its answer will be filled in.
+            attempt: numbers how often it was asked, whomever. The client goes by the answer to the last one alone.
+        Returns: False for a late copy, to which there is no answer.
+        """
+        if not self.is_serving:
+            self.output.replies.append(Turned(ticket))
+            return True
+        if request is not None and not self.asked.is_new(request, attempt):
+            return False
+        self._start(Submission(ticket, part, request))
+        return True
+
+    @staticmethod
+    def gate_of_item(item: PendingTransaction) -> Gate:
+        """The gate that opens when a transaction is final."""
+        if item.gate is None:
+            item.gate = Gate(item.position)
+            if item.is_final:
+                item.gate.open()
+        return item.gate
+
+    def step(self, message: ShardMessage) -> None:
+        """A message from a coordinator or another shard's leader."""
+        if not self.is_serving:
+            if isinstance(message, Prepare):
+                self.two_phase.refuse(message, Refusal.NOT_SERVING)
+            return
+        self.two_phase.step(message)
+
+    def has_entry(self) -> bool:
+        """Whether there is something to be proposed."""
+        if self.proposals.has_content():
+            return True
+        return self.is_serving and self._wanted_ts > self.closed_ts < self._closable_ts()
+
+    def take_entry(self) -> bytes | None:
+        """The payload to propose now, None if there is no need for one; `proposed` has to follow."""
+        return encode_payload(self._close_entry()) if self.has_entry() else None
+
+    def finalise_unlogged(self) -> None:
+        """Durability `memory`: what was executed is final at once, as if the last committed entry had held it."""
+        self._close_entry()
+        self.proposed(self.chosen_index)
+        self.chosen(self.chosen_index)
+
+    def _close_entry(self) -> EntryPayload:
+        self.closed_ts = self._closable_ts()
+        self._last_entry_us = self.now_us
+        self.in_place.entry_gate = None
+        return self.proposals.take(self.closed_ts)
+
+    def proposed(self, index: int) -> None:
+        """The entry just taken has its place in the log."""
+        transactions = self.proposals.proposed(index)
+        if self.is_synchronous:
+            self._locked += [item for item in transactions if item.lock_owner is not None]
+        if not self.opening_index:
+            self.opening_index = index
+
+    def chosen(self, index: int) -> None:
+        """Everything up to `index` is on a majority."""
+        self.chosen_index = max(self.chosen_index, index)
+        watermark = 0
+        while (entry := self.proposals.take_chosen(index)) is not None:
+            watermark = entry.closed_ts
+            self.replica.note_entry(entry.index, entry.closed_ts, entry.facts, self.knowledge)
+            for sessions in entry.closed_sessions:
+                self.requests.close_range(*sessions)
+            for id in entry.prepared:
+                self.two_phase.vote_durably(id)
+        while self._locked and self._locked[0].index <= index:
+            self._unlock_item(self._locked.popleft())
+        self.replica.index = self.chosen_index
+        if self.opening_index and index >= self.opening_index and not self.is_serving:
+            self._open()
+        if watermark and self.is_serving:
+            closed = self.knowledge.closed.get(self.shard, [])
+            self.output.watermark = Watermark(self.shard, self.epoch, watermark, list(closed))
+            self.knowledge.advance(self.shard, self.epoch, watermark)
+        self.settle()
+
+    def settle(self) -> None:
+        """The log or the knowledge has grown: voids, releases, forgets."""
+        knowledge = self.knowledge
+        seen = (knowledge.version, self.chosen_index)
+        if seen == self._settled:
+            return
+        self._settled = seen
+        has_voided = False
+        if knowledge.facts_version != self._facts_seen:
+            self._facts_seen = knowledge.facts_version
+            self.proposals.note_facts(knowledge)
+            has_voided = self._void()
+        done = self.pending.settle(knowledge, self.chosen_index)
+        for item in done:
+            self.final_ts = max(self.final_ts, item.record.ts)
+            gate = item.gate
+            if gate is not None and not gate.is_open:
+                gate.open()
+        if self.reports:
+            self.output.final += [item for item in done if not item.is_told]
+        if done or has_voided:
+            self._release_replies()
+        global_ts = knowledge.global_ts
+        self.two_phase.forget(global_ts)
+        self.replica.forget_committed(global_ts)
+
+    def take_output(self) -> Output:
+        """What has to be sent."""
+        output = self.output
+        if output.is_empty():
+            return output
+        self.output = Output()
+        return output
+
+    def turn_count(self) -> int:
+        """Clients' requests that wait to be proposed."""
+        return self.proposals.request_count
+
+    def close_sessions(
+        self, incarnation: int, sessions: Sequence[Interval], around: Sequence[Interval]
+    ) -> list[Interval]:
+        """A node reports that some of its sessions are over. A log entry drops what is kept of them, so the node
+        repeats the report until nothing is left.
+
+        Args:
+            around: for each of the intervals, all sessions next to it that are over, whether that was told or not.
+        Returns: the intervals of which nothing is kept here.
+        """
+        in_progress = self.sessions_in_progress(incarnation)
+        done: list[Interval] = []
+        for interval, whole in zip(sessions, around):
+            if any(interval[0] <= session <= interval[1] for session in in_progress):
+                continue
+            if self.requests.keeps(incarnation, *interval):
+                self.proposals.closed_sessions.append((incarnation, *whole))
+            else:
+                self.asked.close_range(incarnation, *interval)
+                done.append(interval)
+        return done
+
+    def sessions_in_progress(self, incarnation: int) -> set[int]:
+        """Those of a node's sessions that have a request here which waits for locks, or for what it shows."""
+        waiting = [owner for owner in self.locks.waiting() if isinstance(owner, Submission)]
+        waiting += [one.submission for one in self.held.waiting]
+        requests = [one.request for one in waiting if one.request is not None]
+        return {request.session for request in requests if request.incarnation == incarnation}
+
+    def owes_answers(self) -> bool:
+        """Whether somebody waits here, for locks or for what is not final."""
+        return bool(self.held.waiting) or len(self.locks) > 0
+
+    def is_busy(self) -> bool:
+        """Whether the watermark will move again soon, for there is more to be chosen."""
+        return self.proposals.is_under_way()
+
+    # -- the end of a leadership
+
+    def step_down(self) -> tuple[Replica, list[Hashable]]:
+        """The leadership is lost: takes back all that the node's snapshot does not show.
+
+        Returns: the replica, which goes on with the log behind its `index`; and the tickets of all who wait. Whether
+            theirs is executed, the next leader knows. Gates that never open are in the output.
+        """
+        self.is_serving = False
+        self.settle()
+        tickets = [waiting.submission.ticket for waiting in self.held.waiting]
+        tickets += [owner.ticket for owner in self.locks.waiting() if isinstance(owner, Submission)]
+        self.held = Held()
+        everything = list(self.pending.items)
+        later = self.pending.take_back(self.chosen_index)
+        for item in everything:
+            self._note(item.record.effects, self.clock.last)
+            self.written.journals.note_rolled_back(item.record.effects)
+            if item.gate is not None and not item.is_final and not item.gate.is_void:
+                self.output.voided += void(item.gate)
+        replica = self.replica
+        replica.version = self.version
+        replica.ts = self.pending.kept_ts
+        replica.clock_ts = max(replica.clock_ts, self.clock.last)
+        for item in later:
+            is_told = item.is_final or item.is_told
+            replica.undecided.append(LoggedTransaction(item.index, item.record, is_told))
+        return replica, tickets
+
+    # -- for snapshots and checkpoints
+
+    @property
+    def complete_to(self) -> int:
+        """Every transaction of this shard up to here is chosen and executed."""
+        return self.replica.closed_ts
+
+    @property
+    def version(self) -> int:
+        """See `Replica`."""
+        return self.replica.version + self.pending.executed
+
+    @property
+    def rows_ts(self) -> int:
+        """See `Replica`: what the keyspace was loaded from."""
+        return self.replica.rows_ts
+
+    @property
+    def is_whole(self) -> bool:
+        """See `Replica`: a leader begins with nothing less."""
+        return True
+
+    def step_to(self, ts: int) -> int:
+        """See `Replica`: a leader has done it all before."""
+        return ts
+
+    def advance_to(self, ts: int, knowledge: Knowledge) -> None:
+        """The node's snapshot shows everything up to `ts`."""
+        self.pending.keep(ts)
+
+    def shows(self, db: int, key: bytes, ts: int) -> bool:
+        """Whether a key is as it was at `ts`, the node's snapshot."""
+        return self.written.of(db, key) <= ts
+
+    def shows_all(self) -> bool:
+        """Whether that holds for every key."""
+        return not self.pending.items
+
+    def waiting_count(self) -> int:
+        """Transactions that are executed and not in the node's snapshot."""
+        return len(self.pending.items)
+
+    def row_ts(self, db: int, key: bytes) -> int:
+        """Up to which timestamp a key's row goes that is captured now."""
+        return self.two_phase.row_ts(self.written.of(db, key), db, key)
+
+    def checkpoint_index(self) -> int:
+        """`checkpoint().index`, without the rest."""
+        return self.replica.index
+
+    def checkpoint(self) -> ShardCheckpoint:
+        """What the rows captured from now on are based on (see `replica`)."""
+        pending = self.pending
+        undecided = pending.chosen_above_snapshot(self.chosen_index)
+        return self.replica.describe(undecided, pending.kept_ts, latest_ts(pending.items), self.clock.last)
+
+    # -- leadership
+
+    def open_with(self, facts: Iterable[ClosedEpochs], logged: Iterable[ClosedEpochs]) -> None:
+        """Sets what the first entry says, and what the log says already (see `recovery`)."""
+        known = [*logged, *facts]
+        self.proposals.open_with(facts, logged)
+        self._own = [fact for fact in known if fact.shard == self.shard]
+
+    def inherit(self, index: int, entry: EntryPayload) -> None:
+        """An entry of the log from before this leadership that may not be chosen yet."""
+        self.proposals.inherit(index, entry)
+        self.clock.observe(entry.closed_ts)
+        self.closed_ts = entry.closed_ts
+
+    def _open(self) -> None:
+        self.knowledge.learn(self._own)
+        self.is_serving = True
+        if self.space.slot_table is None and self.first_table is not None:
+            effect = PutSlotTable(self.first_table.encode())
+            ts = self.clock.tick(self.wall_us)
+            item = PendingTransaction(TransactionRecord(ts, [effect]), {})
+            item.request_count = 0
+            self.append(item)
+
+    @property
+    def wall_us(self) -> int:
+        """The wall clock."""
+        return self.now_us + self.wall_ahead_us
+
+    def _closable_ts(self) -> int:
+        return max(self.closed_ts, self.two_phase.closable_ts(self.clock.last))
+
+    def want(self, ts: int) -> None:
+        """Somebody waits for the watermark to get to a timestamp."""
+        self.clock.observe(ts)
+        self._wanted_ts = max(self._wanted_ts, ts)
+
+    # -- one shard
+
+    def _start(self, submission: Submission) -> None:
+        is_brief = not self.is_synchronous
+        if self.locks.is_blocked(submission.part.locks, is_brief=is_brief):
+            self.locks.wait(submission, submission.part.locks, is_brief=is_brief)
+        else:
+            self._run_single(submission)
+            if self.is_synchronous and not self._keeps_locks(submission):
+                self.unlock(submission)
+
+    def _run_single(self, submission: Submission) -> None:
+        request, part = submission.request, submission.part
+        if request is not None and self._answer_again(submission, request):
+            return
+        redirection = elsewhere(self.space, self.shard, part.locks)
+        if redirection:  # so it never happens here
+            self._reply_reading(submission, self.pending.seen_by(part.locks), redirection)
+            return
+        if not self.watches_hold(part.watches):
+            self._reply(submission, self.pending.seen_by(part.locks), b"")
+            return
+        if self.is_synchronous and submission not in self.locks:
+            self.locks.try_lock(submission, part.locks)
+        self.clock.observe(part.after_ts)
+        access = self.new_access()
+        results = self.program(access, part.operation)
+        locks = part.locks
+        if access.unnamed:
+            locks = [*locks, *(KeyLock(*name, True) for name in access.unnamed)]
+        seen = self.pending.seen_by(locks)
+        if not access.effects and not access.notices:
+            self._reply_reading(submission, seen, results)
+            return
+        item = self.execute(access, seen, None if request is None else request.answered(results))
+        if self.is_synchronous:
+            item.lock_owner = submission
+        self._reply(submission, [item], results)
+
+    def execute(
+        self,
+        access: Access,
+        seen: Iterable[PendingTransaction],
+        request: RequestRecord | None,
+        others: JointAnswers | None = None,
+        count: int = 0,
+    ) -> PendingTransaction:
+        """Makes a transaction of what was done on the keyspace, on top of what was seen there.
+
+        Args:
+            others, count: see `InPlace.commit`.
+        """
+        vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
+        cross = CrossShard(None, to_wire(vector)) if vector else None
+        ts = self.clock.tick(self.wall_us)
+        record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
+        item = PendingTransaction(record_, vector, origin=access.origin)
+        item.request_count = count or item.request_count
+        undo = access.undo
+        access.effects, access.undo, access.notices = [], [], []
+        return self.append(item, undo)
+
+    def _answer_again(self, submission: Submission, request: RequestRecord) -> bool:
+        name = (request.incarnation, request.session, request.sequence)
+        answer = self.requests.find(*name)
+        if answer is None:
+            if not self.requests.is_past(*name):
+                return False
+            self.output.replies.append(Turned(submission.ticket))
+            return True
+        pending = self.pending.of_request(name)
+        self._reply(submission, [] if pending is None else [pending], answer)
+        return True
+
+    def _reply_reading(self, submission: Submission, seen: list[PendingTransaction], results: bytes) -> None:
+        """The reply of what writes nothing, so that nothing but the leadership says that it is not out of date."""
+        if self.has_lease or self.held.may_ask:
+            self._reply(submission, seen, results, 0 if self.has_lease else self.held.next_round())
+        else:
+            self.output.replies.append(Turned(submission.ticket))
+
+    def _reply(self, submission: Submission, seen: list[PendingTransaction], results: bytes, round_: int = 0) -> None:
+        self.held.hold(Waiting(submission, seen, results, self.ts_behind(seen), round_), self.output.replies)
+
+    def ts_behind(self, seen: list[PendingTransaction]) -> int:
+        """The timestamp of a reply that leaves when these are final.
+
+        Not the clock, which may be ahead of the log: a later leader's begins above what is in that, and no higher if
+        clocks were set back. So what is written later is later than this, whoever leads.
+        """
+        return max(self.final_ts, self.replica.closed_ts, latest_ts(seen))
+
+    def _release_replies(self) -> None:
+        for one in self.held.release(self.output.replies):
+            self._start(one.submission)
+
+    def confirmed(self, round_: int) -> None:
+        """A majority has confirmed this leadership since it was asked for this round (`held`)."""
+        self.held.confirmed = max(self.held.confirmed, round_)
+        self._release_replies()
+        for message in self.held.take_releases():
+            self.two_phase.tell_released(message)
+
+    def append(self, item: PendingTransaction, undo: list[Undo] | None = None) -> PendingTransaction:
+        """Executes a transaction, unless that was done (`undo` given), and has it logged."""
+        self.pending.execute(item, undo)
+        self.proposals.add(item)
+        self.history.note(item.record)
+        self._wanted_ts = max(self._wanted_ts, item.record.ts)  # or no snapshot would ever show it
+        self.note_written(item)
+        return item
+
+    def note_written(self, item: PendingTransaction) -> None:
+        """For WATCH: its keys are as new as it is."""
+        self._note(item.record.effects, item.record.ts)
+
+    def _note(self, effects: list[Effect], ts: int) -> None:
+        """They have been applied, or taken back."""
+        self.written.note(effects, ts)
+        if self.awaited.names:
+            self.awaited.note(effects)
+        if self.space.changes is not None:
+            self.space.changes.note(effects)
+
+    def misrouted(self, prepare: Prepare) -> bytes:
+        """What to answer a prepare whose participants have to be picked again; empty if they are right.
+
+        A transaction on whole shards or on slot tables is right only for the shard set that it was made for.
+        """
+        locks = prepare.part.locks
+        is_other_set = prepare.set_version != self.set_version
+        if is_other_set and any(lock.key is None or lock.db == SLOT_TABLE_DB for lock in locks):
+            return moved([])
+        return elsewhere(self.space, self.shard, locks)
+
+    def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
+        """Whether none of these keys was written since."""
+        return all(self.written.is_unchanged(watch.db, watch.key, watch.as_of, self.space) for watch in watches)
+
+    def changes_since(self, db: int, key: bytes, ts: int) -> tuple[int, list[Change]] | None:
+        """What leads from a key's state at some timestamp to the present one, for a node whose snapshot was at `ts`.
+
+        Returns: that timestamp, and the changes. It may be above `ts` if a healthy node is there by now: the question
+            may have waited for locks. None: not so much is known.
+        """
+        likely_ts = max(ts, self.pending.kept_ts - LAG_MAX_US)
+        written_ts = self.written.of(db, key)
+        if written_ts <= likely_ts:
+            return written_ts, []
+        if not self.history.has((db, key)):
+            self.history.begin((db, key), self.pending.kept_ts, [item.record for item in self.pending.items])
+        base_ts, changes = self.history.since((db, key), ts, self.wall_us)
+        return (base_ts, changes) if base_ts <= likely_ts else None
+
+    def new_access(self) -> Access:
+        """To run something on the keyspace now."""
+        return Access(self.space, self.rng, now_ms=self.wall_us // 1000)
+
+    # -- voiding
+
+    def _void(self) -> bool:
+        """Takes back what depends on something lost. Returns whether anything does."""
+        self.two_phase.void(self.knowledge)
+        voided = self.pending.void(self.knowledge)
+        if not voided:
+            return False
+        self.voided_count += len(voided)
+        self.history.clear()
+        ts = self.clock.tick(self.wall_us)
+        for item in voided:
+            self._note(item.record.effects, ts)
+            self.written.journals.note_rolled_back(item.record.effects)
+            self._unlock_item(item)
+            self.output.voided += void(item.gate) if item.gate is not None else []
+        self.proposals.drop_void()
+        return True
+
+    # -- locks
+
+    def unlock(self, id: Hashable) -> None:
+        """Gives up somebody's locks, and runs who waited for them."""
+        granted = deque(self.locks.release(id))
+        while granted:
+            owner = granted.popleft()
+            if isinstance(owner, Submission):
+                self._start_locked(owner, granted)
+            else:
+                self.two_phase.granted(owner)
+
+    def _start_locked(self, submission: Submission, granted: deque[Hashable]) -> None:
+        """A transaction of this shard alone has waited, and may run."""
+        self._run_single(submission)
+        if self.is_synchronous and not self._keeps_locks(submission):
+            granted.extend(self.locks.release(submission))
+
+    def _keeps_locks(self, submission: Submission) -> bool:
+        items = self.pending.items
+        return self.is_synchronous and bool(items) and items[-1].lock_owner is submission
+
+    def _unlock_item(self, item: PendingTransaction) -> None:
+        """Synchronous execution: a transaction is durable here, or void."""
+        if item.lock_owner is not None:
+            owner, item.lock_owner = item.lock_owner, None
+            self.unlock(owner)
+
+    # -- for those who watch
+
+    def status(self) -> dict[str, int]:
+        """Counts of what is unfinished."""
+        return {
+            "pending": len(self.pending),
+            "kept": len(self.pending.items),
+            "prepared": len(self.two_phase.prepared),
+            "locks": len(self.locks),
+            "waiting": len(self.held.waiting),
+            "outcomes": len(self.two_phase.outcomes),
+            "voided": self.voided_count,
+        }

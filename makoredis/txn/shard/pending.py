@@ -1,0 +1,335 @@
+"""What a shard's leader has executed and cannot vouch for yet: undo, finality, voiding (docs/protocol.md).
+
+Invariants:
+* `items` is in execution order, which is log order. Undone from the last to the first, they lead back to a state of
+  transactions only that are final and that every snapshot of this node shows.
+* `writers[(db, key)]` is the last transaction not yet final that wrote a key.
+* A transaction's vector covers the open part of the vectors of all whose effects it saw, so whoever saw a void one is
+  void too, and those after it in `items` that are not void did not see it: they can be applied again as they are.
+"""
+
+from collections import deque
+from collections.abc import Hashable, Iterable, Sequence
+
+from makoredis.data.effects import AssignSlots, Undo
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import position_of
+from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.dedup.table import RequestTable
+from makoredis.txn.entries import TransactionRecord
+from makoredis.txn.gate import Gate
+from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.txn.watermark.vectors import Vector, join, join_into
+
+NO_SHARDS: frozenset[int] = frozenset()
+
+
+class PendingTransaction:
+    """One transaction in the leader's memory."""
+
+    def __init__(
+        self, record: TransactionRecord, vector: Vector, index: int = 0, origin: int = 0, *, is_told: bool = False
+    ) -> None:
+        """
+        Args:
+            record: what it did.
+            index: its entry's place in the log; 0: not proposed yet.
+            origin: the client of this node whose transaction it was.
+            is_told: whether this node has reported it as final, in a leadership before this one.
+        """
+        self.record = record
+        self.vector = vector
+        self.shards = frozenset([shard for shard, _ in vector]) if vector else NO_SHARDS
+        """Those in its vector."""
+        self.index = index
+        self.origin = origin
+        self.is_told = is_told
+        self.position = 0
+        """Its place in the order of execution."""
+        self.request_count = record.request_count()
+        """How many clients' requests it was."""
+        self.undo: list[Undo] = []
+        self.is_final = False
+        self.is_void = False
+        self.gate: Gate | None = None
+        """Opens when it is final; made when somebody waits there."""
+        self.lock_owner: Hashable = None
+        """Synchronous execution: who holds its locks until it is durable."""
+
+    def answers(self, name: tuple[int, int, int]) -> bool:
+        """Whether it has the answer to a request of this name, or to a later one of its session too."""
+        request, others = self.record.request, self.record.others
+        return (request is not None and _is_named(request, name)) or (others is not None and others.has(*name))
+
+
+class PendingList:
+    """The executed transactions of one shard, from the first that is not final or not in the node's snapshot."""
+
+    def __init__(self, space: Keyspace, requests: RequestTable, kept_ts: int = 0) -> None:
+        self.space = space
+        self.requests = requests
+        self.items: list[PendingTransaction] = []
+        self.writers: dict[tuple[int, bytes], PendingTransaction] = {}
+        self.barrier: PendingTransaction | None = None
+        """The last that changed the shard as a whole."""
+        self.handovers: list[PendingTransaction] = []
+        """Those not final that moved keys between shards."""
+        self.kept_ts = kept_ts
+        """The node's snapshot shows everything up to here, so it is never taken back."""
+        self.executed = 0
+        """Clients' requests that were, since the leadership began."""
+        self.request_count = 0
+        """Clients' requests in those that are not final."""
+        self._plain: deque[PendingTransaction] = deque()
+        """Not final, and depends on nothing but its place in the log."""
+        self._bound: list[PendingTransaction] = []
+        """Not final, and depends on other shards."""
+
+    def __len__(self) -> int:
+        """Transactions that are not final."""
+        return len(self._plain) + len(self._bound)
+
+    def execute(self, transaction: PendingTransaction, undo: list[Undo] | None = None) -> None:
+        """Appends a transaction. `undo` given: its effects are in the keyspace already."""
+        if undo is None:
+            undo = [effect.apply(self.space) for effect in transaction.record.effects]
+        undo += self._note_requests(transaction)
+        transaction.undo = undo
+        self.executed += transaction.request_count
+        self.request_count += transaction.request_count
+        transaction.position = self.executed
+        self.items.append(transaction)
+        if transaction.vector:
+            self._bound.append(transaction)
+        else:
+            self._plain.append(transaction)
+        self._note(transaction)
+
+    def _note(self, transaction: PendingTransaction) -> None:
+        for effect in transaction.record.effects:
+            if effect.key is None:
+                self.barrier = transaction
+            else:
+                self.writers[effect.db, effect.key] = transaction
+                if type(effect) is AssignSlots:
+                    self.handovers.append(transaction)
+
+    def seen_by(self, locks: Sequence[KeyLock]) -> list[PendingTransaction]:
+        """The transactions whose effects show on these keys and are not final."""
+        if not self._plain and not self._bound:
+            return []
+        if any(lock.key is None for lock in locks):
+            return [*self._plain, *self._bound]
+        seen = {self.writers.get((lock.db, lock.key)) for lock in locks if lock.key is not None}
+        seen.add(self.barrier)
+        if self.handovers:
+            seen.update(self._handovers_of(lock.key for lock in locks if lock.key is not None))
+        return sorted((item for item in seen if item is not None), key=_position)
+
+    @property
+    def has_bound(self) -> bool:
+        """Whether anything that is not final depends on other shards."""
+        return bool(self._bound)
+
+    def seen_on(self, names: Sequence[tuple[int, bytes]]) -> list[PendingTransaction]:
+        """The same for keys alone, as whoever runs in place names them. Of those that depend on nothing but their place
+        in the log, the last stands for all."""
+        if not self._plain and not self._bound:
+            return []
+        writers = self.writers
+        seen = {} if self.barrier is None else {self.barrier.position: self.barrier}
+        for name in names:
+            item = writers.get(name)
+            if item is not None:
+                seen[item.position] = item
+        if self.handovers:
+            seen.update((item.position, item) for item in self._handovers_of(key for _, key in names))
+        if len(seen) < 2:
+            return list(seen.values())
+        plain = max((position for position, item in seen.items() if not item.vector), default=0)
+        return [item for position, item in sorted(seen.items()) if item.vector or position == plain]
+
+    def awaited_shards(self, names: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes], frozenset[int]]:
+        """Of those keys on which something shows that depends on other shards, on which."""
+        found: dict[tuple[int, bytes], frozenset[int]] = {}
+        if self.barrier is None and not self.handovers:
+            for name in names:
+                writer = self.writers.get(name)
+                if writer is not None and writer.vector:
+                    found[name] = writer.shards
+            return found
+        for name in names:
+            shards = frozenset([shard for item in self.seen_on([name]) for shard in item.shards])
+            if shards:
+                found[name] = shards
+        return found
+
+    def _handovers_of(self, keys: Iterable[bytes]) -> list[PendingTransaction]:
+        """By which some of these keys came here or left."""
+        positions = [position_of(key) for key in keys]
+        return [
+            item
+            for item in self.handovers
+            for effect in item.record.effects
+            if type(effect) is AssignSlots and any(effect.first <= position <= effect.last for position in positions)
+        ]
+
+    def of_request(self, name: tuple[int, int, int]) -> PendingTransaction | None:
+        """The transaction of a request that is not final, itself or with a later request of its session."""
+        for item in reversed(self.items):
+            if not item.is_final and item.answers(name):
+                return item
+        return None
+
+    def settle(self, knowledge: Knowledge, chosen_index: int) -> list[PendingTransaction]:
+        """Marks what has become final. Returns it, in order. To be called behind `void`.
+
+        Below `W` everything is decided, and what was void is gone. A node that was started again may know `W` from its
+        checkpoint, and not the watermarks that made it.
+        """
+        done: list[PendingTransaction] = []
+        plain = self._plain
+        while plain and 0 < plain[0].index <= chosen_index:
+            done.append(plain.popleft())
+        if self._bound:
+            open_ones: list[PendingTransaction] = []
+            for item in self._bound:
+                is_decided = item.record.ts <= knowledge.global_ts or knowledge.is_satisfied(item.vector)
+                is_final = 0 < item.index <= chosen_index and is_decided
+                (done if is_final else open_ones).append(item)
+            self._bound = open_ones
+            done.sort(key=_position)
+        for item in done:
+            item.is_final = True
+            self.request_count -= item.request_count
+            self._forget(item)
+        self._trim()
+        return done
+
+    def keep(self, ts: int) -> None:
+        """The node's snapshot shows everything up to `ts`.
+
+        After a start that may be behind what the leadership began with: another shard of the node may lack its log.
+        """
+        self.kept_ts = max(self.kept_ts, ts)
+        self._trim()
+
+    def _trim(self) -> None:
+        items, kept_ts = self.items, self.kept_ts
+        count = 0
+        for item in items:
+            if not item.is_final or item.record.ts > kept_ts:
+                break
+            count += 1
+        if count:
+            del items[:count]
+
+    def _forget(self, item: PendingTransaction) -> None:
+        if self.barrier is item:
+            self.barrier = None
+        if item in self.handovers:
+            self.handovers.remove(item)
+        for effect in item.record.effects:
+            if effect.key is not None and self.writers.get((effect.db, effect.key)) is item:
+                del self.writers[effect.db, effect.key]
+
+    def chosen_above_snapshot(self, chosen_index: int) -> list[tuple[int, TransactionRecord]]:
+        """What a checkpoint has to say beside the rows: with the index of each one's entry."""
+        return [
+            (item.index, item.record)
+            for item in self.items
+            if 0 < item.index <= chosen_index and item.record.ts > self.kept_ts
+        ]
+
+    def void(self, knowledge: Knowledge) -> list[PendingTransaction]:
+        """Takes back what can never become final, and nothing else. Returns it, in order."""
+        voided = [item for item in self._bound if knowledge.is_broken(item.vector)]
+        if not voided:
+            return []
+        for item in voided:
+            item.is_void = True
+            self.request_count -= item.request_count
+        self._bound = [item for item in self._bound if not item.is_void]
+        first = self.items.index(voided[0])
+        tail = self.items[first:]
+        self._undo(tail)
+        del self.items[first:]
+        for item in tail:
+            if not item.is_void:
+                self._apply_again(item)
+        self._rebuild_writers()
+        return voided
+
+    def take_back(self, chosen_index: int) -> list[PendingTransaction]:
+        """Ends with the leadership: only what the snapshot shows stays. Returns what is chosen of the rest, in order.
+
+        Call `settle` before: what the snapshot shows has to be known as final.
+        """
+        items, self.items = self.items, []
+        self._undo(items)
+        later: list[PendingTransaction] = []
+        for item in items:
+            if item.is_final and item.record.ts <= self.kept_ts:
+                self._apply_again(item)
+            elif 0 < item.index <= chosen_index:
+                later.append(item)
+        self.items.clear()
+        self._plain.clear()
+        self._bound.clear()
+        self.request_count = 0
+        self._rebuild_writers()
+        return later
+
+    def _undo(self, items: Sequence[PendingTransaction]) -> None:
+        for item in reversed(items):
+            for undo in reversed(item.undo):
+                undo.apply(self.space)
+
+    def _apply_again(self, item: PendingTransaction) -> None:
+        item.undo = [effect.apply(self.space) for effect in item.record.effects]
+        item.undo += self._note_requests(item)
+        self.items.append(item)
+
+    def _note_requests(self, item: PendingTransaction) -> list[Undo]:
+        """Records what clients were answered. Returns what takes that back."""
+        request, others = item.record.request, item.record.others
+        undo: list[Undo] = [] if request is None else [self.requests.add(request)]
+        if others is not None:
+            undo.append(self.requests.add_all(others))
+        return undo
+
+    def _rebuild_writers(self) -> None:
+        self.writers.clear()
+        self.barrier = None
+        self.handovers.clear()
+        for item in self.items:
+            if not item.is_final:
+                self._note(item)
+
+
+def _is_named(request: RequestRecord, name: tuple[int, int, int]) -> bool:
+    """Whether a record has the answer to a request of this name, or to a later one of its session too."""
+    if (request.incarnation, request.session) != name[:2]:
+        return False
+    return request.sequence == name[2] or any(sequence == name[2] for sequence, _ in request.earlier)
+
+
+def _position(item: PendingTransaction) -> int:
+    return item.position
+
+
+def vector_of(seen: Iterable[PendingTransaction], knowledge: Knowledge) -> Vector:
+    """What a transaction depends on that saw these."""
+    return join(knowledge.open_part(item.vector) for item in seen)
+
+
+def latest_ts(seen: Iterable[PendingTransaction]) -> int:
+    """The highest timestamp among them; 0 if none."""
+    return max((item.record.ts for item in seen), default=0)
+
+
+def depend_on(vector: Vector, shard: int, epoch: int, ts: int) -> None:
+    """Adds one dependency to a vector."""
+    if ts:
+        join_into(vector, {(shard, epoch): ts})

@@ -1,0 +1,143 @@
+"""The entries that a leader proposes: what the next one says, the one that was just taken, and those on their way.
+
+An entry is taken, then `proposed`; those proposed are chosen in order. What the core does not take yet, the driver
+keeps.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+
+from makoredis.txn.commit.messages import TransactionId
+from makoredis.txn.dedup.sessions import SessionRange
+from makoredis.txn.entries import ClosedEpochs, EntryPayload
+from makoredis.txn.shard.pending import PendingTransaction
+from makoredis.txn.watermark.tracker import Knowledge
+
+
+class Proposed:
+    """An entry on its way."""
+
+    def __init__(
+        self,
+        index: int,
+        closed_ts: int,
+        facts: list[ClosedEpochs],
+        closed_sessions: list[SessionRange],
+        prepared: list[TransactionId],
+    ) -> None:
+        """
+        Args:
+            index: its place in the log; 0: it has none yet.
+            prepared: votes that wait for it.
+        """
+        self.index = index
+        self.closed_ts = closed_ts
+        self.facts = facts
+        self.closed_sessions = closed_sessions
+        self.prepared = prepared
+
+
+class Proposals:
+    """What one leadership has to say in its log."""
+
+    __slots__ = (
+        "_entries",
+        "_logged",
+        "_proposing",
+        "_taken",
+        "closed_sessions",
+        "epoch",
+        "facts",
+        "request_count",
+        "turn",
+        "votes",
+    )
+
+    def __init__(self, epoch: int) -> None:
+        self.epoch = epoch
+        self.turn: list[PendingTransaction] = []
+        """Executed since the last entry, in order."""
+        self.request_count = 0
+        """Clients' requests in them."""
+        self.facts: list[ClosedEpochs] = []
+        """For the next entry."""
+        self.closed_sessions: list[SessionRange] = []
+        """Clients that are gone, for the next entry."""
+        self.votes: list[TransactionId] = []
+        """Synchronous execution: those that the next entry makes durable."""
+        self._logged: set[tuple[int, int]] = set()
+        """Shard and first epoch of the facts that are in the log or in `facts`."""
+        self._entries: deque[Proposed] = deque()
+        """On their way."""
+        self._taken: Proposed | None = None
+        self._proposing: list[PendingTransaction] = []
+        """The transactions of `_taken`."""
+
+    # -- what the next entry says
+
+    def open_with(self, facts: Iterable[ClosedEpochs], logged: Iterable[ClosedEpochs]) -> None:
+        """Sets what the first entry says, and what the log says already."""
+        self.facts = list(facts)
+        self._logged.update((fact.shard, fact.first) for fact in (*logged, *self.facts))
+
+    def note_facts(self, knowledge: Knowledge) -> None:
+        """The next entry says what is known of closed epochs and not in the log."""
+        for known in knowledge.closed.values():
+            for fact in known:
+                if (fact.shard, fact.first) not in self._logged:
+                    self._logged.add((fact.shard, fact.first))
+                    self.facts.append(fact)
+
+    def add(self, item: PendingTransaction) -> None:
+        """A transaction was executed."""
+        self.turn.append(item)
+        self.request_count += item.request_count
+
+    def drop_void(self) -> None:
+        """Void transactions are not logged."""
+        self.turn = [item for item in self.turn if not item.is_void]
+        self.request_count = sum([item.request_count for item in self.turn])
+
+    def has_content(self) -> bool:
+        """Whether the next entry has anything to say but its closed timestamp."""
+        return bool(self.turn or self.facts or self.closed_sessions or self.votes)
+
+    def has_entries(self) -> bool:
+        """Whether an entry is still to be chosen."""
+        return bool(self._entries)
+
+    def is_under_way(self) -> bool:
+        """Whether there is more to be chosen."""
+        return bool(self._entries or self.turn)
+
+    # -- one entry after the other
+
+    def take(self, closed_ts: int) -> EntryPayload:
+        """The payload of the next entry; `proposed` has to follow."""
+        self._proposing, self.turn = self.turn, []
+        self.request_count = 0
+        taken = self._taken = Proposed(0, closed_ts, self.facts, self.closed_sessions, self.votes)
+        self.facts, self.closed_sessions, self.votes = [], [], []
+        records = [item.record for item in self._proposing]
+        facts, closed_sessions = taken.facts, taken.closed_sessions
+        return EntryPayload(self.epoch, closed_ts, records, [], facts, taken.prepared, [], closed_sessions)
+
+    def proposed(self, index: int) -> list[PendingTransaction]:
+        """The entry just taken has its place in the log. Returns its transactions."""
+        taken, self._taken = self._taken, None
+        assert taken is not None
+        transactions, self._proposing = self._proposing, []
+        for item in transactions:
+            item.index = index
+        taken.index = index
+        self._entries.append(taken)
+        return transactions
+
+    def inherit(self, index: int, entry: EntryPayload) -> None:
+        """An entry of the log from before this leadership that may not be chosen yet."""
+        self._entries.append(Proposed(index, entry.closed_ts, entry.facts, entry.closed_ranges, []))
+
+    def take_chosen(self, index: int) -> Proposed | None:
+        """The first entry on its way, if everything up to `index` is chosen and it is among that."""
+        entries = self._entries
+        return entries.popleft() if entries and entries[0].index <= index else None

@@ -1,0 +1,207 @@
+"""When keys were last written, as far back as somebody may ask: what WATCH compares with. And which were written since
+the last checkpoint began.
+
+Bounded: there are two generations of keys, and when the younger is full the older is forgotten. What is not known
+counts as written at `floor`, the latest time among all that is forgotten; so a WATCH older than that may fail although
+its key was left alone, and one that should fail always does.
+
+What arrives from another shard counts as written when it did, also where there is no key: this shard does not know what
+was there before.
+
+What a checkpoint has to write is what was changed: written, or taken back. If that is too much to be remembered, or the
+whole shard was changed, it is everything.
+"""
+
+from collections.abc import Iterable, Mapping, Sized
+from typing import Final
+
+from makoredis.data.effects import AssignSlots, Effect, ExchangeDatabases
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
+from makoredis.txn.state.journal import Journals
+
+WRITES_MAX = 200_000
+"""Keys per generation."""
+ENTRY_BYTES = 120
+"""What a key takes in a generation beside its name."""
+RUNS_MAX = 128
+"""Runs of keys that were handed over lately."""
+RUNS_KEEP_US = 10_000_000
+"""For how long they are known; then all that is as old counts as written then."""
+CHANGED_MAX = 500_000
+"""Keys that are remembered as changed. Beyond it all count as changed."""
+_NONE: Final[dict[bytes, int]] = {}
+
+
+def _count(by_database: Mapping[int, Sized]) -> int:
+    count = 0
+    for keys in by_database.values():
+        count += len(keys)
+    return count
+
+
+class WriteTimes:
+    """Timestamps of last writes by database and key."""
+
+    __slots__ = (
+        "_changed",
+        "_exchange",
+        "_latest",
+        "_old",
+        "_old_bytes",
+        "_runs",
+        "_young",
+        "_young_bytes",
+        "bytes_max",
+        "floor",
+        "journals",
+    )
+
+    def __init__(self, floor: int = 0) -> None:
+        self.floor = floor
+        self._young: dict[int, dict[bytes, int]] = {}
+        """By database and key. Pairs of both would take twice the time, on every replica for every write."""
+        self._old: dict[int, dict[bytes, int]] = {}
+        self._exchange: tuple[int, ExchangeDatabases, WriteTimes] | None = None
+        """If the last change of the whole shard was SWAPDB: its timestamp, and the times before it."""
+        self._young_bytes = self._old_bytes = 0
+        self.bytes_max = 1 << 60
+        """Of both generations together."""
+        self._latest = 0
+        """Of all that were noted."""
+        self._runs: list[tuple[int, int, int]] = []
+        """First and last position, and when all between them changed hands last."""
+        self._changed: dict[int, dict[bytes, None]] | None = None
+        """Since `take_changed`, in order, so that simulated runs repeat; None: any key may have."""
+        self.journals = Journals()
+        """How the large collections among them changed."""
+
+    def __len__(self) -> int:
+        return _count(self._young) + _count(self._old)
+
+    def of(self, db: int, key: bytes) -> int:
+        """When a key was last written, or later."""
+        ts = self._young.get(db, _NONE).get(key)
+        if ts is None:
+            ts = self._old.get(db, _NONE).get(key)
+        if self._runs:
+            ts = max(ts or 0, self._handed_over(position_of(key)))
+        return self.floor if ts is None or ts < self.floor else ts
+
+    def is_unchanged(self, db: int, key: bytes, ts: int, space: Keyspace) -> bool:
+        """Whether a key is certainly as it was at a timestamp. SWAPDB changes only the keys of its two databases."""
+        if self.of(db, key) <= ts:
+            return True
+        if self._exchange is None:
+            return False
+        exchanged_ts, effect, before = self._exchange
+        both = (effect.first, effect.second) if db in (effect.first, effect.second) else ()
+        for each in both or (db,):
+            is_written = key in self._young.get(each, _NONE) or self.of(each, key) > exchanged_ts
+            if is_written or before.of(each, key) > ts or (both and space.by_id[each].get(key) is not None):
+                return False
+        return True
+
+    def written_after(self, ts: int) -> list[tuple[int, bytes]] | None:
+        """Database and key of all that was written after a timestamp, some perhaps twice; None: that is not known."""
+        if ts < self.floor or any(handed_ts > ts for _, _, handed_ts in self._runs):
+            return None
+        found: list[tuple[int, bytes]] = []
+        for generation in (self._old, self._young):
+            for db, times in generation.items():
+                if db != SLOT_TABLE_DB:
+                    found += [(db, key) for key, written_ts in times.items() if written_ts > ts]
+        return found
+
+    def _note_whole(self, effect: Effect, ts: int) -> None:
+        before = WriteTimes(self.floor)
+        before._young, before._old, before._runs = self._young, self._old, self._runs
+        before._old_bytes = self._young_bytes + self._old_bytes
+        self.forget(ts)
+        if isinstance(effect, ExchangeDatabases):
+            self._exchange = (ts, effect, before)
+
+    def _handed_over(self, position: int) -> int:
+        return max((ts for first, last, ts in self._runs if first <= position <= last), default=0)
+
+    def note(self, effects: Iterable[Effect], ts: int) -> None:
+        """A transaction with these effects happened, or was taken back, at `ts`."""
+        if self.journals.by_db:
+            self.journals.note(effects, ts)
+        is_latest = ts >= self._latest
+        if is_latest:
+            self._latest = ts
+        db, times = -1, _NONE
+        changed: dict[bytes, None] | None = None
+        for effect in effects:
+            key = effect.key
+            if key is None:
+                self._note_whole(effect, ts)
+                db = -1
+                continue
+            if effect.db != db:
+                db = effect.db
+                times = self._young.setdefault(db, {})
+                changed = None if self._changed is None else self._changed.setdefault(db, {})
+            if changed is not None:
+                changed[key] = None
+            if is_latest or ts > times.get(key, 0):
+                count = len(times)
+                times[key] = ts
+                if len(times) > count:
+                    self._young_bytes += ENTRY_BYTES + len(key)
+            if db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
+                self._runs.append((effect.first, effect.last, ts))
+        if self._runs:
+            self._forget_runs(ts)
+        if _count(self._young) > WRITES_MAX or 2 * self._young_bytes > self.bytes_max:
+            self._age()
+            if self.changed_count() > CHANGED_MAX:
+                self._changed = None
+
+    def _forget_runs(self, ts: int) -> None:
+        runs = self._runs
+        while runs and (len(runs) > RUNS_MAX or runs[0][2] < ts - RUNS_KEEP_US):
+            self.floor = max(self.floor, runs.pop(0)[2])
+
+    def _age(self) -> None:
+        self._exchange = None
+        if self._old:
+            self.floor = max(self.floor, *[max(times.values(), default=0) for times in self._old.values()])
+        self._old, self._young = self._young, {}
+        self._old_bytes, self._young_bytes = self._young_bytes, 0
+
+    def memory_bytes(self) -> int:
+        """About what both generations take."""
+        return self._young_bytes + self._old_bytes + (0 if self._exchange is None else self._exchange[2].memory_bytes())
+
+    def shrink_to(self, bytes_max: int) -> None:
+        """Forgets generations, the older one first, until they take no more than this."""
+        while self.memory_bytes() > bytes_max:
+            self._age()
+
+    def forget(self, ts: int) -> None:
+        """All keys count as written at `ts`."""
+        self._exchange = None
+        self._young, self._old, self._runs, self._changed = {}, {}, [], None
+        self._young_bytes = self._old_bytes = 0
+        self.floor = max(self.floor, ts)
+
+    # -- what a checkpoint has to write
+
+    def changed_count(self) -> int:
+        """Keys that are remembered as changed."""
+        return 0 if self._changed is None else _count(self._changed)
+
+    def changed_keys(self) -> list[dict[bytes, None]]:
+        """The same keys, for each database; not to be changed."""
+        return [] if self._changed is None else list(self._changed.values())
+
+    def take_changed(self) -> Iterable[tuple[int, bytes]] | None:
+        """The keys that were changed since the last call; None if it may be any. What follows is for the next call."""
+        changed, self._changed = self._changed, {}
+        return None if changed is None else ((db, key) for db, keys in changed.items() for key in keys)
+
+    def lose_changed(self) -> None:
+        """What was taken last could not be made use of: the next call says that any key may have changed."""
+        self._changed = None

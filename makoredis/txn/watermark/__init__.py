@@ -1,0 +1,1 @@
+"""When a transaction is final: the `tracker` of all shards' watermarks covers its dependency `vectors`."""
