@@ -38,7 +38,6 @@ class Access:
         origin: the client whose transaction this is; 0 = the server's own (active expiry).
         leaves_no_trace: whether using keys is not to count as a use (CLIENT NO-TOUCH).
         lacks_key_order: whether a range was read from an incomplete index, so the transaction has to be repeated.
-        script_reads: whether a script has run a reading command in this transaction.
         notes_new: whether a key that comes into being is worth a notification (the class is wanted).
         notes_misses: whether a read of a missing key is worth a notification (a reading command; the class is wanted).
         may_block: whether a blocking command may wait (not inside MULTI or a script).
@@ -63,7 +62,6 @@ class Access:
         "origin",
         "protocol",
         "rng",
-        "script_reads",
         "space",
         "undo",
         "unnamed",
@@ -84,7 +82,6 @@ class Access:
         self.notes_misses = False
         self.leaves_no_trace = False
         self.lacks_key_order = False
-        self.script_reads = False
         self.may_block = False
         self.in_script = False
         self.is_replica = False

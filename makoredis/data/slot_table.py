@@ -71,6 +71,8 @@ class SlotTable:
 
     def shard_of(self, key: bytes) -> int:
         """The shard of a key."""
+        if len(self.shards) == 1:
+            return self.shards[0]
         by_slot = self._by_slot
         if by_slot is None:
             by_slot = self._by_slot = self._slots()

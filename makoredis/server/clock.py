@@ -1,10 +1,10 @@
-"""The time of the turn: all commands of one turn see the same wall clock."""
+"""The wall clock as commands see it: it stands still within a transaction."""
 
 import time
 
 
 class TurnClock:
-    """Unix time, read once per turn."""
+    """Unix time, read before each turn and transaction: a deadline must not count from before a slow script."""
 
     def __init__(self) -> None:
         self.now = 0.0

@@ -50,13 +50,11 @@ class Conditions:
         self.notes_new = bool(wanted & events.NEW)
         self.replicas_min = self.config.replicas_min
         self.is_special = (
-            bool(self.monitors.sessions)
-            or self.is_paused()
+            self.is_paused()
             or self.is_out_of_memory
             or self.node.full_disk.refusal is not None
             or self.notes_misses
             or self.is_busy
-            or self.replicas_min > 0
             or self.oversize.is_measured()
         )
 

@@ -107,7 +107,7 @@ class Server:
         acl_log = AclLog(config, clock, stats, self._describe)
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
         self.scripting = scripting = Scripting(
-            node, config, clock, stats, routes, acl, conditions, self.stop_event, self._serve_others
+            node, config, clock, stats, routes, acl, conditions, tracking, self.stop_event, self._serve_others
         )
         self.handlers = handlers = Handlers(routes, stats, conditions, scripting)
         self.accounts = accounts = Accounts(config, clock, stats, routes, scripting, self.latency, self.slowlog)

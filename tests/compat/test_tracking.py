@@ -277,3 +277,24 @@ def test_the_table_has_a_limit(makoredis_server: ServerProcess) -> None:
             assert stats["tracking_total_keys"] == stats["tracking_total_items"] == 10
         finally:
             client.config_set("tracking-table-max-keys", before)
+
+
+def test_a_script_is_tracked_by_what_it_reads(makoredis_server: ServerProcess) -> None:
+    """As since Redis 7.2, whichever version the stories are compared with."""
+    with makoredis_server.connect() as cache, makoredis_server.client() as other:
+        cache.sendall(b"HELLO 3\r\nCLIENT TRACKING ON\r\nEVAL \"redis.call('get', 'read')\" 1 declared\r\n")
+        heard = b""
+        while not heard.endswith(b"+OK\r\n_\r\n"):
+            heard += cache.recv(65536)
+        other.set("declared", 1)
+        other.set("read", 1)
+        assert cache.recv(65536) == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$4\r\nread\r\n"
+
+
+def test_hello_inside_a_transaction_changes_the_later_replies(makoredis_server: ServerProcess) -> None:
+    with makoredis_server.connect() as connection:
+        connection.sendall(b"MULTI\r\nGET none\r\nHELLO 3\r\nGET none\r\nEXEC\r\nECHO end\r\n")
+        heard = b""
+        while not heard.endswith(b"end\r\n"):
+            heard += connection.recv(65536)
+    assert b"*3\r\n$-1\r\n%" in heard and heard.endswith(b"_\r\n$3\r\nend\r\n")

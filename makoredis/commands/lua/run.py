@@ -92,6 +92,10 @@ class Surroundings(ABC):
         """Whether somebody wants to hear of keys that this command reads and that are missing."""
 
     @abstractmethod
+    def note_command(self, row: CommandRow, argv: Sequence[bytes]) -> None:
+        """A command is about to run, whose keys the caller may cache."""
+
+    @abstractmethod
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         """Shows a command on the database with that number."""
 
@@ -209,8 +213,6 @@ class ScriptRun:
         assert handler is not None  # plain commands have one
         if protocol != self._protocol:
             access.protocol = self._protocol = protocol
-        if command.reads:
-            access.script_reads = True
         reply: Reply
         try:
             if count == 2:  # as the last line, which costs as much as a quick command
@@ -278,8 +280,8 @@ class ScriptRun:
         if self._is_monitored and surroundings is not None:
             surroundings.monitor(command.row, access.number, argv)
         access.protocol, self._protocol = protocol, 0
-        if command.reads:
-            access.script_reads = True
+        if surroundings is not None:
+            surroundings.note_command(command.row, argv)
         access.notes_misses = surroundings is not None and surroundings.notes_misses(command.row)
         try:
             if command.handler is not None:

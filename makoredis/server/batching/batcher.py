@@ -83,7 +83,8 @@ class Batcher:
         elif not (session.is_special and session.has_modes()):
             step_count = self._measure(session, commands, at, caution, shards)
         redirects = self.conditions.redirects(session)
-        if at + max(len(shards), 1) < len(commands) and not redirects and caution != Stop.SPLIT:
+        is_apart = redirects or caution == Stop.SPLIT or self.conditions.monitors.sessions
+        if at + max(len(shards), 1) < len(commands) and not is_apart:
             count = self.pipelines.begin(session, commands, at, step_count)
             if count:
                 return count
@@ -152,7 +153,7 @@ class Batcher:
         """Whether a command that is not plain may stand at a place of a request."""
         kind = each.kind
         if kind == SCRIPT:
-            is_job = caution == Stop.DECLINED or session.is_restricted()
+            is_job = caution == Stop.DECLINED or session.is_restricted() or self.conditions.monitors.sessions
             return not is_job and not is_unknown(self.scripting, each.route, argv)
         if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
             return place > 0
@@ -267,6 +268,9 @@ class Batcher:
         session, request = outstanding.session, outstanding.own_request()
         count, commands = result.count, request.commands
         self.requests.accounts.request_answered(session, request, result)
+        if self.conditions.monitors.sessions:
+            for at in range(count):
+                self.conditions.monitors.feed(session, request.kinds[at].route.row, commands[at])
         if request.watches and any(each.kind == EXEC for each in request.kinds[:count]):
             session.watch_marks.clear()
         elif count and request.kinds[0].kind == WATCH and result.replies[:1] == b"+":

@@ -170,8 +170,6 @@ class Combining:
         with closing(scratch), self.requests.accounts.trying(job.run.commands, scratch.missing):
             self.run(job, scratch)
         job.missing = scratch.missing
-        if job.session.tracking is not None:
-            job.session.tracking.script_reads = scratch.access.script_reads
         return scratch
 
     def run(self, job: Job, scratch: Scratch) -> None:

@@ -44,6 +44,8 @@ class Run(Wire, tag=1):
     """The places of commands that are run if the one before is."""
     is_pipeline: bool = False
     """The commands need not be atomic, so a waiting client should be served between them (`Ran.awaited`)."""
+    protocols: dict[int, int] = field(default_factory=dict)
+    """By place, the protocol of a command that follows HELLO."""
 
 
 class RunOnAll(Wire, tag=20):

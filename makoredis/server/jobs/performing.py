@@ -205,8 +205,6 @@ class Performer:
         if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
             access.rollback()
             return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
-        if caller.tracking is not None:
-            caller.tracking.script_reads = access.script_reads
         return wire_encode(changed(ran, definitions=changes) if changes else ran)
 
     def _run_locked(self, access: Access, operation: Run) -> Ran:
@@ -287,7 +285,6 @@ def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None,
         seconds_max: after this no further command is run.
     """
     access.is_replica = operation.is_read_only
-    access.protocol = operation.protocol
     access.may_block = operation.may_block
     access.leaves_no_trace = operation.no_touch
     replies: list[bytes] = []
@@ -301,6 +298,7 @@ def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None,
             is_cut = True
             break
         access.select(number)
+        protocol = access.protocol = operation.protocols.get(len(replies), operation.protocol)
         route = handlers.routes.find(words)
         reply: Any
         if refusal is not None and route.is_write:
@@ -309,7 +307,7 @@ def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None,
             reply = handlers.invoke(access, route, words)
         if isinstance(reply, WouldBlock):
             blocked, reply = blocked_of(reply, operation.protocol), None
-        replies.append(encode(reply, operation.protocol))
+        replies.append(encode(reply, protocol))
         size += len(replies[-1])
         micros.append(_micros_since(started))
     if is_refused and access.notices and not access.effects:

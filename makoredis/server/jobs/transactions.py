@@ -118,6 +118,7 @@ class Transactions:
             self.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
         commands = transaction.commands
         run = Run(session.protocol, commands, transaction.is_read_only, no_touch=session.no_touch)
+        run.protocols.update(transaction.protocols)
         job = Job(session, run, transaction.names, transaction.finish, transaction.is_open, watches)
         if transaction.walks is not None:
             job.walks, job.seed = transaction.walks, self.node.rng.getrandbits(32)
@@ -151,6 +152,8 @@ class QueuedCommands:
         self.owner = owner
         self.session = session
         self.commands: list[tuple[int, list[bytes]]] = []
+        self.protocols: dict[int, int] = {}
+        """See `Run`."""
         self.names: list[Name] = []
         self.walks: set[int] | None = None
         self.ranges: list[Wanted] = []
@@ -171,6 +174,8 @@ class QueuedCommands:
             is_on_keys = refusal is None and (is_definition or is_routed(route, owner.node))
             self._is_on_keys.append(is_on_keys)
             if is_on_keys:
+                if seen.protocol != session.protocol:
+                    self.protocols[len(self.commands)] = seen.protocol
                 self._add(route, argv, seen.database)
             elif route.name == "SCRIPT|LOAD":
                 owner.handlers.call_own(session, route, argv)  # for the EVALSHA behind it

@@ -5,8 +5,10 @@ class Tracking:
     """One client's wishes. `redirect`: the client that is told instead; 0 = itself."""
 
     __slots__ = (
+        "is_alone",
         "is_broadcast",
         "is_broken",
+        "is_cached",
         "is_caching",
         "may_change",
         "meanwhile",
@@ -49,8 +51,12 @@ class Tracking:
         """Of which request `reread` are; 0 while it is being asked."""
         self.provisional: list[bytes] = []
         """Those of the script or blocking command that is being run there that were not remembered before."""
-        self.script_reads = True
-        """Whether that script has called a command that reads."""
+        self.script_reads: set[bytes] = set()
+        """Those that commands of the request's scripts have read."""
+        self.is_alone = False
+        """Whether the request is one command."""
+        self.is_cached = False
+        """Whether the client may cache the request at all."""
 
     def caches(self) -> bool:
         """Whether the client may keep what the present request reads."""

@@ -14,6 +14,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 
 from makoredis.cluster.node import Node
+from makoredis.commands.table import CommandRow
 from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
@@ -102,7 +103,7 @@ class TrackingTable:
         readers[id] = (readers[id][0] if id in readers else version, version)
 
     def asks(
-        self, session: Session, commands: Iterable[tuple[Route, Sequence[bytes]]], *, is_retry: bool = False
+        self, session: Session, commands: Sequence[tuple[Route, Sequence[bytes]]], *, is_retry: bool = False
     ) -> None:
         """Notes what a client is about to be answered. The commands take effect together, so the change of a key that
         they also read has the timestamp of that read."""
@@ -112,11 +113,12 @@ class TrackingTable:
         tracking.provisional = []
         tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
         tracking.may_change, tracking.meanwhile = False, {}
-        if not tracking.caches():
+        tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, tracking.caches()
+        if not tracking.is_cached:
             return
         for route, argv in commands:
             may_change = route.is_write or (route.runs_scripts and "readonly" not in route.row.flags)
-            tracking.may_change |= may_change and not tracking.no_loop
+            tracking.may_change |= may_change
             if may_change and route.runs_scripts:
                 tracking.stale.update(tracking.reading)  # it need not name what it changes
             if route.row.group == "scripting" or "readonly" in route.row.flags:
@@ -154,13 +156,29 @@ class TrackingTable:
             tracking.reread_ts = ts if tracking.may_change else 0
             tracking.reading = {}
 
+    def script_calls(self, session: Session, row: CommandRow, argv: Sequence[bytes]) -> None:
+        """A script of the session's request calls a command. A read of an undeclared key in a workspace is noted in
+        time: its first run is void, and the key is fetched afterwards."""
+        tracking = _wishes(session)
+        if not tracking.is_cached:
+            return
+        if "readonly" in row.flags:
+            for key in row.keys(argv):
+                self._note_asked(session, key)
+                tracking.script_reads.add(key)
+                if not tracking.is_alone:
+                    tracking.stale.add(key)  # a later command may change it
+        elif row.is_write:
+            written = tracking.script_reads.intersection(row.keys(argv)) if row.key_specs else tracking.script_reads
+            tracking.stale |= written
+            tracking.reread -= written
+
     def script_ended(self, session: Session) -> None:
-        """If the script has not called any command that reads, its keys are not its client's to keep."""
+        """Keys that the script has declared and not read are not its client's to keep."""
         tracking = _wishes(session)
         keys, tracking.provisional = tracking.provisional, []
-        if not tracking.script_reads:
-            tracking.reread.clear()
-            self._forget_keys(session, keys)
+        tracking.reread &= tracking.script_reads
+        self._forget_keys(session, [key for key in keys if key not in tracking.script_reads])
 
     def _forget_keys(self, session: Session, keys: Iterable[bytes]) -> None:
         for key in keys:
@@ -209,7 +227,8 @@ class TrackingTable:
                 tracking = _wishes(session)
                 if tracking.rereads(key, version):
                     readers[id] = (version, version)
-                    self._send(session, [key])
+                    if not tracking.no_loop:
+                        self._send(session, [key])
                     continue
                 if tracking.no_loop and key in tracking.reading:
                     continue  # it reads the key again, behind its own change, and would not be told to forget that

@@ -175,6 +175,8 @@ class Router:
 
     def run_part(self, access: Access, operation: bytes) -> bytes:
         """Does a shard's part of a transaction."""
+        self.clock.advance()
+        access.now_ms = self.clock.now_ms
         return self.performer.run_part(access, operation)
 
     def send(self, node: NodeId, message: BatchMessage) -> None:

@@ -26,6 +26,7 @@ from makoredis.server.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.info.stats import Stats
 from makoredis.server.net.session import INTERNAL, Session
+from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.routes import NO_REPLY, Routes
 from resp.replies import OK, Error, Reply
 
@@ -68,6 +69,7 @@ class Scripting(Surroundings):
         routes: Routes,
         acl: AccessControl,
         conditions: Conditions,
+        tracking: TrackingTable,
         stop_event: trio.Event,
         serve_others: Callable[[Session | None], None],
     ) -> None:
@@ -82,6 +84,7 @@ class Scripting(Surroundings):
         self.routes = routes
         self.acl = acl
         self.conditions = conditions
+        self.tracking = tracking
         self.stop_event = stop_event
         self.serve_others = serve_others
         self.run_of_now: ScriptRun | None = None
@@ -196,8 +199,8 @@ class Scripting(Surroundings):
 
     def is_plain(self) -> bool:
         session = self.session
-        is_watched = self._held is not None or self.conditions.is_special
-        return session is not None and not (session.is_special or is_watched)
+        is_watched = self._held is not None or self.conditions.is_special or self.has_monitors()
+        return session is not None and not (session.is_special or is_watched or self.conditions.replicas_min)
 
     def is_restricted(self) -> bool:
         session = self.session
@@ -241,6 +244,10 @@ class Scripting(Surroundings):
 
     def notes_misses(self, row: CommandRow) -> bool:
         return self.conditions.notes_misses and self.routes.by_name[row.name].reads
+
+    def note_command(self, row: CommandRow, argv: Sequence[bytes]) -> None:
+        if self.caller is not None and self.caller.tracking is not None:
+            self.tracking.script_calls(self.caller, row, argv)
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if self._held is not None:
