@@ -45,7 +45,7 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
         leader = cluster.leader()
         victim, other = cluster.followers(leader)
         socks = listeners(stack, victim)
-        behind = int(leader.info("raft")["raft_last_index"]) + 20
+        behind = leader.info("mako")["shard1"]["last"] + 20  # messages without keys are in the first shard's log
         cluster.cut(victim)
         for way, proxy in cluster.proxies.items():
             if victim in way:
@@ -56,7 +56,7 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
         def is_cut() -> bool:
             write(leader, 0, 20, size=2000)
             client.publish("filler", "x" * 20_000)
-            return all(int(node.info("raft")["raft_first_index"]) > behind for node in (leader, other))
+            return all(node.info("mako")["shard1"]["first"] > behind for node in (leader, other))
 
         wait_for(is_cut, "the log is cut")
         cluster.heal()

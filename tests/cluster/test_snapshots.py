@@ -60,7 +60,7 @@ def write_until_cut(cluster: Cluster, victim: Node, behind: int) -> None:
 def received_bytes(node: Node) -> int:
     """How much of a snapshot a node has so far."""
     try:
-        return (node.data / "snapshot.receiving").stat().st_size
+        return (node.data / "snapshot.receiving.1").stat().st_size
     except FileNotFoundError:
         return 0
 
@@ -145,7 +145,7 @@ def test_a_receiver_killed_in_the_middle_begins_anew(tmp_path: Path) -> None:
         victim.start()
         wait_for(lambda: snapshots_installed(victim) >= 1, "the snapshot is installed")
         assert len(cluster.wait_equal()) == 1000
-        assert not (victim.data / "snapshot.receiving").exists()
+        assert not (victim.data / "snapshot.receiving.1").exists()
 
 
 def test_a_sender_killed_in_the_middle_is_replaced(tmp_path: Path) -> None:

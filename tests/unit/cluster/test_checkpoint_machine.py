@@ -97,7 +97,7 @@ class CheckpointMachine(RuleBasedStateMachine):
     def checkpoint_ends(self) -> None:
         world = self.world
         for _ in range(100):
-            if not world.checkpointer.is_running:
+            if not world.is_busy():
                 return
             world.capture()
             world.write_disk()

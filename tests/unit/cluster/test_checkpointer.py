@@ -21,7 +21,7 @@ def crash_everywhere(world: World) -> None:
         twin.do("SET after crash", "RPUSH list more", "DEL s")
         twin.checkpoint()
         twin.crash()
-        if not world.disk.queue and not world.checkpointer.is_running:
+        if not world.disk.queue and not world.is_busy():
             return
         world.write_disk(1)
         world.capture()
@@ -129,8 +129,8 @@ def test_emptying_databases_again_and_again_does_not_starve_checkpoints() -> Non
     world = filled()
     for _ in range(5):
         world.do("SET k 1", "FLUSHDB", database=2)
+        world.write_disk()
         world.begin()
-        world.capture(1)
         world.do("SET k 1", "FLUSHDB", database=2)
         world.capture(30)
         world.write_disk()
@@ -154,16 +154,6 @@ def test_databases_exchanged_under_a_checkpoint(steps: int) -> None:
     world.capture(20)
     world.do("SWAPDB 0 2", "SET in-two 1", database=2)
     crash_everywhere(world)
-
-
-def test_exchanging_databases_does_not_make_a_checkpoint_full() -> None:
-    world = filled()
-    world.checkpoint()
-    world.do("SWAPDB 0 1")
-    world.write_disk()
-    written = world.disk.written
-    world.checkpoint()
-    assert world.disk.written - written <= 3
 
 
 def test_a_key_emptied_then_set_in_one_transaction_of_an_emptied_database() -> None:
@@ -238,15 +228,8 @@ class TestWithoutALog:
         world = World(is_durable=False)
         world.do("SET s abc", "RPUSH list a b c")
         world.do("SET other 1", database=1)
-        self.save(world)
+        world.checkpoint()
         return world
-
-    def save(self, world: World) -> None:
-        world.checkpointer.capture_at_once()
-        world.host.perform()
-        while world.checkpointer.is_running:
-            world.write_disk(1)
-            world.checkpointer.release()
 
     def test_a_save_lasts(self) -> None:
         world = self.saved()
@@ -262,12 +245,15 @@ class TestWithoutALog:
                 world.do("FLUSHALL")
             for number in range(10):
                 world.do(f"SET k{number} {number}", f"RPUSH list {number}")
-            world.checkpointer.capture_at_once()
-            world.host.perform()
+            world.begin()
+            while not world.checkpointer.is_running:
+                world.end_turn()
+                world.write_disk()
+                world.capture()
             world.do("SET late 1")
             for _ in range(writes):
                 world.write_disk(1)
-                world.checkpointer.release()
+                world.capture()
             is_done = not world.checkpointer.is_running
             world.crash()
             size = world.space.databases[0].size
@@ -290,11 +276,11 @@ def test_a_log_that_is_chosen_after_a_checkpoint_began_is_cut_by_the_next() -> N
         world.capture()
         world.write_disk(1)
     world.write_disk()
-    assert rows(world, b"l") > 0 and world.host.log_size.bytes > 1000
+    assert rows(world, b"l") > 0 and world.replica.log_size.bytes > 1000
     for _ in range(100):
         world.checkpointer.tick(1000)
         world.write_disk()
-    assert rows(world, b"l") == 0 and world.host.log_size.bytes == 0
+    assert rows(world, b"l") == 0 and world.replica.log_size.bytes == 0
     count = world.checkpointer.count
     for _ in range(10):
         world.checkpointer.tick(-1)

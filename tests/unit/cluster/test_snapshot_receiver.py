@@ -1,6 +1,6 @@
 """Who receives a snapshot while the disk is full: the store is closed until it can be opened anew."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.cluster.state.checkpoint_rows import Checkpointer
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.snapshots import SnapshotReceiver
@@ -71,17 +70,15 @@ def owner(disk: Disk) -> Any:
         core=core,
         log=ShardLog(SHARD, Index(0), Term(0)),
         disk=disk,
-        executor=local,
         snapshot=SimpleNamespace(local={SHARD: local}),
         new_loader=lambda metadata, blob: None,
         take_state=lambda loader, metadata: None,
     )
 
 
-@pytest.mark.parametrize("kind", [Checkpointer, ShardCheckpointer])
-def test_a_snapshot_is_installed_when_the_store_is_open_again(disk: Disk, kind: Callable[..., Any]) -> None:
+def test_a_snapshot_is_installed_when_the_store_is_open_again(disk: Disk) -> None:
     replica, table = owner(disk), StateTable(disk.store.engine, SHARD)
-    receiver = SnapshotReceiver(replica, disk.store, table, kind(replica, disk.store, table))
+    receiver = SnapshotReceiver(replica, disk.store, table, ShardCheckpointer(replica, disk.store, table))
     receiver.write(ChunkWrite(1, METADATA, 0, b"chunk", is_last=True))
     disk.fill()
     receiver.install(METADATA)
@@ -94,9 +91,8 @@ def test_a_snapshot_is_installed_when_the_store_is_open_again(disk: Disk, kind: 
     assert StateTable(disk.store.engine, SHARD).checkpoint.metadata == METADATA
 
 
-@pytest.mark.parametrize("kind", [Checkpointer, ShardCheckpointer])
-def test_garbage_stays_until_the_store_is_open_again(disk: Disk, kind: Callable[..., Any]) -> None:
-    cleaner = kind(owner(disk), disk.store, StateTable(disk.store.engine, SHARD)).cleaner
+def test_garbage_stays_until_the_store_is_open_again(disk: Disk) -> None:
+    cleaner = ShardCheckpointer(owner(disk), disk.store, StateTable(disk.store.engine, SHARD)).cleaner
     cleaner.restart()
     disk.fill()
     cleaner.clean_up(Pace(1.0).start())
@@ -109,7 +105,7 @@ def test_garbage_stays_until_the_store_is_open_again(disk: Disk, kind: Callable[
 
 def test_a_chunk_that_does_not_fit_is_dropped_at_the_end(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     replica, table = owner(disk), StateTable(disk.store.engine, SHARD)
-    receiver = SnapshotReceiver(replica, disk.store, table, Checkpointer(replica, disk.store, table))
+    receiver = SnapshotReceiver(replica, disk.store, table, ShardCheckpointer(replica, disk.store, table))
     kept: list[int] = []
     replica.core.chunk_stored = lambda receipt, received: kept.append(received)
     open_file = Path.open

@@ -18,9 +18,9 @@ from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.inbound import LIMITS, STRANGERS_MAX
 from makoredis.cluster.net.messages import (
     PROTOCOL_VERSION,
+    Followed,
     Hello,
     PeerMessage,
-    WhoLeads,
     decode_peer_message,
     encode_long,
     encode_peer_message,
@@ -152,27 +152,34 @@ def test_what_waits_leaves_when_it_is_released() -> None:
         assert received(parser, other) == [[b"b", b"c"]], "it does not wait alone"
 
 
-def test_a_frame_above_the_limit_is_sent_whole_with_what_comes_behind_it() -> None:
+def received_until(transport: Transport, other: socket.socket, last: bytes) -> list[bytes]:
+    """The messages behind the greeting, up to this one."""
+    other.settimeout(0.01)  # what is there may be read before the connection takes more
+    parser, assembly, said = RequestParser(is_binary=True), Assembly(lambda number: None, lambda size: None), []
+    while last not in said:
+        transport.send_due()
+        with contextlib.suppress(TimeoutError):
+            for frame in parser.parse(other.recv(1 << 20)):
+                said += [assembly.take(frame)] if frame[0] == PIECE else frame
+    return [message for message in said if message is not None][1:]
+
+
+def test_a_message_above_the_limit_is_sent_with_what_comes_behind_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """A value of 100 MB: were the connection given up, it would be sent anew, and given up again, for ever."""
+    limit = 16 << 20
+    monkeypatch.setattr(transport_module, "LANES_BYTES_MAX", limit)
     with connected() as (transport, _, other):
-        transport.send_encoded(NodeId(2), bytes(QUEUE_BYTES_MAX + 1))
-        transport.flush()
-        transport.send_encoded(NodeId(2), b"a")
-        transport.flush()
+        for message in (bytes(limit + 1), b"a"):
+            transport.send_encoded(NodeId(2), message, lane="log")
+            transport.flush()
         assert transport.is_up(NodeId(2))
         assert transport.take_moving() == {2}, "it lives, though nothing is heard of it"
         assert not transport.take_moving()
-        parser, frames = RequestParser(is_binary=True), []
-        while [b"a"] not in frames:
-            transport.send_due()
-            frames += parser.parse(other.recv(1 << 20))
-        assert [len(frame[0]) for frame in frames[-2:]] == [QUEUE_BYTES_MAX + 1, 1]
-        transport.send_encoded(NodeId(2), bytes(QUEUE_BYTES_MAX // 2))
-        transport.flush()
-        for _ in range(3):
-            transport.send_encoded(NodeId(2), bytes(QUEUE_BYTES_MAX // 2))
+        assert [len(message) for message in received_until(transport, other, b"a")] == [limit + 1, 1]
+        for _ in range(5):
+            transport.send_encoded(NodeId(2), bytes(limit // 2), lane="log")
             transport.flush()
-        assert not transport.is_up(NodeId(2)), "what waits behind a frame is limited"
+        assert not transport.is_up(NodeId(2)), "what waits behind a message is limited"
 
 
 def test_a_peer_of_another_version_is_refused_and_not_spoken_of_each_time_it_calls() -> None:
@@ -320,10 +327,10 @@ def called(*frames: bytes, callers: int = 1) -> Iterator[tuple[Transport, list[s
 
 
 def test_what_comes_with_the_hello_is_heard() -> None:
-    more = encode_command([encode_peer_message(WhoLeads()), bytes(20_000)])
+    more = encode_command([encode_peer_message(Followed(1, 1)), bytes(20_000)])
     with called(encode_command([HELLO]) + more[:15_000], more[15_000:]) as (_, said):
         refused = "refused a peer: Expected `array`, got `int`"
-        assert said[:3] == ["node 2 has called", "node 2: WhoLeads", refused]
+        assert said[:3] == ["node 2 has called", "node 2: Followed", refused]
 
 
 def test_who_has_not_said_hello_cannot_fill_the_memory() -> None:
@@ -379,15 +386,12 @@ def test_a_long_value_is_sent_as_it_is_in_order_with_the_rest() -> None:
     assert payload is value
     with connected() as (transport, _, other):
         transport.send_encoded(NodeId(2), b"a", may_wait=True)
-        transport.send_long(NodeId(2), encoded, payload)
-        transport.send_encoded(NodeId(2), b"b")
+        transport.send_long(NodeId(2), encoded, payload, lane="log")
+        transport.send_encoded(NodeId(2), b"b", lane="log")
         transport.flush()
-        parser, frames = RequestParser(is_binary=True), []
-        while [b"b"] not in frames:
-            transport.send_due()
-            frames += parser.parse(other.recv(1 << 20))
-        assert frames[-3] == [b"a"]
-        message = decode_peer_message(frames[-2][0])
+        first, long, _ = received_until(transport, other, b"b")
+        assert first == b"a"
+        message = decode_peer_message(long)
         assert message.shard == 2 and decode_message(message.encoded) == request
 
 
@@ -404,9 +408,7 @@ def test_short_messages_pass_a_long_one() -> None:
     """Or heartbeats and everybody's requests would wait for a minute while a large value goes over a slow network."""
     value = bytes(20 * PIECE_BYTES)
     with connected() as (transport, _, other):
-        transport.callers.take_pieces.add(NodeId(2))
         other.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, PIECE_BYTES)
-        other.settimeout(0.01)  # what is there may be read before the connection takes more
         transport.send_encoded(NodeId(2), b"a")
         transport.send_encoded(NodeId(2), value, lane="log")
         transport.send_encoded(NodeId(2), b"b")
@@ -414,13 +416,7 @@ def test_short_messages_pass_a_long_one() -> None:
         transport.flush()
         assert transport.is_under_way(NodeId(2), "log") and not transport.is_complete()
         assert transport.next_due() is None, "the connection says when it takes more"
-        parser, assembly, said = RequestParser(is_binary=True), Assembly(lambda number: None, lambda size: None), []
-        while b"c" not in said:
-            transport.send_due()
-            with contextlib.suppress(TimeoutError):
-                for frame in parser.parse(other.recv(1 << 20)):
-                    said += [assembly.take(frame)] if frame[0] == PIECE else frame
-        assert [message for message in said if message is not None][1:] == [b"a", b"b", value, b"c"]
+        assert received_until(transport, other, b"c") == [b"a", b"b", value, b"c"]
         assert transport.take_moving() == {2} and transport.is_complete()
 
 

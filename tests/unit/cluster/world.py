@@ -10,15 +10,16 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any
 
-from makoredis.txn.executor import Executor
 from sortedcontainers import SortedDict
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
-from makoredis.cluster.group.log_owner import ShardHost, Token
-from makoredis.cluster.state.checkpoint_rows import Checkpointer
+from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.loading import load_replica
 from makoredis.cluster.state.pace import Pace
-from makoredis.cluster.state.row_loading import leftovers, load_table
+from makoredis.cluster.state.row_loading import leftovers
 from makoredis.commands.registry import WouldBlock, load
 from makoredis.consensus.core import CoreConfig
 from makoredis.consensus.raft import Raft
@@ -28,11 +29,15 @@ from makoredis.data.keyspace import Database, Keyspace
 from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.log import load_hard_states, load_log
 from makoredis.storage.state import StateTable
+from makoredis.txn.state.follower import Snapshot
+from makoredis.txn.watermark.tracker import Knowledge
 
-SHARD = ShardId(0)
+SHARD = ShardId(1)
 DATABASES = 3
 NOW_MS = 1_700_000_000_000
 COMMANDS = load()
+NEVER = 1 << 60
+"""A length of the log at which no checkpoint is due."""
 
 
 class MemoryEngine:
@@ -83,6 +88,10 @@ class FakeDisk:
     def submit(self, ops: Ops, token: Token) -> None:
         self.queue.append((ops, token))
 
+    def write(self, ops: Ops, token: Token) -> bool:
+        self.submit(ops, token)
+        return False
+
     def write_one(self) -> Token:
         ops, token = self.queue.popleft()
         self.engine.write(ops)
@@ -98,8 +107,6 @@ class World:
         self.engine = MemoryEngine()
         self.history: dict[int, Any] = {}
         """By log index, the state after that entry."""
-        self.saved: Any = None
-        """Without a log: the state as of each checkpoint that was begun, the last one last."""
         self.starts = 0
         self.start()
 
@@ -111,33 +118,29 @@ class World:
         engine = self.engine
         self.disk = FakeDisk(engine)
         self.space = Keyspace(DATABASES)
-        self.executor = Executor(self.space, is_durable=self.is_durable)
-        table = StateTable(engine, SHARD)
-        load_table(engine, table, self.executor, lambda text: None)
+        table, knowledge = StateTable(engine, SHARD), Knowledge([SHARD])
+        self.snapshot = Snapshot([load_replica(engine, table, self.space, knowledge, lambda text: None)], knowledge)
         for ops in leftovers(engine, table):
             engine.write(ops)
         loaded = load_log(engine, SHARD)
         engine.write(loaded.sweep_ops)
         self.found_index = max(loaded.log.last_index, table.checkpoint.index)
-        self.host = ShardHost(
-            SHARD, self._core(table, loaded.entries), self.executor, loaded.log, self.disk, _send_nowhere, Random(1)
-        )
-        self.host.applied_index = table.checkpoint.index
-        self.checkpointer = Checkpointer(self.host, FakeStore(engine), table)  # type: ignore[arg-type]
-        self.host.core.campaign()
-        while not self._is_started():
-            self.write_disk(1)
         self.history = {index: state for index, state in self.history.items() if index <= self.found_index}
-        self.note()
+        core = self._core(table, loaded.entries)
+        self.replica = ShardReplica(SHARD, core, loaded.log, self.disk, _unused, self.snapshot, _unused, Random(1), 0)
+        self.replica.is_volatile = not self.is_durable
+        self.replica.applied_index = table.checkpoint.index
+        self.checkpointer = ShardCheckpointer(self.replica, FakeStore(engine), table)  # type: ignore[arg-type]
+        self.checkpointer.pace = Pace(-1.0)
+        core.campaign()
+        self.end_turn()
+        self.write_disk()
+        assert self.replica.is_serving()
 
     def _core(self, table: StateTable, entries: Sequence[Entry]) -> Raft:
         hard_state = load_hard_states(self.engine).get(SHARD, HardState())
         config = CoreConfig(NodeId(1), Configuration(voters=(NodeId(1),)))
         return Raft(config, Random(self.starts), hard_state, entries, table.checkpoint.metadata)
-
-    def _is_started(self) -> bool:
-        self.host.perform()
-        return self.host.is_leader and self.host.applied_index == self.host.core.status().last_index
 
     def crash(self) -> None:
         """Whatever is not on the disk is gone."""
@@ -155,14 +158,12 @@ class World:
             assert database.size == len(keys)
             assert set(database.expires) <= set(keys)
 
-    def note(self) -> None:
-        self.history[self.host.last_index()] = state_of(self.space)
-
     # -- running
 
     def run(self, *requests: str, database: int = 0) -> list[Any]:
         """A transaction of these requests. Errors are replies."""
-        access = self.host.access
+        in_place = self.replica.participant.in_place
+        access = in_place.access
         access.now_ms = NOW_MS
         access.select(database)
         replies = []
@@ -175,15 +176,19 @@ class World:
                 replies.append(error)
             assert not isinstance(replies[-1], WouldBlock)
         if access.effects:
-            self.executor.commit(access, NOW_MS * 1000)
+            in_place.commit([(effect.db, effect.key) for effect in access.effects if effect.key is not None])
         return replies
 
     def end_turn(self) -> None:
-        """What was run since the last turn becomes one entry."""
-        self.host.propose()
-        if self.is_durable:
-            self.note()
-        self.host.perform()
+        """What was run since the last entry becomes the next one, unless the last is still being written."""
+        replica = self.replica
+        while True:
+            replica.perform()
+            replica.follow()
+            if not replica.propose():
+                break
+            self.history[replica.core.status().last_index] = state_of(self.space)
+        self.snapshot.advance()
 
     def do(self, *requests: str, database: int = 0) -> None:
         """One transaction in a turn of its own."""
@@ -194,26 +199,31 @@ class World:
         """The disk finishes up to this many submissions; the shard hears of each."""
         while self.disk.queue and count > 0:
             self.disk.write_one().written()
-            self.host.perform()
+            self.end_turn()
             count -= 1
 
     # -- checkpoints
 
     def begin(self) -> None:
-        """Begins a checkpoint unless one is under way."""
+        """Begins a checkpoint unless one is under way, or what is committed is in the last one."""
         if not self.checkpointer.is_running:
-            self.checkpointer.begin()
+            self.checkpointer.request()
+            self.checkpointer.tick(NEVER)
+
+    def is_busy(self) -> bool:
+        return self.checkpointer.is_running or self.checkpointer.is_requested
 
     def capture(self, steps: int = 1) -> None:
-        """Captures some keys more (as many as are taken between two looks at the clock)."""
+        """Captures so many keys, or pieces of a long value."""
         for _ in range(steps):
-            if self.checkpointer.is_running:
-                self.checkpointer.proceed(Pace(-1.0).start())
+            if self.is_busy():
+                self.checkpointer.tick(NEVER)
+                self.end_turn()
 
     def checkpoint(self) -> None:
         """A whole checkpoint, on the disk at the end, with all that it makes superfluous deleted."""
         self.begin()
-        while self.checkpointer.is_running:
+        while self.is_busy():
             self.capture()
             self.write_disk()
         self.clean_up()
@@ -240,5 +250,5 @@ def keys_of(database: Database) -> Iterator[bytes]:
         slot = database.first_slot_used(slot + 1)
 
 
-def _send_nowhere(shard: ShardId, messages: object) -> None:
-    raise AssertionError("nobody is there")
+def _unused(*arguments: object) -> Any:
+    raise AssertionError("there are no peers, and everything runs in place")

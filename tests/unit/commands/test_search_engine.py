@@ -3,10 +3,8 @@
 from random import Random
 
 import pytest
-from makoredis.txn.executor import Executor
 
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import Index
 from makoredis.commands.registry import load
 from makoredis.commands.search import engine
 from makoredis.commands.search.engine import index_of
@@ -16,6 +14,10 @@ from makoredis.data.values import Hash
 from makoredis.search.definition import Attribute, Definition, Kind
 from makoredis.search.matching import Matching
 from makoredis.search.query.nodes import Range
+from makoredis.txn.shard.recovery import recover
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
+from tests.unit.txn.test_recovery import program
 
 COMMANDS = load()
 NUMBERS = Definition(b"numbers", prefixes=[b"a", b"b"], attributes=[Attribute(b"n", b"n", Kind.NUMERIC)])
@@ -28,9 +30,21 @@ class Leader:
     def __init__(self, seed: int) -> None:
         self.rng = Random(seed)
         self.space = Keyspace()
-        self.executor = Executor(self.space)
+        self.knowledge = Knowledge([1])
         self.now_ms = 1000
-        self.index = 0
+        self.index = self.epoch = 0
+        self._lead(Replica(1, self.space))
+
+    def _lead(self, replica: Replica) -> None:
+        self.epoch += 1
+        self.participant = recover(replica, self.epoch, (), self.knowledge, program, self.rng, 0)
+        self._propose()
+        self.participant.chosen(self.index)
+
+    def _propose(self) -> None:
+        if self.participant.take_entry() is not None:
+            self.index += 1
+            self.participant.proposed(self.index)
 
     def run(self, *words: bytes | int, access: Access | None = None) -> None:
         access = access or self.access()
@@ -40,7 +54,7 @@ class Leader:
 
     def commit(self, access: Access) -> None:
         if access.effects:
-            self.executor.commit(access, self.now_ms * 1000)
+            self.participant.execute(access, [], None)
 
     def access(self) -> Access:
         return Access(self.space, self.rng, now_ms=self.now_ms)
@@ -58,14 +72,12 @@ class Leader:
             self.now_ms += 2
         elif kind == 10 and rng.random() < 0.3:
             self.run(*rng.choice([(b"FLUSHDB",), (b"SWAPDB", 0, 1), (b"SWAPDB", 1, 2)]))
-        elif kind == 11 and self.executor.has_entry():
-            self.executor.encode_entry(1)
-            self.index += 1
-            self.executor.proposed(Index(self.index))
+        elif kind == 11:
+            self._propose()
         elif kind == 12 and rng.random() < 0.5:
-            self.executor.chosen(Index(self.index))
+            self.participant.chosen(self.index)
         elif kind == 13 and rng.random() < 0.3:
-            self.executor.undo_all()
+            self._lead(self.participant.step_down()[0])
 
     def _may_be_hash(self, key: bytes) -> bool:
         access = self.access()

@@ -8,14 +8,19 @@ from makoredis.commands.registry import load
 from makoredis.data.access import Access
 from makoredis.server import indexing
 from makoredis.server.server import Server
+from tests.unit.server.clients import Client
+
+
+def create_index(server: Server) -> None:
+    assert Client(server).say("FT.CREATE idx SCHEMA n NUMERIC") == b"+OK\r\n"
 
 
 def test_there_are_pauses_while_there_are_requests(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(indexing, "SECONDS_AT_ONCE", 0)
-    access, commands = Access(server.node.host.space, Random(1), now_ms=1000), load()
+    access, commands = Access(server.node.spaces()[0], Random(1), now_ms=1000), load()
     for number in range(200):
         commands["HSET"].handler(access, b"%d" % number, b"n", b"1")
-    commands["FT.CREATE"].handler(access, b"idx", b"SCHEMA", b"n", b"NUMERIC")
+    create_index(server)
     pauses = []
     for has_request in (True, False, False, True, False):
         if has_request:
@@ -31,13 +36,14 @@ def test_there_are_pauses_while_there_are_requests(server: Server, monkeypatch: 
 @pytest.mark.parametrize("has_run", [False, True])
 def test_changes_are_noted_only_while_there_is_an_index(server: Server, has_run: bool) -> None:
     """They would fill the memory, as nobody takes them."""
-    space = server.node.host.space
-    access, commands = Access(space, Random(1), now_ms=1000), load()
-    commands["FT.CREATE"].handler(access, b"idx", b"SCHEMA", b"n", b"NUMERIC")
+    space, client = server.node.spaces()[0], Client(server)
+    create_index(server)
     if has_run:
         server.indexing.run()
+    else:
+        assert client.say("FT.SEARCH idx *") == b"*1\r\n:0\r\n"
     assert space.changes is not None
-    commands["FT.DROPINDEX"].handler(access, b"idx")
+    assert client.say("FT.DROPINDEX idx") == b"+OK\r\n"
     server.indexing.run()
     assert space.changes is None
     server.indexing.run()

@@ -14,8 +14,8 @@ from makoredis.server.commands.mako import _check_majority
 def _server(this: int, live: set[int], connected: set[int], voters: set[int]) -> Any:
     peers = {node: SimpleNamespace(is_live=node in live) for node in voters - {this}}
     status = SimpleNamespace(node=this, peers=peers)
-    host = SimpleNamespace(core=SimpleNamespace(status=lambda: status))
-    return SimpleNamespace(node=SimpleNamespace(host=host, is_connected=lambda node: node in connected))
+    metadata = SimpleNamespace(core=SimpleNamespace(status=lambda: status))
+    return SimpleNamespace(node=SimpleNamespace(metadata=metadata, is_connected=lambda node: node in connected))
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""A node that is alone cannot ask anybody again when the log refuses an entry."""
+"""A standalone node goes on when its log refuses an entry."""
 
 import select
 import socket
@@ -19,7 +19,8 @@ def server(tmp_path: Path) -> Iterator[Server]:
     config = Config()
     server = Server(config, open_node(tmp_path / "data", "sync", 16, config.data, lambda text: None))
     server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
-    server.node.host.core.state.limits = Limits(entry_bytes_max=10_000)
+    for core in server.node.cores().values():
+        core.state.limits = Limits(entry_bytes_max=10_000)
     yield server
     server.close()
 
@@ -41,6 +42,11 @@ def receive(server: Server, client: socket.socket, end: bytes) -> bytes:
     received = b""
     for _ in range(1000):
         server.reactor.turn(0.001)
+        server.begin_turn()
+        server.node.tick()
+        server.router.tick()
+        server.end_turn()
+        server.reactor.flush()
         try:
             data = client.recv(1 << 16)
         except TimeoutError:
@@ -51,6 +57,7 @@ def receive(server: Server, client: socket.socket, end: bytes) -> bytes:
     raise AssertionError(f"only {received!r}")
 
 
+TOO_LARGE = b"-ERR this transaction is too large for one log entry; nothing was written. Split it up\r\n"
 LARGE = [[b"MULTI"], *([b"SET", b"large:%d" % number, bytes(1000)] for number in range(12)), [b"EXEC"]]
 
 
@@ -60,12 +67,10 @@ def test_who_writes_too_much_is_told_and_the_node_goes_on(server: Server) -> Non
     assert receive(server, bad, b"\r\n") == b"+OK\r\n"
     send(good, [b"SET", b"k", b"beside"])
     send(bad, *LARGE)
-    told = b"-ERR these writes are too large for one log entry; nothing was written. Reconnect\r\n"
-    assert receive(server, bad, b"").endswith(told) and receive(server, good, b"") == told
+    assert receive(server, bad, TOO_LARGE).endswith(TOO_LARGE)
+    assert receive(server, good, b"\r\n") == b"+OK\r\n"
     again = connect(server)
     send(again, [b"GET", b"k"], [b"EXISTS", b"large:0"], [b"SET", b"k", b"behind"])
-    assert receive(server, again, b"+OK\r\n") == b"$6\r\nbefore\r\n:0\r\n+OK\r\n"
+    assert receive(server, again, b"+OK\r\n") == b"$6\r\nbeside\r\n:0\r\n+OK\r\n"
     send(again, *LARGE, [b"PING"])
-    assert receive(server, again, b"+PONG\r\n").endswith(
-        b"-ERR this transaction is too large for one log entry; nothing was written. Split it up\r\n+PONG\r\n"
-    )
+    assert receive(server, again, b"+PONG\r\n").endswith(TOO_LARGE + b"+PONG\r\n")

@@ -7,10 +7,8 @@ import pytest
 
 from makoredis.server.net.reactor import REQUESTS_PER_LOOK
 from makoredis.server.net.session import Session, Work
-from makoredis.server.request.constants import Request
 from makoredis.server.server import Server
-from makoredis.txn.gate import Gate
-from resp.replies import OK
+from makoredis.txn.commit.messages import KeyLock
 
 
 class Defect(Exception):
@@ -26,6 +24,7 @@ class DefectiveParser:
 
 def connect(server: Server) -> tuple[socket.socket, Session]:
     ours, theirs = socket.socketpair()
+    ours.settimeout(10)
     theirs.setblocking(False)
     server.reactor.doors.admit(theirs, "")
     return ours, server.by_id[max(server.by_id)]
@@ -65,29 +64,32 @@ def test_who_is_served_in_between_is_answered_in_order(server: Server, monkeypat
 
 def test_a_defect_of_somebody_served_in_between_leaves_a_scripts_changes_alone(server: Server) -> None:
     _, session = connect(server)
-    access = server.handlers.begin(session)
+    access = server.node.main_group().participant.in_place.access
     server.routes.by_name["SET"].handler(access, b"key", b"by the script")
-    server.scripting.is_busy = True
+    server.conditions.is_busy = True
     unlucky, other = connect(server)
     other.parser = DefectiveParser()  # type: ignore[assignment]
     unlucky.sendall(b"PING\r\n")
     server.reactor.serve_while_busy(session)
-    server.scripting.is_busy = False
+    server.conditions.is_busy = False
     assert unlucky.recv(100).startswith(b"-ERR internal error")
     assert len(access.effects) == 1, "the script goes on with what it has done"
-    server.node.host.access.rollback()
+    access.rollback()
 
 
-def test_who_has_shut_down_its_side_gets_what_waits_for_the_log(server: Server) -> None:
+def test_who_has_shut_down_its_side_gets_what_is_in_flight(server: Server) -> None:
     client, session = connect(server)
-    gate = Gate(1)
-    session.send_reply(OK, gate)
+    leader = server.node.main_group().participant
+    assert leader.locks.try_lock("somebody", [KeyLock(0, b"key", True)])
+    client.sendall(b"SET key 1\r\n")
+    assert server.reactor.turn()
     client.shutdown(socket.SHUT_WR)
     assert server.reactor.turn()
     assert server.by_id.get(session.id) is session
     assert not server.reactor.turn(), "that there is nothing more to read is known"
-    gate.open()
-    server.reactor.flush()
+    leader.unlock("somebody")
+    server.end_turn()
+    server.reactor.turn()
     assert client.recv(100) == b"+OK\r\n" and client.recv(100) == b""
     assert session.id not in server.by_id
 
@@ -118,30 +120,32 @@ def test_who_has_shut_down_its_side_is_answered_what_had_to_wait(server: Server)
     assert client.recv(100) == b"+PONG\r\n"
 
 
-def test_who_has_shut_down_its_side_waits_for_no_keys(server: Server) -> None:
-    for is_asked_elsewhere in (False, True):
-        client, session = connect(server)
-        if is_asked_elsewhere:
-            session.send_reply(OK, Gate(1))
-            session.hold_place(Gate(2), Request(1, 0, 0, 2, [[b"BLPOP", b"key", b"0"]], may_block=True))
-        else:
-            client.sendall(b"BLPOP key 0\r\n")
-            assert server.reactor.turn()
-            assert session.blocked is not None
-        client.shutdown(socket.SHUT_WR)
-        assert server.reactor.turn()
-        assert client.recv(100) == b"" and session.id not in server.by_id
-
-
-def test_what_waits_for_an_entry_stays_behind_what_was_put_back(server: Server) -> None:
+@pytest.mark.parametrize("is_in_flight", [False, True])
+def test_who_has_shut_down_its_side_waits_for_no_keys(server: Server, is_in_flight: bool) -> None:
     client, session = connect(server)
-    client.sendall(b"SET a 1\r\nSET b 2\r\n")
+    leader = server.node.main_group().participant
+    if is_in_flight:
+        assert leader.locks.try_lock("somebody", [KeyLock(0, b"key", True)])
+    client.sendall(b"BLPOP key 0\r\n")
+    assert server.reactor.turn()
+    assert session.blocked is not None
+    client.shutdown(socket.SHUT_WR)
+    assert server.reactor.turn()
+    if is_in_flight:
+        leader.unlock("somebody")
+        server.end_turn()
+        assert server.reactor.turn()
+    assert client.recv(100) == b"" and session.id not in server.by_id
+
+
+def test_what_arrives_stays_behind_what_was_put_back(server: Server) -> None:
+    client, session = connect(server)
+    client.sendall(b"MSET a 1 b 2\r\n")
     server.reactor.turn()
     client.recv(100)
-    # An answer was cut, and the rest put back, while later requests were kept for an entry that gathers.
-    server.reactor._chunks[session] = b"*2\r\n$3\r\nGET\r\n$1\r\nb\r\n" * 4
     session.backlog.extend([[b"GET", b"a"]] * 2)
     server.clients.resume(session)
+    client.sendall(b"GET b\r\n" * 4)
     server.reactor.turn()
     assert client.recv(1000) == b"$1\r\n1\r\n" * 2 + b"$1\r\n2\r\n" * 4
 
@@ -201,15 +205,6 @@ def test_a_defect_while_accepting_ends_one_connection(server: Server, monkeypatc
     with socket.create_connection(listener.getsockname(), 30):
         assert server.reactor.turn(30)
         assert len(server.by_id) == 1
-
-
-def test_a_defect_while_parsing_together_ends_no_session(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("makoredis.server.series.split_columns", fail)
-    clients = [connect(server)[0] for _ in range(4)]
-    for client in clients:
-        client.sendall(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
-    assert server.reactor.turn()
-    assert [client.recv(100) for client in clients] == [b"$-1\r\n"] * 4
 
 
 def test_a_defect_of_a_woken_command_is_its_clients(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:

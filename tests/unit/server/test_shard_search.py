@@ -77,13 +77,14 @@ def test_an_index_is_dropped_with_or_without_its_documents(client: Client) -> No
     assert "no such index" in str(client.run("FT.DROPINDEX index DD"))
 
 
-def test_a_transaction_with_keys_changes_no_index(client: Client) -> None:
+def test_a_transaction_with_keys_changes_indexes(client: Client) -> None:
     for line in ("MULTI", "SET other 1", "FT.DROPINDEX index DD"):
         client.run(line)
-    assert "cannot be changed" in str(client.run("EXEC")[1])
-    script = "redis.call('SET', KEYS[1], 1) return redis.call('FT.CREATE', 'i', 'SCHEMA', 'a', 'TAG')"
-    assert "cannot be changed" in str(client.run(f'EVAL "{script}" 1 other'))
-    assert client.run("FT._LIST") == [Simple("index")] and client.run("DBSIZE") == 5
+    assert client.run("EXEC") == [Simple("OK"), Simple("OK")]
+    assert client.run("FT._LIST") == [] and client.run("KEYS *") == [b"other"]
+    script = "redis.call('SET', KEYS[1], 2) return redis.call('FT.CREATE', 'i', 'SCHEMA', 'a', 'TAG')"
+    assert client.run(f'EVAL "{script}" 1 other') == Simple("OK")
+    assert client.run("FT._LIST") == [Simple("i")] and client.run("GET other") == b"2"
 
 
 def test_indexes_go_with_the_keys(client: Client) -> None:

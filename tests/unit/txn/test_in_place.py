@@ -1,6 +1,6 @@
 """Transactions that the driver runs on a leader's keyspace: when they may, and what their replies wait for."""
 
-from makoredis.data.effects import SetString
+from makoredis.data.effects import FlushDatabase, SetString
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.commit.messages import Commit, Watermark
 from makoredis.txn.dedup.records import RequestRecord
@@ -53,6 +53,31 @@ def test_writes_of_an_entry_share_a_gate_that_opens_when_it_is_chosen() -> None:
     participant.chosen(2)
     assert first.is_open and not second.is_open
     assert participant.in_place.gate_of([J]) is None and participant.in_place.gate_of([K]) is second
+
+
+def test_emptying_a_database_holds_up_every_read() -> None:
+    participant = fresh()
+    participant.in_place.access.apply(FlushDatabase(0))
+    gate = participant.in_place.commit([])
+    assert participant.in_place.gate_of([(0, b"anything")]) is gate
+    end_turn(participant, 2)
+    assert gate.is_open and participant.in_place.gate_of([(0, b"anything")]) is None
+
+
+def test_timestamps_grow_and_the_entry_is_closed_at_the_last() -> None:
+    participant = fresh()
+    for name in (K, J, K):
+        put(participant, name)
+    entry = decode_payload(participant.take_entry())
+    stamps = [transaction.ts for transaction in entry.transactions]
+    assert stamps == sorted(set(stamps)) and entry.closed_ts == stamps[-1]
+
+
+def test_nothing_stays_pending_without_a_log() -> None:
+    participant = fresh()
+    gate = put(participant, K)
+    participant.finalise_unlogged()
+    assert gate.is_open and participant.in_place.gate_of([K]) is None and not participant.has_entry()
 
 
 def test_who_saw_what_depends_on_another_shard_waits_for_that_too() -> None:

@@ -1,4 +1,4 @@
-"""Equal commands that are run together do what they would do one by one."""
+"""Commands that run in batches do what they would do one by one."""
 
 import math
 import select
@@ -11,17 +11,18 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from makoredis.server.series import CHUNK_REQUESTS_MAX
 
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.commands.registry import SERIES
 from makoredis.data.access import Access
+from makoredis.server.batching.request import COMMANDS_MAX
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
 from makoredis.storage import disk
 from resp.encode import encode_command
+from tests.unit.server.clients import Client
 
 
 class Defect(Exception):
@@ -50,7 +51,8 @@ def make_server(tmp_path: Path) -> Iterator[MakeServer]:
         if server.node.disk_fd is not None:
             server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
         servers.append(server)
-        while not node.serves():
+        while not all(group.is_serving() for group in node.shards.groups.values()):
+            server.begin_turn()
             node.tick()
             server.end_turn()  # as the timer does: there may be no event
             server.reactor.turn()
@@ -75,37 +77,10 @@ def quick_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(disk, "DIRECT_SECONDS_MAX", math.inf)
 
 
-class Client:
-    """A connection to a server that has turns only when it is asked to."""
-
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        self.socket, theirs = socket.socketpair()
-        self.socket.settimeout(0.01)
-        theirs.setblocking(False)
-        server.reactor.doors.admit(theirs, "")
-        self.session = server.by_id[max(server.by_id)]
-
-    def send(self, requests: Sequence[Request]) -> None:
-        self.socket.sendall(b"".join(map(encode_command, requests)))
-
-    def receive(self) -> bytes:
-        """All there is to be read, once the server has answered everything."""
-        deadline = time.monotonic() + 60
-        while self.server.reactor.turn(0.001) or self.session.held:
-            assert time.monotonic() < deadline
-        try:
-            return self.socket.recv(1 << 20)
-        except TimeoutError:
-            return b""
-
-    def ask(self, *requests: Request) -> bytes:
-        self.send(requests)
-        return self.receive()
-
-
 def one_by_one(server: Server) -> Server:
-    server.series.routes = {}
+    """Every command goes through the dispatcher, as it does while a client monitors."""
+    server.conditions.refresh = lambda: None
+    server.conditions.is_special = True
     return server
 
 
@@ -119,7 +94,7 @@ def counters(server: Server) -> dict[str, tuple[int, int, int, int]]:
 
 def contents(client: Client) -> list[bytes]:
     """Every key with what it holds and when it expires; of collections also the encoding that clients see."""
-    names = sorted(client.server.node.host.space.databases[0].keys())
+    names = sorted(client.server.node.spaces()[0].databases[0].keys())
     return [
         name + client.ask((b"DUMP", name), (b"PEXPIRETIME", name), (b"OBJECT", b"ENCODING", name)) for name in names
     ]
@@ -152,7 +127,7 @@ def test_answers_wait_for_the_entry_whoever_writes_it(
 @pytest.mark.usefixtures("quick_disk")
 def test_who_leaves_while_the_next_entry_gathers_is_answered(make_server: MakeServer) -> None:
     server = make_server("sync")
-    server.node.host.gathering.seconds = 0.05
+    server.node.main_group().gathering.seconds = 0.05
     clients = [Client(server) for _ in range(4)]
     for client in clients:
         client.send([(b"SET", b"a", b"1")])
@@ -161,7 +136,7 @@ def test_who_leaves_while_the_next_entry_gathers_is_answered(make_server: MakeSe
     for client in clients[:3]:
         client.send([(b"SET", b"a", b"2")])
     server.reactor.turn()
-    assert server.node.host.gathering.is_on, "the fourth may come back"
+    assert server.node.main_group().gathering.is_on, "the fourth may come back"
     with pytest.raises(TimeoutError):
         clients[0].socket.recv(100)
     clients[0].socket.shutdown(socket.SHUT_WR)
@@ -170,64 +145,31 @@ def test_who_leaves_while_the_next_entry_gathers_is_answered(make_server: MakeSe
 
 
 @pytest.mark.usefixtures("quick_disk")
-def test_writes_run_when_all_are_there_for_whom_the_entry_waits(make_server: MakeServer) -> None:
+def test_an_entry_waits_until_all_clients_of_the_last_one_are_back(make_server: MakeServer) -> None:
     server = make_server("sync")
-    host = server.node.host
-    host.gathering.seconds = 10
-    clients = [Client(server) for _ in range(5)]
+    shard = server.node.main_group()
+    shard.gathering.seconds = 10
+    clients = [Client(server) for _ in range(4)]
     increment = [(b"INCR", b"a")]
-    for client in clients[:4]:
+    for client in clients:
         client.send(increment)
     server.reactor.turn()
-    assert [client.socket.recv(100) for client in clients[:4]] == [b":%d\r\n" % number for number in (1, 2, 3, 4)]
+    assert [client.socket.recv(100) for client in clients] == [b":%d\r\n" % number for number in (1, 2, 3, 4)]
+    index = shard.applied_index
     for client in clients[:3]:
         client.send(increment)
         server.reactor.turn()
-    assert host.gathering.is_on
-    assert not host.executor.turn_count(), "none has run"
+    assert shard.gathering.is_on and shard.applied_index == index
     clients[3].send(increment)
     server.reactor.turn()
-    assert [client.socket.recv(100) for client in clients[:4]] == [b":%d\r\n" % number for number in (5, 6, 7, 8)]
-    clients[4].send([(b"GET", b"a")])
-    server.reactor.turn()
-    for client in clients[:3]:
-        client.send(increment)
-    server.reactor.turn()
-    assert clients[4].socket.recv(100).startswith(b"$")
-    assert [client.socket.recv(100) for client in clients[:3]] == [b":%d\r\n" % number for number in (9, 10, 11)]
-    clients[0].send(increment)
-    server.reactor.turn()
-    assert host.gathering.is_on
-    assert host.executor.turn_count() == 1, "where others read, nobody waits to be run"
-
-
-@pytest.mark.usefixtures("quick_disk")
-def test_most_of_the_writes_run_while_the_rest_is_on_its_way(make_server: MakeServer) -> None:
-    server = make_server("sync")
-    host = server.node.host
-    host.gathering.seconds = 10
-    clients = [Client(server) for _ in range(8)]
-
-    def increment(some: list[Client]) -> None:
-        for client in some:
-            client.send([(b"INCR", b"a")])
-        server.reactor.turn()
-
-    increment(clients)
-    assert [client.socket.recv(100) for client in clients] == [b":%d\r\n" % number for number in range(1, 9)]
-    increment(clients[:3])
-    increment(clients[3:4])
-    assert not host.executor.turn_count(), "there may be more to read"
-    server.reactor.turn()
-    assert host.executor.turn_count() == 4 and host.gathering.is_on
-    increment(clients[4:])
-    assert [client.socket.recv(100) for client in clients] == [b":%d\r\n" % number for number in range(9, 17)]
+    assert [client.socket.recv(100) for client in clients] == [b":%d\r\n" % number for number in (5, 6, 7, 8)]
+    assert shard.applied_index == index + 1
 
 
 @pytest.mark.usefixtures("quick_disk")
 def test_who_goes_on_before_the_first_request_has_run_keeps_its_order(make_server: MakeServer) -> None:
     server = make_server("sync")
-    server.node.host.gathering.seconds = 10
+    server.node.main_group().gathering.seconds = 10
     clients = [Client(server) for _ in range(4)]
     for client in clients:
         client.send([(b"SET", b"a", b"0")])
@@ -236,7 +178,7 @@ def test_who_goes_on_before_the_first_request_has_run_keeps_its_order(make_serve
     clients[0].send([(b"SET", b"a", b"1")])
     server.reactor.turn()
     clients[0].send([(b"APPEND", b"a", b"2"), (b"GET", b"a")])
-    server.node.host.gathering.seconds = 0
+    server.node.main_group().gathering.seconds = 0
     assert clients[0].receive() == b"+OK\r\n:2\r\n$2\r\n12\r\n"
 
 
@@ -311,7 +253,7 @@ def test_together_as_one_by_one(make_server: MakeServer, durability: str) -> Non
     @given(st.lists(runs(), min_size=1, max_size=8))
     def compare(pipelines: list[list[Request]]) -> None:
         for client in (together, apart):
-            client.server.node.host.access.rng.seed(1)
+            client.server.node.rng.seed(1)
         mixed = [request for pipeline in pipelines for request in pipeline]
         transaction = [(b"MULTI",), *mixed, (b"EXEC",)]
         reset = ((b"FLUSHALL",), (b"CONFIG", b"RESETSTAT"))
@@ -319,9 +261,6 @@ def test_together_as_one_by_one(make_server: MakeServer, durability: str) -> Non
             assert together.ask(*requests) == apart.ask(*requests)
         assert counters(together.server) == counters(apart.server)
         assert together.server.stats.errors == apart.server.stats.errors
-        changed, changed_apart = (client.server.node.host.executor for client in (together, apart))
-        assert changed.dirty == changed_apart.dirty
-        assert changed.version >= changed_apart.version
         assert contents(together) == contents(apart)
 
     compare()
@@ -433,54 +372,27 @@ def test_a_defect_of_a_series_alone_is_logged(make_server: MakeServer, capfd: py
     assert "INCR: a batch failed" in capfd.readouterr().out
 
 
-def test_requests_of_many_clients_make_one_series(make_server: MakeServer) -> None:
+def test_requests_of_many_clients_make_one_batch(make_server: MakeServer) -> None:
     server = make_server("interval")
     clients = [Client(server) for _ in range(5)]
-    before = server.node.host.executor.version
+    before = server.node.shards.version()
     for number, client in enumerate(clients):
         client.send([(b"SET", b"key%d" % number, b"value%d" % number)])
     assert [client.receive() for client in clients] == [b"+OK\r\n"] * 5
-    assert server.node.host.executor.version == before + 5
+    assert server.node.shards.version() == before + 5
     for number, client in enumerate(clients):
         client.send([(b"GET", b"key%d" % number), (b"GET", b"nothing")])
     assert [client.receive() for client in clients] == [b"$6\r\nvalue%d\r\n$-1\r\n" % number for number in range(5)]
-    assert all(client.session.last_command == [b"GET"] for client in clients)
-
-
-def test_equal_requests_are_answered_once_unless_they_change_something(make_server: MakeServer) -> None:
-    server = make_server()
-    clients = [Client(server) for _ in range(4)]
-    clients[0].ask((b"HSET", b"h", b"a", b"1"))
-    calls: list[str] = []
-
-    def counted(name: str, plain: Callable[..., object]) -> Callable[..., object]:
-        def handler(access: Access, *arguments: bytes) -> object:
-            calls.append(name)
-            return plain(access, *arguments)
-
-        return handler
-
-    for name in ("HGETALL", "SRANDMEMBER", "HDEL"):
-        route = server.routes.by_name[name]
-        route.handler = counted(name, route.handler)
-    for request in ((b"HGETALL", b"h"), (b"SRANDMEMBER", b"no"), (b"HDEL", b"h", b"a")):
-        for client in clients:
-            client.send([request] * 2)
-        assert b"".join(client.receive() for client in clients) == {
-            b"HGETALL": b"*2\r\n$1\r\na\r\n$1\r\n1\r\n" * 8,
-            b"SRANDMEMBER": b"$-1\r\n" * 8,
-            b"HDEL": b":1\r\n" + b":0\r\n" * 7,
-        }[request[0]]
-    assert [calls.count(name) for name in ("HGETALL", "SRANDMEMBER", "HDEL")] == [1, 8, 8]
-    assert server.routes.by_name["HGETALL"].calls == 8
+    assert all(client.session.last_command[0] == b"GET" for client in clients)
 
 
 @pytest.mark.parametrize("ping", [encode_command((b"PING",)), b"PING\r\n"])
-def test_pings_are_answered_together(make_server: MakeServer, ping: bytes) -> None:
+def test_pings_of_several_clients_are_answered_and_counted(make_server: MakeServer, ping: bytes) -> None:
     server = make_server()
     clients = [Client(server) for _ in range(4)]
-    assert server.series.run_chunks([(client.session, ping * 3) for client in clients]) == []
-    assert [client.session.out for client in clients] == [[b"+PONG\r\n" * 3]] * 4
+    for client in clients:
+        client.socket.sendall(ping * 3)
+    assert [client.receive() for client in clients] == [b"+PONG\r\n" * 3] * 4
     assert server.routes.by_name["PING"].calls == 12
 
 
@@ -542,16 +454,21 @@ def test_a_key_past_its_deadline_is_gone_for_a_series(make_server: MakeServer) -
 
 
 @pytest.mark.parametrize(
-    "request_",
-    [(b"MONITOR",), (b"CONFIG", b"SET", b"notify-keyspace-events", b"KA"), (b"WATCH", b"k"), (b"BLPOP", b"q", b"0")],
+    ("observes", "sign", "count"),
+    [
+        (["MONITOR"], b'"LPUSH"', 3),
+        (["CONFIG SET notify-keyspace-events KA", "SUBSCRIBE __keyspace@0__:k"], b"lpush", 3),
+        (["BLPOP k 0"], b"first", 1),
+    ],
 )
-def test_who_looks_at_single_requests_sees_them(make_server: MakeServer, request_: Request) -> None:
-    """With anybody who does, nothing is run together."""
+def test_an_observer_sees_each_of_equal_commands(
+    make_server: MakeServer, observes: list[str], sign: bytes, count: int
+) -> None:
     server = make_server()
-    other, client = Client(server), Client(server)
-    other.ask(request_)
-    assert not server.series.is_calm()
-    assert client.ask(*[(b"LPUSH", b"k", b"%d" % n) for n in range(3)]) == b":1\r\n:2\r\n:3\r\n"
+    observer, client = Client(server), Client(server)
+    observer.say(*observes)
+    assert client.say("LPUSH k first", "LPUSH k second", "LPUSH k third").startswith(b":1\r\n")
+    assert observer.receive().count(sign) == count
 
 
 def test_a_threshold_of_slowlog_that_is_low_sees_every_request(make_server: MakeServer) -> None:
@@ -613,20 +530,19 @@ def test_what_one_client_has_sent_in_part_stays_apart(make_server: MakeServer, v
     )
 
 
-def test_who_has_been_closed_or_restricted_meanwhile_is_not_in_a_series(make_server: MakeServer) -> None:
+def test_a_client_that_was_closed_or_restricted_meanwhile_is_not_in_a_batch(make_server: MakeServer) -> None:
     server = make_server()
     clients = [Client(server) for _ in range(6)]
-    chunks = [(client.session, encode_command((b"SET", b"k", b"%d" % n))) for n, client in enumerate(clients)]
+    clients[5].say("ACL SETUSER reader on nopass ~* +get", "AUTH reader any")
     server.reactor.close(clients[0].session, "killed")
-    clients[5].session.is_special = True
-    assert server.series.run_chunks(chunks) == [chunks[0], chunks[5]]
-    assert [client.session.out for client in clients] == [[], *[[b"+OK\r\n"]] * 4, []]
+    server.dispatcher.run([(client.session, [[b"INCR", b"n"]]) for client in clients])
+    server.end_turn()
+    clients[5].session.want_flush()
+    server.reactor.flush()
+    assert [client.receive()[:7] for client in clients] == [b"", *[b":%d\r\n" % n for n in range(1, 5)], b"-NOPERM"]
 
 
-@pytest.mark.parametrize("count", [CHUNK_REQUESTS_MAX, CHUNK_REQUESTS_MAX + 1])
+@pytest.mark.parametrize("count", [COMMANDS_MAX, COMMANDS_MAX + 1])
 def test_long_pipelines_run_in_portions(make_server: MakeServer, count: int) -> None:
-    server = make_server()
-    client = Client(server)
-    chunk = (client.session, encode_command((b"GET", b"k")) * count)
-    assert server.series.run_chunks([chunk]) == ([] if count == CHUNK_REQUESTS_MAX else [chunk])
-    assert client.ask(*[(b"GET", b"k")] * 300) == b"$-1\r\n" * (300 + (count if count == CHUNK_REQUESTS_MAX else 0))
+    client = Client(make_server())
+    assert client.ask(*[(b"INCR", b"n")] * count) == b"".join(b":%d\r\n" % (n + 1) for n in range(count))
