@@ -47,12 +47,14 @@ def wait_for_leaders(node: Node, expected: dict[int, int]) -> None:
     wait_for(lambda: leaders(node) == expected, f"the shards are led as {expected}")
 
 
-def test_a_node_is_added_and_one_removed_under_load(tmp_path: Path) -> None:
-    with Cluster(tmp_path, joining=1, **SETTINGS).start() as cluster:
+@pytest.mark.parametrize("count", [3, pytest.param(1, marks=pytest.mark.long)])
+def test_a_node_is_added_and_one_removed_under_load(tmp_path: Path, count: int) -> None:
+    with Cluster(tmp_path, joining=1, **{**SETTINGS, "shards": count}).start() as cluster:
         with Load([cluster[1], cluster[2], cluster[3]]) as load:
             wait_for_load(load, 150)
             cluster[4].start()
             assert mako(cluster[2], "ADD", 4, address(cluster[4])) == b"OK"
+            assert mako(cluster[2], "ADD", 4, address(cluster[4])) == b"OK", "repeating it does nothing"
             wait_for_voters(cluster[4], 1, 2, 3, 4)
             assert mako(cluster[2], "REMOVE", 3) == b"OK"
             assert mako(cluster[2], "REMOVE", 3) == b"OK", "repeating it does nothing"
@@ -68,8 +70,9 @@ def test_a_node_is_added_and_one_removed_under_load(tmp_path: Path) -> None:
         check(cluster, load, [1, 4])
 
 
-def test_all_nodes_are_replaced_in_one_change(tmp_path: Path) -> None:
-    with Cluster(tmp_path, joining=3, **SETTINGS).start() as cluster:
+@pytest.mark.parametrize("count", [3, pytest.param(1, marks=pytest.mark.long)])
+def test_all_nodes_are_replaced_in_one_change(tmp_path: Path, count: int) -> None:
+    with Cluster(tmp_path, joining=3, **{**SETTINGS, "shards": count}).start() as cluster:
         old, new = [cluster[id] for id in (1, 2, 3)], [cluster[id] for id in (4, 5, 6)]
         with Load(old) as load:
             wait_for_load(load, 100)
@@ -81,7 +84,7 @@ def test_all_nodes_are_replaced_in_one_change(tmp_path: Path) -> None:
             victim = cluster.leader()
             victim.kill()
             wait_for_load(load, 50)
-            assert voters(next(node for node in old if node is not victim)) == [{1, 2, 3}] * 4
+            assert voters(next(node for node in old if node is not victim)) == [{1, 2, 3}] * (count + 1)
             new[2].start()
             victim.start()
             assert mako(cluster[1], "REPLACE", 1, 2, 3, *words) == b"OK", "the command may be given again"

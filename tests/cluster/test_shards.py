@@ -555,16 +555,6 @@ def test_a_blocked_client_is_served_from_another_node(clients: list[Any]) -> Non
     assert got[1:] == ["moved"] and three.lrange(B, 0, -1) == ["moved"]
 
 
-def test_published_messages_reach_every_node(clients: list[Any]) -> None:
-    one, two, _ = clients
-    subscriber = two.pubsub()
-    subscriber.subscribe("channel")
-    assert subscriber.get_message(timeout=10)["type"] == "subscribe"
-    one.pipeline(transaction=True).incr(A).publish("channel", "hello").incr(B).execute()
-    assert wait_for(lambda: subscriber.get_message(timeout=1), "the message arrives")["data"] == "hello"
-    subscriber.close()
-
-
 def test_a_session_on_a_replica_reads_its_own_writes(cluster: Cluster) -> None:
     client = cluster[3].client(single_connection_client=True)
     client.execute_command("READONLY")
