@@ -19,7 +19,7 @@ from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.loader import GroupLoader, stored_shards
 from makoredis.cluster.group.local_replicas import LocalReplicas
-from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.log_owner import Token, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.connectivity import Connectivity
@@ -33,7 +33,8 @@ from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.reports import CatchingUp, GroupReports
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
-from makoredis.cluster.start_checks import check_members, moved_address
+from makoredis.cluster.start_checks import check_members, check_volatile, moved_address
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.row_loading import PROGRESS_SECONDS, Progress
 from makoredis.consensus.raft import Raft
@@ -102,6 +103,7 @@ class Node:
         self.rng = Random(SystemRandom().getrandbits(64))
         self.keepers = Keepers()
         self._databases = databases
+        self._records_databases: ShardCheckpointer | None = None
         self._config = config
         self.shards: Shards
         self.metadata: ShardReplica
@@ -119,6 +121,8 @@ class Node:
         loader = GroupLoader(self.store, self.disk, self.durability, settings, self.outbox.send_group)
         loader.initialise()
         stored, disk = stored_shards(engine), JointDisk(self.disk, self.outbox.flush)
+        if self.durability is Durability.MEMORY:
+            check_volatile(len(stored))
         shards = self.shards = self._make_shards(len(stored), disk)
         table = StateTable(engine, METADATA)
         loaded = loader.shard(shards, table, disk, self._make_space(), self._run_part, progress, None)
@@ -140,8 +144,15 @@ class Node:
             self._replay(progress)
         blob = table.checkpoint.blob
         if not blob or decode_checkpoint(blob).databases != self._databases:
-            # What the logs say from now on is about databases that only the configuration knows of so far.
-            loaded.checkpointer.request()
+            self._records_databases = loaded.checkpointer
+            self._record_databases()
+
+    def _record_databases(self) -> None:
+        """Has a checkpoint state the number of databases, as soon as the metadata group has committed an entry."""
+        checkpointer = self._records_databases
+        if checkpointer is not None and self.metadata.applied_index > checkpointer.table.checkpoint.index:
+            checkpointer.request()
+            self._records_databases = None
 
     def _make_shards(self, count: int, disk: JointDisk) -> Shards:
         settings = self.settings
@@ -175,16 +186,24 @@ class Node:
     def _replay(self, progress: Progress) -> None:
         """Elects this node in all groups, which applies their logs."""
         groups = list(self.shards.groups.values())
-        for group in groups:
-            group.core.campaign()
         next_report = time.monotonic() + PROGRESS_SECONDS
-        while not all(group.is_serving() and not group.has_work() and not group.is_unchosen() for group in groups):
-            self._drive()
+
+        def followed() -> None:
+            nonlocal next_report
+            self.shards.snapshot.advance()
             if time.monotonic() > next_report:
                 next_report = time.monotonic() + PROGRESS_SECONDS
                 applied = sum(group.applied_index for group in groups)
                 last = sum(group.core.status().last_index for group in groups)
                 progress(f"replaying the log: entry {applied:,} of {last:,}")
+
+        for group in groups:
+            group.on_followed = followed
+            group.core.campaign()
+        while not all(group.is_serving() and not group.has_work() and not group.is_unchosen() for group in groups):
+            self._drive()
+        for group in groups:
+            group.on_followed = nothing
 
     def _drive(self) -> None:
         """One turn without clients, at the start and at the end."""
@@ -407,6 +426,7 @@ class Node:
     def _look_around(self) -> None:
         """Sees to what changes seldom: the members, what an operator is to be told, and the room on the disk."""
         self.membership.tick()
+        self._record_databases()
         if self.transport is not None:
             self.connectivity.tick(self.membership, self.now(), can_lead=self.full_disk.refusal is None)
             self.format.follow(self.membership.statuses[METADATA], is_alone=False)

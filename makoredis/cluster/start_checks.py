@@ -38,6 +38,15 @@ def check_members(stored: Configuration, node: NodeId, configured: Collection[No
         )
 
 
+def check_volatile(shard_count: int) -> None:
+    """For durability `memory`. Raises: Fatal with several shards: without logs their checkpoints would not agree."""
+    if shard_count > 1:
+        raise Fatal(
+            f"this directory has {shard_count} shards, but durability 'memory' allows only one; start with 'interval' "
+            "or 'sync', and use makoctl remove-shard first"
+        )
+
+
 def moved_address(stored: Configuration, node: NodeId, listens_on: Address | None) -> str | None:
     """What to tell if the other members look for this node elsewhere than where it listens."""
     known: Mapping[int, Address] = notes_of(stored).addresses

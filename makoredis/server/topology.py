@@ -32,7 +32,9 @@ def alive_nodes(node: Node) -> set[NodeId]:
     transport = node.transport
     if transport is None:
         return {node.settings.id}
-    followers = [each for core in node.cores().values() for each in core.status().peers.items()]
+    # The metadata group is quiesced most of the time, and then misses nobody.
+    led = [replica for replica in node.shards.replicas.values() if replica.is_leader] or [node.metadata]
+    followers = [each for group in led for each in group.core.status().peers.items()]
     missed = {peer for peer, _ in followers} - {peer for peer, status in followers if status.is_live}
     return {node.settings.id, *(peer for peer in transport.links if transport.is_alive(peer) and peer not in missed)}
 

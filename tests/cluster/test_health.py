@@ -36,8 +36,7 @@ def test_a_node_is_ready_as_long_as_it_reaches_the_leaders(tmp_path: Path, shard
             for path in ("/metrics", "/status"):
                 assert _get(ports[1], path)[0] == 200
             is_ready = _get(ports[1], "/ready")[0] == 200  # not while the leaders are being spread
-            groups = 1 if shards == 1 else shards + 1
-            return is_ready and bool(cluster[1].info("mako")["quiesced_groups"] == groups)
+            return is_ready and bool(cluster[1].info("mako")["quiesced_groups"] == shards + 1)
 
         wait_for(is_silent, "the cluster is silent")
 

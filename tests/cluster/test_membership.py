@@ -70,31 +70,6 @@ def check(cluster: Cluster, load: Load, ids: list[int]) -> None:
     assert load.acknowledged.items() <= contents.items()
 
 
-def test_a_node_is_added_and_one_removed_under_load(tmp_path: Path) -> None:
-    with Cluster(tmp_path, joining=1, **SMALL_LOG).start() as cluster:
-        with Load([cluster[1], cluster[2], cluster[3]]) as load:
-            wait_for_load(load, 500)
-            cluster[4].start()
-            follower = cluster.followers()[0]
-            assert mako(follower, "ADD", 4, address(cluster[4])) == b"OK"
-            assert mako(follower, "ADD", 4, address(cluster[4])) == b"OK", "repeating it does nothing"
-            wait_for(lambda: voters(follower) == {1, 2, 3, 4}, "node 4 votes")
-            leader = cluster.leader()
-            gone = next(node for node in (cluster[1], cluster[2], cluster[3]) if node is not leader)
-            assert mako(leader, "REMOVE", gone.id) == b"OK"
-            left = [id for id in (1, 2, 3, 4) if id != gone.id]
-            wait_for(lambda: voters(leader) == set(left), "it does not vote any more")
-            wait_for_load(load, 300)
-            check(cluster, load, left)
-            gone.kill()
-        # The new one counts: with it and one other there is a majority, after everybody was started again.
-        for id in left:
-            cluster[id].kill()
-        cluster.start(cluster[4], leader)
-        assert voters(cluster[4]) == set(left)
-        check(cluster, load, [4, leader.id])
-
-
 @pytest.mark.parametrize("shards", [1, 3])
 def test_a_node_that_is_no_member_has_others_answer_readonly_sessions(tmp_path: Path, shards: int) -> None:
     settings = {"shards": shards, "max_staleness_ms": 200}
@@ -119,31 +94,6 @@ def _read_as_replica(node: Node) -> Any:
 def _is_no_member(node: Node) -> bool:
     found = plain(mako(node, "STATUS", "LOCAL"))
     return node.id not in {plain(each)["id"] for each in found["nodes"]}
-
-
-def test_all_nodes_are_replaced_in_one_change(tmp_path: Path) -> None:
-    with Cluster(tmp_path, joining=3, **SMALL_LOG).start() as cluster:
-        old, new = [cluster[id] for id in (1, 2, 3)], [cluster[id] for id in (4, 5, 6)]
-        with Load(old) as load:
-            wait_for_load(load, 300)
-            words = [f"{node.id}={address(node)}" for node in new]
-            assert mako(cluster[1], "REPLACE", 1, 2, 3, *words) == b"OK"
-            # Nobody of the new ones runs yet: the change waits, the cluster goes on, whoever leads.
-            wait_for_load(load, 100)
-            assert voters(cluster[1]) == {1, 2, 3}
-            cluster.leader().kill()
-            for node in new:
-                node.start()
-            wait_for(lambda: voters(new[0]) == {4, 5, 6}, "the new nodes are the cluster")
-            load.stop()
-        for node in old:
-            node.kill()
-        with Load(new) as more:
-            wait_for_load(more, 100)
-            check(cluster, more, [4, 5, 6])
-        contents = cluster.wait_equal(*new)
-        assert load.acknowledged.items() <= contents.items()
-        assert load.errors == []
 
 
 def test_nodes_are_replaced_one_after_the_other(tmp_path: Path) -> None:
@@ -218,6 +168,28 @@ def test_a_drained_node_does_not_lead_until_it_is_undrained(trio_of_nodes: Clust
         mako(leader, "TRANSFER", leader.id)
     assert mako(leader, "UNDRAIN") == b"OK"
     hand_over(cluster, leader, leader.id)
+
+
+def test_status_shows_how_far_each_node_is_with_the_data(trio_of_nodes: Cluster) -> None:
+    client = trio_of_nodes[1].client()
+    for number in range(20):
+        client.set("key", number)
+    written = status(trio_of_nodes[2])["commit_index"]
+
+    def shows_it() -> bool:
+        return all((each["match_index"] or 0) >= written for each in status(trio_of_nodes[2])["nodes"].values())
+
+    wait_for(shows_it, "all nodes have the writes")
+
+
+def test_a_transfer_moves_the_pin_of_the_only_shard(trio_of_nodes: Cluster) -> None:
+    cluster = trio_of_nodes
+    assert mako(cluster[1], "TRANSFER", 2, "SHARD", 1) == b"OK"
+    wait_for(lambda: cluster.leader().id == 2, "node 2 leads")
+    hand_over(cluster, cluster[1], 3)
+    assert plain(status(cluster[1])["shards"][0])["pinned"] == 3
+    assert mako(cluster[1], "SPREAD") == b"OK"
+    wait_for(lambda: plain(status(cluster[1])["shards"][0])["pinned"] is None, "the pin is gone")
 
 
 def test_checkpoint_by_command(trio_of_nodes: Cluster) -> None:

@@ -66,6 +66,11 @@ ACCOUNTS = [f"account:{number}" for number in range(12)]
 BALANCE = 100
 
 
+def is_standalone(cluster: Cluster) -> bool:
+    """Such a node refuses READONLY, as Redis does."""
+    return len(cluster.nodes) == cluster.settings.get("shards", 1) == 1
+
+
 class Load(Threads):
     """Clients that count and transfer; what was acknowledged, and what must not be."""
 
@@ -79,7 +84,7 @@ class Load(Threads):
         self._lock = threading.Lock()
         steps = (self._count, self._count, self._transfer, self._look, self._look_here)
         cluster[1].client().mset(dict.fromkeys(ACCOUNTS, BALANCE))
-        for at, step in enumerate(steps):
+        for at, step in enumerate(steps[:-1] if is_standalone(cluster) else steps):
             self.run(self._run, cluster.nodes[at % len(cluster.nodes)], step, at)
 
     def stop(self) -> None:
@@ -174,22 +179,23 @@ def move_everything(cluster: Cluster, asked: Node, shard: int, victim: Node | No
     assert wait_for_moves(client)[b"runs"] == [[0, 16383, shard]]
 
 
-def test_a_shard_is_added_while_clients_go_on(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("nodes", "shards"), [(1, 1), (3, 1), pytest.param(3, 3, marks=pytest.mark.long)])
+def test_a_shard_is_added_while_clients_go_on(tmp_path: Path, nodes: int, shards: int) -> None:
     """As docs/operations.md says: one node after the other is restarted with a configuration that has one more."""
-    with Cluster(tmp_path, 3, **{**SETTINGS, "shards": 3, "first_shards": 0}).start() as cluster:
+    with Cluster(tmp_path, nodes, **{**SETTINGS, "shards": shards, "first_shards": 0}).start() as cluster:
         client = cluster[1].client()
         keys = {f"key:{number}": str(number) for number in range(300)}
         wait_for(lambda: client.mset(keys), "the shards have leaders")
         load = Load(cluster)
-        cluster.settings |= {"shards": 4, "first_shards": 3}
+        cluster.settings |= {"shards": shards + 1, "first_shards": shards}
         cluster.write_config()
         for node in cluster.nodes:
             node.stop()
             cluster.start(node)
             wait_for(lambda: node.client().incr("restarted"), f"{node} takes part")  # noqa: B023
         assert client.mget(keys) == [value.encode() for value in keys.values()]
-        assert makoctl.main(["-p", str(cluster[2].port), "rebalance"]) == 0
-        assert [each[b"slots"] for each in slots(client)[b"shards"]] == [4096] * 4
+        assert makoctl.main(["-p", str(cluster.nodes[-1].port), "rebalance"]) == 0
+        assert [each[b"slots"] for each in slots(client)[b"shards"]] == [16384 // (shards + 1)] * (shards + 1)
         transfers = load.transfers
         wait_for(lambda: load.transfers > transfers and load.sums > 50, "the load goes on")
         load.stop()

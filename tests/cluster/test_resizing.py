@@ -13,12 +13,14 @@ from makoredis.storage.layout import FORMAT_VERSION, key_shard
 from makoredis.storage.store import open_store
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release
-from tests.cluster.test_resharding import ACCOUNTS, BALANCE, COUNTERS, Load
+from tests.cluster.test_resharding import ACCOUNTS, BALANCE, COUNTERS, Load, is_standalone
 from tests.cluster.test_survivor import write_file
 from tests.cluster.threads import Threads
+from tests.server_process import ServerProcess
 
 SMALL: dict[str, Any] = {"disk_free_bytes_min": 0, "disk_ballast_bytes": 0, "cluster": "test"}
 KEYS = {f"key:{number}".encode(): str(number).encode() for number in range(300)}
+LIBRARY = "#!lua name=lib\nredis.register_function('read', function(keys) return redis.call('GET', keys[1]) end)"
 
 
 def ctl(node: Node, *words: object) -> int:
@@ -35,6 +37,16 @@ def wait_for_replicas(node: Node, shards: set[int]) -> None:
         return {int(name[5:]) for name in node.info("mako") if name[5:].isdigit()} == shards
 
     wait_for(has_them, f"{node} has replicas of {shards}")
+
+
+def restart(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        node.kill()
+    cluster.start()
+
+
+def contents(cluster: Cluster) -> dict[bytes, bytes]:
+    return cluster[1].contents(is_replica=False) if is_standalone(cluster) else cluster.wait_equal()
 
 
 def shards_on_disk(node: Node) -> set[int]:
@@ -55,7 +67,12 @@ class StrictLoad(Threads):
         self.rounds = 0
         for node in cluster.nodes:
             self.run(self._run, node, False)
-            self.run(self._run, node, True)
+            if not is_standalone(cluster):
+                self.run(self._run, node, True)
+
+    def wait_for_rounds(self, more: int) -> None:
+        goal = self.rounds + more
+        wait_for(lambda: self.rounds > goal or self.failures, "the load goes on")
 
     def _run(self, node: Node, is_readonly: bool) -> None:
         counters = [f"{node.name}:{number}" for number in range(8)]
@@ -92,8 +109,7 @@ def test_clients_notice_nothing(tmp_path: Path, nodes: int, capsys: pytest.Captu
             assert ctl(last, "remove-shard", 1) == 0
             counts = slot_counts(first)
             assert set(counts) == {2, 3} and all(8190 <= count <= 8194 for count in counts.values())
-            rounds = load.rounds
-            wait_for(lambda: load.rounds > rounds + 10 or load.failures, "the load goes on")
+            load.wait_for_rounds(10)
         assert not load.failures
         for node in cluster.nodes:
             wait_for_replicas(node, {2, 3})
@@ -136,30 +152,64 @@ def test_a_node_that_was_down_and_one_that_joins_learn_the_shards(tmp_path: Path
         assert restored[1].contents(is_replica=False) == expected
 
 
-def test_one_shard_is_the_least_and_can_grow_again(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with Cluster(tmp_path, 1, shards=2, heartbeat_ms=20, **SMALL).start() as cluster:
+@pytest.mark.parametrize("nodes", [1, 3], ids=["standalone", "replicated"])
+def test_one_shard_becomes_two_and_one_again(tmp_path: Path, nodes: int, capsys: pytest.CaptureFixture[str]) -> None:
+    with Cluster(tmp_path, nodes, **SMALL).start() as cluster:
+        first, last = cluster.nodes[0], cluster.nodes[-1]
+        first.client().mset(KEYS)
+        first.client().function_load(LIBRARY)
+        contents(cluster)
+        with StrictLoad(cluster) as load:
+            assert ctl(last, "add-shard") == 0 and ctl(first, "rebalance") == 0
+            assert slot_counts(last) == {1: 8192, 2: 8192}
+            load.wait_for_rounds(10)
+        assert not load.failures
+        written = contents(cluster)
+        restart(cluster)
+        assert slot_counts(first) == {1: 8192, 2: 8192} and contents(cluster) == written
+
+        first.client().delete(*written.keys() - KEYS.keys())
+        with StrictLoad(cluster) as load:
+            assert ctl(last, "remove-shard", 1) == 0
+            load.wait_for_rounds(10)
+        assert not load.failures
+        capsys.readouterr()
+        assert ctl(first, "remove-shard", 2) == 1
+        assert capsys.readouterr().err == "makoctl: shard 2 is the only one and cannot be removed\n"
+        written = contents(cluster)
+        restart(cluster)
+        assert slot_counts(last) == {2: 16384} and contents(cluster) == written
+        assert last.client().fcall("read", 1, "key:7") == b"7"
+        assert ctl(first, "add-shard") == 0 and slot_counts(first) == {2: 16384, 3: 0}
+
+
+def test_a_standalone_node_finishes_its_changes_after_a_kill(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 1, **SMALL).start() as cluster:
         node = cluster[1]
         node.client().mset(KEYS)
-        assert ctl(node, "remove-shard", 2) == 0
-        capsys.readouterr()
-        assert ctl(node, "remove-shard", 1) == 1
-        assert capsys.readouterr().err == "makoctl: shard 1 is the only one and cannot be removed\n"
-        node.kill()
-        cluster.start(node)
-        assert ctl(node, "add-shard") == 0 and ctl(node, "rebalance") == 0
-        assert slot_counts(node) == {1: 8192, 3: 8192}
-        assert cluster.wait_equal() == KEYS
+        for words, shards in ((["add-shard"], {1, 2}), (["remove-shard", 1], {2})):
+            assert ctl(node, "--no-wait", *words) == 0
+            version = 0
+            while (known := shard_set(node))[b"adding"] or known[b"removing"]:
+                if known[b"version"] > version:
+                    version = known[b"version"]
+                    restart(cluster)
+            assert set(slot_counts(node)) == shards and contents(cluster) == KEYS
 
 
-@pytest.mark.parametrize("words", [["add-shard"], ["remove-shard", "1"]])
-def test_a_deployment_with_one_shard_refuses(
-    tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    with Cluster(tmp_path, 1, **SMALL).start() as cluster:
-        assert ctl(cluster[1], *words) == 1
-        reason = "shards can be added and removed only in a cluster that was started with 2 or more"
-        assert capsys.readouterr().err == f"makoctl: {reason}\n"
-        assert cluster[1].client().set("key", 1)
+def test_durability_memory_has_one_shard(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with ServerProcess(tmp_path, durability="memory") as server:
+        assert makoctl.main(["-p", str(server.port), "add-shard"]) == 1
+        assert "durability 'memory' allows only one shard" in capsys.readouterr().err
+        assert server.client().set("key", 1)
+        server.stop()
+        server.durability = "sync"
+        assert makoctl.main(["-p", str(server.start().port), "add-shard"]) == 0
+        server.stop()
+        server.durability = "memory"
+        assert "this directory has 2 shards" in server.start_refused()
+        server.durability = "sync"
+        assert server.start().client().get("key") == b"1"
 
 
 @pytest.mark.long
@@ -180,11 +230,11 @@ def test_changes_finish_although_nodes_are_killed_at_every_step(tmp_path: Path) 
         load.stop()
         for node in cluster.nodes:
             wait_for_replicas(node, {1, 3, 5})
-        contents = cluster.wait_equal()
-        assert KEYS.items() <= contents.items()
-        assert sum(int(contents[key.encode()]) for key in ACCOUNTS) == BALANCE * len(ACCOUNTS)
+        found = cluster.wait_equal()
+        assert KEYS.items() <= found.items()
+        assert sum(int(found[key.encode()]) for key in ACCOUNTS) == BALANCE * len(ACCOUNTS)
         for key in COUNTERS:
-            assert 0 <= int(contents.get(key.encode(), 0)) - load.acknowledged[key] <= load.unknown[key], key
+            assert 0 <= int(found.get(key.encode(), 0)) - load.acknowledged[key] <= load.unknown[key], key
 
 
 @pytest.mark.long

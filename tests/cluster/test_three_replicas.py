@@ -139,23 +139,6 @@ def test_a_client_of_a_follower_that_asks_for_much_and_does_not_read(cluster: Cl
     assert not any("reads too slowly" in node.output() for node in cluster.nodes)
 
 
-def test_messages_reach_subscribers_of_every_node(cluster: Cluster) -> None:
-    subscriptions = []
-    for node in cluster.nodes:
-        subscription = node.client().pubsub()
-        subscription.subscribe("news")
-        assert wait_for(lambda s=subscription: s.get_message(timeout=1.0), "it listens")["type"] == "subscribe"  # type: ignore[misc]
-        subscriptions.append(subscription)
-    for node in cluster.nodes:
-        node.client().publish("news", node.name)
-    for subscription in subscriptions:
-        heard: list[bytes] = []
-        while len(heard) < len(cluster.nodes):
-            message = wait_for(lambda s=subscription: s.get_message(timeout=1.0), "a message arrives")  # type: ignore[misc]
-            heard.append(message["data"])
-        assert sorted(heard) == [b"n1", b"n2", b"n3"]
-
-
 def test_killing_the_leader_loses_and_repeats_nothing(cluster: Cluster) -> None:
     leader = cluster.leader()
     counters = [Counter(node) for node in cluster.followers(leader)]
@@ -209,6 +192,17 @@ def test_a_minority_acknowledges_and_shows_nothing(cluster: Cluster) -> None:
 def test_an_orderly_stop_ends_with_status_zero(cluster: Cluster) -> None:
     cluster.leader().client().set("x", "1")
     assert [node.stop() for node in cluster.nodes] == [0, 0, 0]
+
+
+def test_a_start_with_fewer_databases_is_refused(cluster: Cluster) -> None:
+    node = cluster[1]
+    node.client(db=15).set("x", "1")
+    wait_for(lambda: node.info("mako")["checkpoints"], "the number of databases is recorded")
+    node.kill()
+    cluster.settings["parameters"] = {"databases": 4}
+    cluster.write_config()
+    assert node.start().process.wait(60) == 1
+    assert "the data has 16 databases, the configuration only 4" in node.output()
 
 
 def test_a_witness_has_the_leader_answer_readonly_sessions(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
-from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner
+from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner, nothing
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.consensus.core import Outgoing, RoleChange
@@ -87,6 +87,8 @@ class ShardReplica(LogOwner):
         """Its version."""
         self.is_silent = False
         """Whether it ignores its group: it is stopped, or must not take part yet (`resizing`)."""
+        self.on_followed: Callable[[], None] = nothing
+        """Called behind each portion of the log that `follow` has taken in."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
         """By number, whose rounds a quorum was asked for (`makoredis.txn.shard.held`)."""
         self._round_count = 0
@@ -407,4 +409,5 @@ class ShardReplica(LogOwner):
                 self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
         replica.index = self.applied_index = chosen[-1].index
         self.core.applied(self.applied_index)
+        self.on_followed()
         return self.core.has_ready()

@@ -76,6 +76,7 @@ class GroupMembership:
             target = next_one(status)
             if target is not None:
                 self._try(lambda: self.group.core.propose_configuration(target))
+                status = self.group.core.status()
             self._leave(status)
 
     def _leave(self, status: Status) -> None:

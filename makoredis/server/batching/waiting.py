@@ -24,6 +24,7 @@ from makoredis.server.batching.batcher import Batcher
 from makoredis.server.batching.leader import Send
 from makoredis.server.batching.waiters import is_exact, queue_of
 from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import Conditions
 from makoredis.server.info.stats import Stats
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.operations import WAS_IT_EXECUTED, Ran
@@ -38,6 +39,8 @@ from makoredis.server.routes import Route
 from makoredis.server.timer import Timer
 from resp.encode import encode
 
+_PAUSED_MS = 100
+"""A try that is due during CLIENT PAUSE is put off by so much."""
 _AS_TIMEOUT = b"timeout"
 """For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
 
@@ -87,6 +90,7 @@ class Waiting:
         clock: TurnClock,
         timer: Timer,
         stats: Stats,
+        conditions: Conditions,
         clients: ClientTable,
         tracking: TrackingTable,
         requests: Requests,
@@ -98,6 +102,7 @@ class Waiting:
         self.clock = clock
         self.timer = timer
         self.stats = stats
+        self.conditions = conditions
         self.clients = clients
         self.tracking = tracking
         self.requests = requests
@@ -272,6 +277,10 @@ class Waiting:
                 waiter = self.waiters[session_id]
                 if when_ms == waiter.deadline_ms:
                     self.finish(waiter.session, _AS_TIMEOUT)
+                elif self.conditions.is_paused():  # the try would write
+                    assert waiter.blocked is not None
+                    waiter.blocked = changed(waiter.blocked, again_ms=self.clock.now_ms + _PAUSED_MS)
+                    self._look_at(waiter, waiter.blocked.again_ms)
                 else:
                     self._wake(waiter)
         for waiter in [waiter for waiter in self._trying.values() if self._has_timed_out(waiter)]:

@@ -5,6 +5,7 @@ and repeating one that has taken place does nothing, so a command whose answer w
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from makoredis.base.addresses import address_text, read_address
@@ -42,7 +43,7 @@ def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise ClientError("ERR syntax error")
     if not options and session is not server.scripting.nobody and is_link_up(server):
-        server.router.jobs.administer(session, METADATA, [b"MAKO", b"STATUS"], is_change=False)
+        server.router.jobs.administer(session, server.node.main_group().shard, [b"MAKO", b"STATUS"], is_change=False)
         return NO_REPLY
     return local_status(server)
 
@@ -50,6 +51,8 @@ def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
 def local_status(server: "Server") -> Map:
     """MAKO STATUS LOCAL."""
     status, main = server.node.metadata.core.status(), server.node.main_group().core.status()
+    # The members are the metadata group's, which reaches a goal last. Their progress is that of the main group.
+    shown = replace(main, configuration=status.configuration)
     addresses = server.node.membership.addresses(status.configuration)
     clients, with_tls = server.node.client_addresses(), server.node.client_addresses(has_tls=True)
     notes = notes_of(status.configuration)
@@ -66,7 +69,7 @@ def local_status(server: "Server") -> Map:
             (
                 b"nodes",
                 [
-                    _node_status(server, status, node, (addresses.get(node), clients.get(node), with_tls.get(node)))
+                    _node_status(server, shown, node, (addresses.get(node), clients.get(node), with_tls.get(node)))
                     for node in sorted(status.configuration.members())
                 ],
             ),
@@ -203,17 +206,17 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     _need_cluster(server)
     node = _node_id(id)
     argv = [b"MAKO", b"TRANSFER", id, *shard]
-    if shard:
-        pins = dict.fromkeys(_shard_numbers(server, shard), int(node))
+    main, members = server.node.main_group(), server.node.metadata.core.status().configuration
+    if shard or main.shard in notes_of(members).pinned:
+        pins = dict.fromkeys(_shard_numbers(server, shard) if shard else [int(main.shard)], int(node))
         return _change(server, session, argv, lambda current: _led_by(current, node, pins))
-    main = server.node.main_group()
     if session is not server.scripting.nobody:
         server.router.jobs.administer(session, main.shard, argv, is_change=True)
         return NO_REPLY
-    status = main.core.status()
-    need_member(status.configuration, node)
+    status = replace(main.core.status(), configuration=members)  # a shard takes over a change a moment later
+    need_member(members, node)
     if node != status.node and node in status.peers and node not in server.node.membership.successors(status):
-        reason = "is drained" if node in notes_of(status.configuration).drained else "is not caught up"
+        reason = "is drained" if node in notes_of(members).drained else "is not caught up"
         raise ClientError(f"ERR node {node} cannot lead: it {reason}")
     _try(lambda: main.transfer_leadership(node))
     return OK
@@ -245,7 +248,8 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[int]:
 @session_command("MAKO|SPREAD", "Spreads the shard leaders evenly over the nodes.")
 def mako_spread(server: "Server", session: Session) -> Reply:
     shards = server.node.shards
-    numbers = () if server.node.settings.spreads_leaders else [int(shard) for shard in shards.replicas]
+    is_automatic = server.node.settings.spreads_leaders or len(shards.replicas) == 1
+    numbers = () if is_automatic else [int(shard) for shard in shards.replicas]
     return _change(
         server, session, [b"MAKO", b"SPREAD"], lambda current: pinned(current, spread_pins(current, numbers))
     )

@@ -141,7 +141,8 @@ def mako(server: "Server") -> Lines:
     node = server.node
     main, replicas = node.main_group(), node.shards.replicas.values()
     executed, undone = node.shards.version(), sum(replica.undone_count for replica in replicas)
-    pending = sum(replica.participant.pending.request_count for replica in replicas if replica.participant is not None)
+    led = [replica.participant for replica in replicas if replica.participant is not None]
+    pending = sum(participant.pending.request_count for participant in led)
     snapshots = node.keepers.all_snapshots()
     receivers, senders = [each.receiver for each in snapshots], [each.sender for each in snapshots]
     transport = node.transport
@@ -162,7 +163,7 @@ def mako(server: "Server") -> Lines:
         "executed_index": main.core.status().last_index if main.is_leader else main.applied_index,
         "forwarded_requests": server.router.requests.forwarded_count,
         "waiting_for_leader": server.router.requests.remote_count(),
-        "proxies": server.router.leader.remote_waiter_count(),
+        "proxies": sum(participant.asked.count_others(node.incarnation) for participant in led),
         "remembered_sessions": len(main.snapshot.local[main.shard].requests),
         "dropped_messages": 0 if transport is None else transport.dropped,
         "refused_clocks": len(node.clocks.ahead),
@@ -235,7 +236,7 @@ def _address(server: "Server", node: NodeId | None, has_tls: bool) -> tuple[str,
 
 def is_link_up(server: "Server") -> bool:
     """Whether the leader can be asked."""
-    return _reaches(server, server.node.metadata.leader)
+    return _reaches(server, server.node.main_group().leader)
 
 
 def _reaches(server: "Server", leader: NodeId | None) -> bool:

@@ -81,7 +81,10 @@ def _clients(server: "Server") -> Lines:
         "maxclients": server.config.maxclients,
         "client_recent_max_input_buffer": max((each.parser.held_bytes for each in sessions), default=0),
         "client_recent_max_output_buffer": max((each.output_bytes() for each in sessions), default=0),
-        "blocked_clients": waiting.blocked_count() + server.pause.count() + len(server.waits.waiting),
+        "blocked_clients": waiting.blocked_count()
+        + server.router.leader.remote_waiter_count()
+        + server.pause.count()
+        + len(server.waits.waiting),
         "tracking_clients": sum(each.tracking is not None for each in sessions),
         "clients_in_timeout_table": 0,
         "total_blocking_keys": blocking_keys,

@@ -100,7 +100,7 @@ class Router:
         self.pipelines = Pipelines(config, handlers.routes, clients, acl, tracking, requests, jobs)
         self.batcher = Batcher(node, config, conditions, handlers.scripting, self.leader, requests, self.pipelines)
         self.waiting = Waiting(
-            node, clock, timer, self.stats, clients, tracking, requests, jobs, self.batcher, self.send
+            node, clock, timer, self.stats, conditions, clients, tracking, requests, jobs, self.batcher, self.send
         )
         requests.on_give_up = self.waiting.forget
 

@@ -253,6 +253,10 @@ class AskedLast:
         known = self._by_incarnation.get(incarnation)
         return known is not None and session in known
 
+    def count_others(self, incarnation: int) -> int:
+        """How many sessions of other processes than this one have sent anything."""
+        return sum(len(known) for each, known in self._by_incarnation.items() if each != incarnation)
+
     def is_last(self, incarnation: int, session: int, sequence: int) -> bool:
         """Whether the first attempt of a request is the last that its session has sent."""
         known = self._by_incarnation.get(incarnation)

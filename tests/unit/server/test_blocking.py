@@ -1,6 +1,7 @@
 """Requests that wait for keys, on a server that has turns only when it is asked to."""
 
 import socket
+import time
 
 import pytest
 
@@ -33,25 +34,32 @@ def test_one_who_waits_again_in_the_same_moment(server: Server) -> None:
     assert waiting.socket.recv(100) == b"*2\r\n$1\r\nb\r\n$1\r\ny\r\n"
 
 
-def test_one_who_waits_for_time_to_pass(server: Server) -> None:
+def test_one_who_waits_for_time_to_pass(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """An entry becomes claimable while nobody changes the stream."""
     alice, bob = Client(server), Client(server)
     alice.send("XADD s 1-0 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g alice STREAMS s >")
-    server.reactor.turn()
+    while server.reactor.turn():
+        continue
     bob.send("XREADGROUP GROUP g bob BLOCK 90000 CLAIM 60000 STREAMS s >")
     server.reactor.turn()
-    due_ms = server.blocking.next_deadline_ms()
+    waiting = server.router.waiting
+    due_ms = waiting.next_deadline_ms()
     assert due_ms is not None and 0 <= server.now_ms + 60_000 - due_ms < 30_000
-    server.clock.now_ms = due_ms - 1
-    server.blocking.expire(server.now_ms)
-    assert server.blocking.count == 1
+
+    def count_at(now_ms: int) -> int:
+        monkeypatch.setattr(time, "time_ns", lambda: now_ms * 1_000_000)
+        server.begin_turn()
+        waiting.tick()
+        server.pause.end_if_over()
+        server.reactor.run_resumed()
+        server.end_turn()
+        server.reactor.flush()
+        return waiting.blocked_count()
+
+    assert count_at(due_ms - 1) == 1
     server.pause.start(due_ms + 500, writes_only=True)
-    for server.now_ms in (due_ms, due_ms + 1000):
-        assert server.blocking.count == 1, "nothing may be written in a pause"
-        server.blocking.expire(server.now_ms)
-    assert server.blocking.count == 0
-    server.end_turn()
-    server.reactor.flush()
+    assert count_at(due_ms) == 1, "nothing may be written in a pause"
+    assert count_at(due_ms + 1000) == 0
     assert bob.socket.recv(200).endswith(b"*4\r\n$3\r\n1-0\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n:61000\r\n:1\r\n")
 
 

@@ -11,6 +11,6 @@ async def test_it_wakes_a_sleeping_reactor(server):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.reactor.run)
             await trio.testing.wait_all_tasks_blocked(0.05)
-            server.reactor.defer(done.set)
+            server.clients.defer(done.set)
             await done.wait()
             nursery.cancel_scope.cancel()

@@ -53,7 +53,7 @@ def test_a_long_replay_says_how_far_it_is(tmp_path: Path, monkeypatch: pytest.Mo
     server.close()
     said: list[str] = []
     server = start(tmp_path / "data", said)
-    assert server.node.host.space.databases[0].size == KEYS
+    assert server.node.spaces()[0].databases[0].size == KEYS
     server.close()
     found = [re.fullmatch(r"replaying the log: entry ([\d,]+) of ([\d,]+)", line) for line in said]
     assert found and all(found), said
