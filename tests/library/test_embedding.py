@@ -6,6 +6,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -199,3 +200,21 @@ def test_the_examples_of_the_documentation(tmp_path):
     options = ["-q", "-p", "makoredis.pytest_plugin", "-p", "no:cacheprovider", "--basetemp", "temp"]
     run = f"import os, pytest; os.environ['PYTEST_DISABLE_PLUGIN_AUTOLOAD'] = '1'; sys.exit(pytest.main({options}))"
     assert "2 passed" in python(tmp_path, "\n".join([*program, run]))
+
+
+@pytest.mark.long
+def test_get_takes_less_than_half_the_time_of_redis_py(tmp_path, makoredis_server):
+    def micros(get):
+        started, cpu = time.perf_counter(), time.process_time()
+        for _ in range(20_000):
+            assert get(b"timed") == b"x" * 100
+        return (time.perf_counter() - started) * 50, (time.process_time() - cpu) * 50
+
+    client = redis.Redis(port=makoredis_server.port)
+    client.set(b"timed", b"x" * 100, ex=600)
+    remote = micros(client.get)
+    with makoredis.open(tmp_path) as db:
+        db.put(b"timed", b"x" * 100)
+        embedded = micros(db.get)
+    print("µs of wall and CPU time: embedded {:.1f}, {:.1f}; redis-py {:.1f}, {:.1f}".format(*embedded, *remote))
+    assert 2 * embedded[0] < remote[0] and 2 * embedded[1] < remote[1]
