@@ -23,6 +23,8 @@ from makoredis.storage.state import TOMBSTONE, CheckpointWriter, StateTable
 from makoredis.upgrade.format2 import Replay, StateBlob, decode_blob, decode_payload
 
 GROUP_0 = ShardId(0)
+ROWS_PER_PAUSE = 4096
+"""While rows are only read, an empty batch after this many lets the caller report progress."""
 
 
 class Incomplete(Fatal):
@@ -32,12 +34,16 @@ class Incomplete(Fatal):
 def exact_checkpoint_ops(reader: Reader, config: DataConfig) -> Iterator[Ops]:
     """Batches to be written in order. They leave no row ahead of the checkpoint and no entry at or below it.
 
-    Raises: Incomplete before the first batch, Damaged.
+    Raises: Incomplete before anything is written, Damaged.
     """
     table, loaded = StateTable(reader, GROUP_0), load_log(reader, GROUP_0)
     metadata, blob = table.checkpoint.metadata, decode_blob(table.checkpoint.blob)
     assert metadata is not None
-    index = Index(max(metadata.index, blob.index, max((row[3] for row in table.rows(reader)), default=0)))
+    index = Index(max(metadata.index, blob.index))
+    for count, row in enumerate(table.rows(reader)):
+        index = max(index, row[3])
+        if count % ROWS_PER_PAUSE == 0:
+            yield []
     if index > loaded.log.last_index:
         raise Incomplete(
             f"{reader.place}: this replica was stopped while it caught up: it needs the log up to entry {index:,} and "
@@ -73,7 +79,9 @@ def _advance_ops(reader: Reader, table: StateTable, entries: list[Entry], config
     names, flushed_at, databases = _changed_by(logged)
     space = Keyspace(max(len(blob.numbers), databases), config)
     replay = Replay(space, metadata.index, blob)
-    for row in table.rows(reader):
+    for count, row in enumerate(table.rows(reader)):
+        if count % ROWS_PER_PAUSE == 0:
+            yield []
         db, _, key, index, _, tag, _ = row
         if (db, key) in names or (tag != TOMBSTONE and index < flushed_at.get(db, 0)):
             names.add((db, key))

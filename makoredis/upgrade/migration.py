@@ -96,9 +96,11 @@ class _Writer:
         self._uncompacted_bytes = 0
 
     def write(self, step: str, batches: Iterable[Ops]) -> None:
+        """A step that reads for long yields empty batches meanwhile."""
         written_bytes, report_at = 0, time.monotonic() + PROGRESS_SECONDS
-        for ops in filter(None, batches):
-            self._store.write_ops(ops, sync=False)
+        for ops in batches:
+            if ops:
+                self._store.write_ops(ops, sync=False)
             size = ops_size(ops)
             written_bytes += size
             self._uncompacted_bytes += size
