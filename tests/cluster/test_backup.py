@@ -173,3 +173,19 @@ def test_a_backup_is_of_one_moment_and_has_what_was_acknowledged(
                     left, right = int(client.get("left")), int(client.get("right"))
                     assert left == right == client.llen("log") == client.llen("more") >= before
                     assert client.get("marker") == b"%d" % number
+
+
+def test_a_node_without_a_log_is_backed_up(tmp_path: Path, makoctl: Makoctl) -> None:
+    file = tmp_path / "all.backup"
+    with Cluster(tmp_path, 1, durability="memory", disk_ballast_bytes=0).start() as cluster:
+        node = cluster[1]
+        with node.client(single_connection_client=True) as client:
+            fill(client, 50)
+            assert client.save() and client.rpush("list", "behind")
+            expected = contents(node)
+            with writing(node):
+                makoctl(node, "backup", str(file))
+            makoctl(node, "restore", "--replace", str(file))
+            assert int(client.get("left")) == int(client.get("right")) == client.llen("log") > 0
+            assert client.delete("left", "right", "log", "more") == 4 and client.fcall("twice", 0, 21) == 42
+        assert contents(node) == expected

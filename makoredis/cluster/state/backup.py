@@ -127,8 +127,8 @@ def open_backup(shards: Shards, store: Store, *, ts_min: int, software: str, now
     Raises: ClientError TRYAGAIN while this node does not have as much, or not as of one moment; StorageError.
     """
     definitions = shards.definitions.local[METADATA]
-    is_final = shards.definitions.is_whole and not definitions.waiting_count()
-    if not is_final or not shards.snapshot.is_whole or shards.snapshot.ts < ts_min:
+    is_current = shards.definitions.is_whole and shards.definitions.ts >= shards.definitions.knowledge.global_ts
+    if not is_current or definitions.waiting_count() or not shards.snapshot.is_whole or shards.snapshot.ts < ts_min:
         raise ClientError("TRYAGAIN this replica has not caught up yet")
     if not store.is_open:
         raise ClientError("TRYAGAIN the store is being reopened after the disk was full")
@@ -167,10 +167,7 @@ def _cut(shards: Shards, view: Reader, ts_min: int) -> tuple[int, list[ShardPart
     parts = [_part_of(replica, view) for replica in shards.replicas.values()]
     rows_ts = max([shards.snapshot.floor_ts, *(decode_checkpoint(part.blob).rows_ts for part in parts if part.blob)])
     closed = [_closed_ts(part, view) for part in parts]
-    if shards.groups[METADATA].is_volatile:
-        ts = max(rows_ts, *closed)  # nothing follows a checkpoint, so the last save is the backup
-    else:
-        ts = min(shards.snapshot.ts, *closed)
+    ts = min(shards.snapshot.ts, *closed)
     if ts < max(ts_min, rows_ts):
         raise _disk_is_behind()
     return ts, parts
@@ -181,9 +178,9 @@ def _part_of(replica: ShardReplica, view: Reader) -> ShardPart:
     index = min(replica.core.status().persisted_index, replica.applied_index)
     if index < checkpoint.index:
         raise _disk_is_behind()
-    return ShardPart(
-        replica.shard, checkpoint.index, checkpoint.index if replica.is_volatile else index, checkpoint.blob
-    )
+    if replica.is_volatile:
+        index = checkpoint.index  # its log has no transactions, so the last save is all there is
+    return ShardPart(replica.shard, checkpoint.index, index, checkpoint.blob)
 
 
 def _closed_ts(part: ShardPart, view: Reader) -> int:
