@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +14,10 @@ from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node
 RELEASE = "da17fdfb69a5f5db5e767368b8f1a8bf087e1941"
 
 
+@cache
 def extract_release(folder: Path) -> Path:
-    """Writes the release's sources into a folder. Skips the test in a copy without history, except in CI."""
+    """Writes the release's sources into a folder, once. Skips the test in a copy without history, except in CI."""
+    folder.mkdir(exist_ok=True)
     command = ["git", "archive", RELEASE, "makoredis", "resp", "conf", "Makefile"]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True)
     if archive.returncode:

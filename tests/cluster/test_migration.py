@@ -28,6 +28,7 @@ from makoredis.upgrade.migration import migrate
 from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release, run_python
+from tests.cluster.test_survivor import write_file
 from tests.crash.model import State, Workload, read_state
 from tests.crash.writer import Writer
 
@@ -64,7 +65,7 @@ for batches in itertools.count():
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return extract_release(tmp_path_factory.mktemp("release"))
+    return extract_release(tmp_path_factory.getbasetemp() / "release")
 
 
 def ctl(node: Node, *words: object) -> int:
@@ -213,6 +214,7 @@ def test_a_witness_and_a_node_that_joined_later(release: Path, tmp_path: Path) -
         assert_all_have(workload, one)
 
 
+@pytest.mark.long
 def test_a_replica_that_lacks_the_entries_of_its_snapshot_gets_the_data_again(release: Path, tmp_path: Path) -> None:
     with UpgradableCluster(tmp_path, **SETTINGS).use(release).start() as cluster:
         leader = cluster.leader()
@@ -229,3 +231,18 @@ def test_a_replica_that_lacks_the_entries_of_its_snapshot_gets_the_data_again(re
             store.write_ops(table.restate(wire_encode(blob)), sync=True)
         cluster.use(None).start(leader, behind)
         wait_for(lambda: read_all(behind, as_replica=True) == expected, "it has all data again")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("shards", [1, 3])
+def test_a_survivor_is_migrated_before_it_continues_alone(release: Path, tmp_path: Path, shards: int) -> None:
+    with UpgradableCluster(tmp_path, shards=shards, **SETTINGS).use(release).start().wait_spread() as cluster:
+        survivor = cluster[3]
+        write_round(survivor, 0)
+        expected = read_all(survivor)
+        wait_for(lambda: read_all(survivor, as_replica=True) == expected, "it has all data")
+        for node in cluster.use(None).nodes:
+            node.kill()
+        write_file(cluster, survivor.config, "new", joining=("n1", "n2"))
+        survivor.start("--alone")
+        assert_equal(expected, wait_for(lambda: read_all(survivor), "it answers"))

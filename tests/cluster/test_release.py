@@ -57,11 +57,12 @@ class Released:
     backup: Path
     data: dict[object, Any]
     interfaces: set[str]
+    backup_fields: set[str]
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return extract_release(tmp_path_factory.mktemp("release"))
+    return extract_release(tmp_path_factory.getbasetemp() / "release")
 
 
 @pytest.fixture(scope="module", params=DEPLOYMENTS)
@@ -80,15 +81,17 @@ def released(request: pytest.FixtureRequest, release: Path, tmp_path_factory: py
             for node in cluster.nodes:
                 with node.client() as client:
                     assert client.save()
+            assert leader.client().swapdb(3, 9)
+        assert leader.client().swapdb(9, 4)
         write_round(leader, ROUNDS - 2)
         interfaces = interfaces_of(cluster, release)
         for behind in cluster.followers(leader)[:1]:
             behind.kill()
         write_round(leader, ROUNDS - 1)
         data = read_all(leader)
-        makoctl(release, leader, "backup", folder / "backup")
+        backup_fields = set(key_paths(makoctl(release, leader, "backup", folder / "backup"), ""))
     assert {reply for name, reply in data.items() if name[-1] == "TYPE"} == set(READS)
-    return Released(cluster.use(None), folder / "backup", data, interfaces)
+    return Released(cluster.use(None), folder / "backup", data, interfaces, backup_fields)
 
 
 def makoctl(tree: Path, node: Node, *words: object) -> Any:
@@ -153,14 +156,17 @@ def test_directories_open_whole_and_interfaces_remain(released: Released) -> Non
         write_round(cluster.leader(), ROUNDS + 1)
         missing = sorted(released.interfaces - interfaces_of(cluster, ROOT))
         assert not missing, "\n".join(missing)
+        said = makoctl(ROOT, cluster[1], "backup", released.backup.with_name("present"))
+        assert released.backup_fields <= set(key_paths(said, ""))
         expected = read_all(cluster.leader())
         for node in cluster.nodes:
             node.kill()
         assert_every_node_has(cluster.start(), expected)
 
 
-def test_backups_restore_whole(released: Released, tmp_path: Path) -> None:
-    with Cluster(tmp_path, len(released.cluster.nodes), **released.cluster.settings).start() as cluster:
+def test_backups_restore_whole_into_any_number_of_shards(released: Released, tmp_path: Path) -> None:
+    nodes = len(released.cluster.nodes)
+    with Cluster(tmp_path, nodes, shards=2 if nodes == 1 else 1, disk_ballast_bytes=0).start() as cluster:
         makoctl(ROOT, cluster[1], "check", released.backup)
         makoctl(ROOT, cluster[1], "restore", released.backup)
         assert_every_node_has(cluster, released.data)

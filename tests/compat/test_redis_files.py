@@ -11,6 +11,7 @@ import pytest
 import redis
 
 from makoredis.admin.first_start import take_place_of_redis
+from makoredis.admin.makoctl import main as makoctl
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf
@@ -246,3 +247,17 @@ def test_save_points_keep_a_server_without_a_log(new_server: ServerFactory) -> N
     wait_for(lambda: not client.info("persistence")["rdb_bgsave_in_progress"], "the checkpoint is written")
     server.kill()
     assert server.start().client().get("key") == b"1"
+
+
+def test_the_dump_has_the_keys_of_every_shard(configured: Configured, tmp_path: Path) -> None:
+    server = configured("appendonly yes").start()
+    keys = {b"key:%d" % number: b"%d" % number for number in range(50)}
+    client = server.client()
+    client.pipeline().mset(keys).select(3).mset(keys).select(0).function_load(LIBRARY).execute()
+    for command in ("add-shard", "rebalance"):
+        assert makoctl(["--port", str(server.port), command]) == 0
+    saved(client)
+    server.kill()
+    with real_server(tmp_path) as real:
+        assert real.mget(list(keys)) == list(keys.values()) and len(real.function_list()) == 1
+        assert {name: each["keys"] for name, each in real.info("keyspace").items()} == {"db0": 50, "db3": 50}
