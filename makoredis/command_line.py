@@ -27,6 +27,7 @@ from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd
 from makoredis.admin.repair import Repair, advice
 from makoredis.admin.survivor import carry_on
+from makoredis.admin.web.recorder import Recorder
 from makoredis.base import console
 from makoredis.base.addresses import address_text
 from makoredis.base.config import (
@@ -466,8 +467,9 @@ def serve(
         f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
         f"{_recovered(server.node, time.monotonic() - started)}"
     )
+    recorder = Recorder(server)
     if web is not None:
-        web.attach(server)
+        web.attach(server, recorder)
         banner += f"; watch it on http://{web.address}/"
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy's, once it is loaded: other processors are for others
     stay_on(config.table["server_cpulist"])
@@ -481,7 +483,7 @@ def serve(
 
     try:
         with pid_file(config.table["pidfile"]):
-            trio.run(_run, server, announce, stops_with_stdin)
+            trio.run(_run, server, recorder, announce, stops_with_stdin)
     except BaseExceptionGroup as group:
         fatal, rest = group.split(Fatal)
         if fatal is None or rest is not None:
@@ -559,13 +561,14 @@ def _progress(text: str) -> None:
     console.log("info", text)
 
 
-async def _run(server: Server, announce: Callable[[], None], stops_with_stdin: bool) -> None:
+async def _run(server: Server, recorder: Recorder, announce: Callable[[], None], stops_with_stdin: bool) -> None:
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         # Only now does a signal stop the server in order, so only now is it ready.
         announce()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.reactor.run)
             nursery.start_soon(server.timer.run)
+            nursery.start_soon(recorder.run)
             nursery.start_soon(_stop_on_signal, server, signals)
             if stops_with_stdin:
                 nursery.start_soon(_stop_with_stdin, server)

@@ -38,7 +38,7 @@ FILE_KEYS = {
     "prefer_spread_leaders": "Whether shard leaders are spread over the nodes. If false, all shards prefer the first "
     "node.",
     "shows_cluster": "Whether clients see a cluster, or each node as [a single server](operations.md#clients).",
-    "http_api": "Whether `http_port` also serves keys and membership changes.",
+    "http_api": "Whether `http_port` also serves [the HTTP API](http.md).",
     "checkpoint_log_bytes": "Bytes of log between checkpoints. This limits the log that a restart must replay.",
     "log_keep_bytes": "Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.",
     "disk_free_bytes_min": "Writes are refused while less than this is free on the disk.",

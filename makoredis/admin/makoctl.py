@@ -362,14 +362,16 @@ def voters(status: Status) -> set[int]:
 def table(status: Status) -> str:
     """The status for people."""
     titles = ("NODE", "ROLE", "CLIENTS", "PEERS", "LIVE", "STATE", "INDEX", "LAG")
-    rows: list[tuple[str, ...]] = [titles]
+    has_zones = any(node.get("zone") for node in status["nodes"])
+    rows: list[tuple[str, ...]] = [titles + ("ZONE",) * has_zones]
     for node in status["nodes"]:
         role = node["role"] + (" (drained)" if node["drained"] else "")
         live = {None: "?", 0: "no", 1: "yes"}[node["live"]]
         if node["clock_refused"]:
             live = f"no: its clock is {node['clock_offset_us'] // 1000} ms ahead"
         shown = (node["client_address"], node["peer_address"], live, node["state"], node["match_index"], node["lag"])
-        rows.append((str(node["id"]), role, *("?" if value is None else str(value) for value in shown)))
+        cells = (str(node["id"]), role, *("?" if value is None else str(value) for value in shown))
+        rows.append(cells + (node.get("zone") or "-",) * has_zones)
     lines = _aligned(rows)
     if status["shards"]:
         lines += ["", *_shard_lines(status)]

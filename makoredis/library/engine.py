@@ -26,6 +26,7 @@ import redis
 import trio
 
 from makoredis.admin.data_path import directory_in_use, expanded
+from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config
 from makoredis.base.console import Console
@@ -208,11 +209,12 @@ class Engine(CommandTransport):
                 DataDirectory(Path(config.directory)).close()
                 server, web = start(config, settings)
                 stack.callback(server.close)
+                recorder = Recorder(server)
                 if web is not None:
                     stack.callback(web.close)
-                    web.attach(server)
+                    web.attach(server, recorder)
                 try:
-                    trio.run(self._serve, server, instruments=[_LockWhileAwake(self._awake)])
+                    trio.run(self._serve, server, recorder, instruments=[_LockWhileAwake(self._awake)])
                 except BaseException:
                     server.saves_at_stop = False
                     raise
@@ -223,7 +225,7 @@ class Engine(CommandTransport):
             else:
                 self._token.set_exception(_translated(error))
 
-    async def _serve(self, server: Server) -> None:
+    async def _serve(self, server: Server, recorder: Recorder) -> None:
         server.reactor.visit_seconds = 0  # else it would wait for requests with the lock held
         server.config.table.hooks["maxclients"] = _check_room
         host, port, has_tls = server.listeners.bound_address()
@@ -234,6 +236,7 @@ class Engine(CommandTransport):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(server.reactor.run)
                 nursery.start_soon(server.timer.run)
+                nursery.start_soon(recorder.run)
                 if not self._is_stopping:
                     await server.stop_event.wait()
                 nursery.cancel_scope.cancel()

@@ -1,8 +1,12 @@
 """The HTTP API on one node."""
 
 import fcntl
+import json
+import re
+import shutil
 import socket
 import ssl
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -16,7 +20,7 @@ from makoredis.admin.web.api import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from makoredis.admin.web.listener import CONNECTIONS_MAX
 from makoredis.admin.web.session import REPLY_BYTES_MAX
 from tests.certificates import Authority
-from tests.cluster.processes import wait_for
+from tests.cluster.processes import ROOT, wait_for
 from tests.conftest import ServerFactory
 from tests.http_client import Http, basic, exchange
 from tests.server_process import ServerProcess
@@ -95,6 +99,41 @@ def test_an_acknowledged_put_survives_a_kill(tmp_path: Path) -> None:
             assert server.stop() == 0
 
 
+def test_a_scan_is_ordered_and_paged(server: ApiServer) -> None:
+    client = server.client()
+    keys = sorted(["+", "-", "a b", "a&b", "é", *(f"k{number:03}" for number in range(150))])
+    client.mset({key: key.upper() for key in keys})
+    assert len(server.http("GET", "/kv?start=&end=&limit=").json()["items"]) == 100
+    found, path = [], "/kv?limit=3&end=%C3%AA"
+    while path is not None:
+        page = server.http("GET", path).json()
+        found += page["items"]
+        path = page["next"]
+    assert found == [{"key": key, "value": key.upper()} for key in keys]
+    assert server.http("GET", "/kv?start=-&end=a%26b").json()["items"] == found[1:3]
+    assert server.http("GET", "/kv?start=z&end=a").json() == {"items": [], "next": None}
+
+
+def test_a_scan_shows_any_bytes_and_other_types(server: ApiServer) -> None:
+    client = server.client()
+    client.set(b"\xff", b"\xfe")
+    client.rpush("list", "a")
+    expected = [{"key": "list", "value": None}, {"key_base64": "/w==", "value_base64": "/g=="}]
+    assert server.http("GET", "/kv").json()["items"] == expected
+    assert server.http("GET", "/kv?limit=1").json()["next"].startswith("/kv?start=%FF&")
+
+
+def test_a_scan_obeys_key_patterns(server: ApiServer) -> None:
+    client = server.client()
+    client.mset({"app:1": "a", "secret": "b"})
+    client.execute_command("ACL", "SETUSER", "scanner", "on", ">pw", "~app:*", "+@read")
+    user = basic("scanner", "pw")
+    assert server.http("GET", "/kv", headers=user).error == (403, "NOPERM")
+    assert server.http("GET", "/kv?start=app:&end=app;", headers=user).json()["items"] == [
+        {"key": "app:1", "value": "a"}
+    ]
+
+
 @pytest.mark.parametrize(
     ("method", "path", "body", "status"),
     [
@@ -147,7 +186,7 @@ def test_size_limits(server: ApiServer) -> None:
 @pytest.mark.long
 def test_a_result_that_is_too_long(server: ApiServer) -> None:
     server.client().setrange("a", REPLY_BYTES_MAX, "!")
-    assert server.http("GET", "/kv/a").error[0] == 422
+    assert server.http("GET", "/kv/a").error[0] == server.http("GET", "/kv").error[0] == 422
 
 
 def test_an_upload_counts_only_when_it_is_complete(server: ApiServer) -> None:
@@ -284,3 +323,15 @@ def test_concurrent_requests_leave_no_sessions(server: ApiServer) -> None:
         assert list(pool.map(put_and_get, range(150))) == [b"%d" % number for number in range(150)]
     client, address = server.client(), f"127.0.0.1:{server.http.port}"
     wait_for(lambda: all(each["laddr"] != address for each in client.client_list()), "the sessions are closed")
+
+
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+def test_the_curl_session_of_the_docs(new_server: ServerFactory) -> None:
+    page = (ROOT / "docs/http.md").read_text(encoding="utf-8").replace("9380", str(free_ports(1)[0]))
+    start, *steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", page, re.MULTILINE)
+    server = new_server(arguments=start[0].removeprefix("makoredis ").removesuffix(" &").split()).start()
+    assert len(steps) >= 4
+    for command, shown in steps:
+        done = subprocess.run(f"no_proxy='*' {command}", shell=True, capture_output=True, text=True, timeout=100)
+        assert (done.returncode, done.stdout.strip()) == (0, shown.strip()), command
+    assert len(json.loads(Http(int(server.arguments[1]))("GET", "/status").body)["status"]["shards"]) == 2

@@ -17,6 +17,7 @@ from makoredis.admin.web.api import Api, is_api_path
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.pages import Pages
 from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, text_response
+from makoredis.admin.web.recorder import Recorder
 from makoredis.admin.web.session import CommandError
 from makoredis.base import console
 from makoredis.base.addresses import address_text
@@ -63,11 +64,11 @@ class Web:
         self._thread = Thread(target=trio.run, args=(self._run,), name="http", daemon=True)
         self._thread.start()
 
-    def attach(self, server: Server) -> None:
+    def attach(self, server: Server, recorder: Recorder) -> None:
         """The node has loaded its data, and its loop is about to run."""
         self._bridge = Bridge(server.reactor)
         self._api = Api(server, self._bridge)
-        self._pages = Pages(server, self._bridge)
+        self._pages = Pages(server, self._bridge, recorder)
 
     def close(self) -> None:
         """Ends all connections and the thread."""

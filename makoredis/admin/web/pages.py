@@ -4,11 +4,13 @@
     /live      200: the node's loop turns
     /ready     200: commands are served through this node; 503 and why not
     /status    MAKO STATUS and INFO as JSON
-    /          a page that shows `/status` as it changes
+    /          the console; its files and its data are under /console/
 """
 
 import json
+import re
 from collections.abc import Awaitable, Callable
+from functools import partial
 from importlib.resources import files
 
 from prometheus_client import CollectorRegistry
@@ -16,7 +18,9 @@ from prometheus_client.exposition import choose_encoder
 
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.metrics import NodeMetrics
-from makoredis.admin.web.protocol import Request, Response, text_response
+from makoredis.admin.web.protocol import Request, Response, json_response, text_response
+from makoredis.admin.web.recorder import Recorder
+from makoredis.admin.web.survey import Survey
 from makoredis.admin.wire import plain
 from makoredis.base.ids import ShardId
 from makoredis.cluster.reports import group_name
@@ -26,6 +30,19 @@ from makoredis.server.info.sections import section
 from makoredis.server.server import Server
 
 SHOWN_SECTIONS = ("server", "clients", "memory", "stats", "persistence", "replication", "mako", "keyspace")
+
+CONSOLE_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+)
+CONSOLE_FILES = {
+    "/": "index.html",
+    "/console/uplot.js": "uplot-1.6.32/uPlot.iife.min.js",
+    "/console/uplot.css": "uplot-1.6.32/uPlot.min.css",
+    **{f"/console/{name}": name for name in ("console.js", "charts.js", "format.js", "console.css", "icon.svg")},
+}
+"""By path, the files of `static/`."""
+_CONTENT_TYPES = {"html": "text/html", "js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
 
 Page = Callable[[Request], Awaitable[Response]]
 
@@ -38,13 +55,15 @@ def _group_names(groups: list[ShardId], server: Server) -> str:
 class Pages:
     """The routes, by path."""
 
-    def __init__(self, server: Server, bridge: Bridge) -> None:
+    def __init__(self, server: Server, bridge: Bridge, recorder: Recorder) -> None:
         self._server = server
         self._bridge = bridge
+        self._survey = Survey(server, bridge, recorder)
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(NodeMetrics(server))
         self._by_path: dict[str, Page] = {
-            "/": self._on_loop(self._page),
+            **{path: partial(_file, name) for path, name in CONSOLE_FILES.items()},
+            "/console/state": self._console_state,
             "/metrics": self._on_loop(self._metrics),
             "/live": self._on_loop(lambda request: text_response(200, "live")),
             "/ready": self._on_loop(self._ready),
@@ -54,7 +73,8 @@ class Pages:
     async def respond(self, request: Request) -> Response:
         page = self._by_path.get(request.path)
         if page is None:
-            return text_response(404, f"not found; valid paths: {' '.join(self._by_path)}")
+            valid = " ".join(path for path in self._by_path if not path.startswith("/console/"))
+            return text_response(404, f"not found; valid paths: {valid}")
         if request.method not in ("GET", "HEAD"):
             return text_response(405, "only GET and HEAD are allowed")
         return await page(request)
@@ -83,6 +103,13 @@ class Pages:
         }
         return Response(200, "application/json", json.dumps(shown).encode())
 
-    def _page(self, request: Request) -> Response:
-        page = files(__package__).joinpath("page.html").read_bytes()
-        return Response(200, "text/html; charset=utf-8", page, policy="frame-ancestors 'none'")
+    async def _console_state(self, request: Request) -> Response:
+        query = re.fullmatch(r"(?:since=([0-9]{1,12}))?", request.target.partition("?")[2])
+        if query is None:
+            return text_response(400, "the only parameter is since=UNIX_SECONDS")
+        return json_response(200, await self._survey.cluster(int(query[1] or 0)))
+
+
+async def _file(name: str, request: Request) -> Response:
+    content = files(__package__).joinpath(f"static/{name}").read_bytes()
+    return Response(200, f"{_CONTENT_TYPES[name.rpartition('.')[2]]}; charset=utf-8", content, policy=CONSOLE_POLICY)

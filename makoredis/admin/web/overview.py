@@ -1,0 +1,200 @@
+"""Judges the cluster from the states that its nodes have reported. Pure.
+
+* A node is *up* if it has reported, *unreachable* if it has not but other nodes work with it, and otherwise *down*.
+* A shard is *unavailable* without a leader, without a majority of its voters, or when no replica has disk space.
+  It is *under-replicated* while a voter is down or lacks its data.
+* The cluster is *unavailable* if any shard is, and *degraded* if anything else is wrong.
+
+A shard's replicas are those of its own configuration. Nothing assumes that every node has every shard.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from makoredis.admin.web.reports import NodeState, ReplicaState, ShardState
+from makoredis.base.record import record
+
+NAMES_MAX = 6
+"""Of shards or nodes in one reason."""
+STALLED_US = 5_000_000
+"""A watermark that is older holds up replies for longer than any election does."""
+_OUTAGES = {
+    "no majority": "no majority of replicas is up",
+    "no leader": "there is no leader",
+    "no disk space": "no replica has disk space to write",
+}
+
+Facts = dict[str, Any]
+States = Mapping[int, NodeState]
+
+
+@record
+class Member:
+    """A node of the cluster."""
+
+    id: int
+    zone: str
+    address: str | None
+    is_drained: bool
+
+
+@record
+class ShardSlots:
+    """A shard of the cluster."""
+
+    id: int
+    slots: int
+    phase: str | None
+    """`starting` or `removing`, while it is."""
+
+
+@record
+class Layout:
+    """Which nodes and shards there are, as the node that serves the console knows."""
+
+    cluster: str
+    node: int
+    members: list[Member]
+    shards: list[ShardSlots]
+
+
+def overview(layout: Layout, states: States) -> Facts:
+    """The verdict, the nodes and the shards; the metadata group is shard 0."""
+    best = _best_views(states)
+    health = {member.id: _node_health(member.id, states, best) for member in layout.members}
+    shards = [_shard(each, best.get(each.id), health, states) for each in (ShardSlots(0, 0, None), *layout.shards)]
+    nodes = [_node(member, health[member.id], states.get(member.id), shards) for member in layout.members]
+    outages = list(_outages(layout, shards))
+    reasons = [*outages, *_defects(nodes, shards, states)]
+    verdict = "unavailable" if outages else "degraded" if reasons else "healthy"
+    return {
+        "cluster": layout.cluster,
+        "node": layout.node,
+        "verdict": verdict,
+        "reasons": reasons or ["all nodes are up, and every shard has a leader and all its replicas"],
+        "nodes": nodes,
+        "shards": shards,
+    }
+
+
+def _best_views(states: States) -> dict[int, ShardState]:
+    """By shard, the view of the latest term: its leader's if there is one, which alone knows the other replicas."""
+
+    def rank(node: int, view: ShardState) -> tuple[int, bool, bool, int]:
+        follows = view.leader in states[node].connected and view.leader not in states
+        return view.term, view.leader == node, follows, view.keys
+
+    ranked = [(rank(node, view), view) for node, state in states.items() for view in state.shards]
+    return {view.shard: view for _, view in sorted(ranked, key=lambda pair: pair[0])}
+
+
+def _node_health(node: int, states: States, best: Mapping[int, ShardState]) -> str:
+    if node in states:
+        return "up"
+    if not any(node in state.connected for state in states.values()):
+        return "down"
+    # A hung process keeps its connections; leaders miss it, and followers elect another node.
+    for view in best.values():
+        if view.leader == node or any(each.node == node and each.is_live for each in view.replicas):
+            return "unreachable"
+    return "down"
+
+
+def _node(member: Member, health: str, state: NodeState | None, shards: list[Facts]) -> Facts:
+    facts: Facts = {
+        "id": member.id,
+        "zone": member.zone,
+        "address": member.address,
+        "is_drained": member.is_drained,
+        "health": health,
+        "leads": sum(shard["leader"] == member.id for shard in shards if shard["id"]),
+        "replicas": sum(each["node"] == member.id for shard in shards if shard["id"] for each in shard["replicas"]),
+    }
+    for name in ("version", "uptime_seconds", "clients", "memory_bytes", "disk_free_bytes", "is_disk_full"):
+        facts[name] = getattr(state, name, None)
+    return facts
+
+
+def _shard(shard: ShardSlots, view: ShardState | None, health: Mapping[int, str], states: States) -> Facts:
+    view = view or ShardState(shard.id, 0, 0, [], 0, 0, [])
+    is_led = view.leader in states and any(
+        own.shard == shard.id and own.leader == view.leader for own in states[view.leader].shards
+    )
+    leader = view.leader if is_led or health.get(view.leader) == "unreachable" else None
+    replicas = [_replica(each, leader, health.get(each.node, "down")) for each in view.replicas]
+    voters = [each for each in replicas if each["role"] != "learner"]
+    alive = [each for each in voters if each["health"] != "down"]
+    writers = [states.get(each["node"]) for each in alive if each["role"] != "witness"]
+    if shard.phase == "starting":
+        outage = None
+    elif voters and 2 * len(alive) <= len(voters):
+        outage = "no majority"
+    elif leader is None:
+        outage = "no leader"
+    else:
+        outage = "no disk space" if all(state is not None and state.is_disk_full for state in writers) else None
+    complete = sum(each["health"] == "up" for each in voters)
+    is_short = complete < len(voters) and shard.phase != "starting"
+    return {
+        "id": shard.id,
+        "health": "unavailable" if outage else "under-replicated" if is_short else "healthy",
+        "outage": outage,
+        "phase": shard.phase,
+        "leader": leader,
+        "term": view.term,
+        "slots": shard.slots,
+        "keys": view.keys,
+        "disk_bytes": view.disk_bytes,
+        "voters": len(voters),
+        "voters_up": complete,
+        "replicas": replicas,
+        "moves": [
+            {"first": move.first, "last": move.last, "to": move.target, "slots_left": move.slots_left}
+            for move in view.moves
+        ],
+    }
+
+
+def _replica(replica: ReplicaState, leader: int | None, node_health: str) -> Facts:
+    if node_health == "down":
+        health = "down"
+    else:
+        health = "copying" if replica.is_copying else "behind" if replica.is_live is False else "up"
+    role = "voter" if replica.role == "leader" and replica.node != leader else replica.role
+    return {"node": replica.node, "role": role, "health": health, "lag": replica.lag}
+
+
+def _outages(layout: Layout, shards: list[Facts]) -> Iterator[str]:
+    if all(member.id != layout.node for member in layout.members):
+        yield f"node {layout.node} is not a member of a cluster"
+        return
+    for outage, text in _OUTAGES.items():
+        if ids := [shard["id"] for shard in shards if shard["outage"] == outage]:
+            yield f"{text} for {_shard_names(ids)}"
+
+
+def _defects(nodes: list[Facts], shards: list[Facts], states: States) -> Iterator[str]:
+    for health, text in (("down", "down"), ("unreachable", "not responding to this node")):
+        if ids := [node["id"] for node in nodes if node["health"] == health]:
+            yield f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
+    if ids := [node["id"] for node in nodes if node["is_disk_full"]]:
+        yield f"the disk is full on {_names('node', ids)}"
+    if ids := sorted({node for state in states.values() for node in state.refused_clocks} - states.keys()):
+        yield f"the clock is too far ahead on {_names('node', ids)}"
+    if (lag_us := min(state.watermark_lag_us for state in states.values())) > STALLED_US:
+        yield f"writes have not become final for {lag_us // 1_000_000} s"
+    if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
+        yield f"{_shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
+
+
+def _shard_names(ids: list[int]) -> str:
+    shards = [id for id in ids if id]
+    parts = [_names("shard", shards)] if shards else []
+    return " and ".join([*parts, "the metadata group"] if 0 in ids else parts)
+
+
+def _names(noun: str, ids: Iterable[int]) -> str:
+    """`node 1`, or `nodes 1, 2`."""
+    words = [str(id) for id in ids]
+    more = f" and {len(words) - NAMES_MAX} more" if len(words) > NAMES_MAX else ""
+    return f"{noun}{'s' * (len(words) > 1)} {', '.join(words[:NAMES_MAX])}{more}"

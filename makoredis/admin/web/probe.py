@@ -1,0 +1,134 @@
+"""Reads a running node's state for the console. Everything here runs on the node's loop, and wakes no group."""
+
+import time
+
+from makoredis.admin.web.events import Observation
+from makoredis.admin.web.overview import Layout, Member, ShardSlots
+from makoredis.admin.web.reports import NodeState, ReplicaState, ShardState, SlotMove
+from makoredis.base.addresses import address_text
+from makoredis.base.ids import ShardId
+from makoredis.base.record import record
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.directory.slots import count_slots
+from makoredis.cluster.membership.members import notes_of
+from makoredis.consensus.core import Status
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.slot_table import HASH_BITS
+from makoredis.server.info.latencies import Latencies
+from makoredis.server.info.shards import member_status, watermark_lags_us
+from makoredis.server.routes import FLUSHES
+from makoredis.server.server import Server
+from makoredis.storage.layout import shard_range
+from makoredis.txn.shard.slot_migration import runs_left
+from makoredis.version import VERSION
+
+_STATE_TABLES = (b"s", b"p")
+"""Rows, and pieces of large values (`storage.layout`)."""
+
+
+@record
+class Totals:
+    """Counters that the request path keeps anyway."""
+
+    commands: int
+    retries: int
+    latencies: Latencies
+
+
+def totals(server: Server) -> Totals:
+    coordinator = server.node.shards.coordinator
+    latencies = list(server.router.requests.latencies)
+    return Totals(server.routes.call_count(), coordinator.attempts - coordinator.begun, latencies)
+
+
+def watermark_lag_us(server: Server) -> int:
+    """Of the shard that is furthest behind."""
+    return max(watermark_lags_us(server).values(), default=0)
+
+
+def observation(server: Server) -> Observation:
+    node, shards = server.node, server.node.shards
+    statuses = {shard: core.status() for shard, core in node.cores().items()}
+    flushes = [server.routes.by_name[name] for name in FLUSHES]
+    return Observation(
+        is_current=node.catching_up.is_over or not node.is_replicated,
+        leaders={shard: (status.leader or 0, status.term) for shard, status in statuses.items()},
+        members=frozenset(statuses[METADATA].configuration.members()),
+        connected=frozenset(connected(server)),
+        shards=frozenset(shards.slots.shards),
+        slots=shards.slots.table.slot_runs(),
+        moves=frozenset(
+            (move.first, move.last, move.target)
+            for shard, local in shards.snapshot.local.items()
+            for move in _moves(shard, local.space)
+        ),
+        is_disk_full=node.full_disk.refusal is not None,
+        flushes={route.name: route.calls - route.failed for route in flushes},
+    )
+
+
+def connected(server: Server) -> list[int]:
+    """The peers that this node has a connection to, and has heard lately."""
+    transport = server.node.transport
+    return [] if transport is None else [peer for peer in transport.links if transport.is_alive(peer)]
+
+
+def layout(server: Server) -> Layout:
+    node, slots = server.node, server.node.shards.slots
+    configuration = node.cores()[METADATA].status().configuration
+    addresses, drained = node.client_addresses(), notes_of(configuration).drained
+    if node.transport is None:
+        addresses = {node.settings.id: server.listeners.bound_address()[:2]}
+    members = [
+        Member(id, node.zone_of(id), address_text(*addresses[id]) if id in addresses else None, id in drained)
+        for id in sorted(configuration.members())
+    ]
+    counts = dict.fromkeys(slots.set.replicated(), 0)
+    for first, last, shard in slots.table.slot_runs():
+        counts[ShardId(shard)] += last - first + 1
+    phases = {slots.set.leaving: "removing", **dict.fromkeys(slots.set.founding, "starting")}
+    shards = [ShardSlots(shard, count, phases.get(shard)) for shard, count in counts.items()]
+    return Layout(node.settings.cluster, node.settings.id, members, shards)
+
+
+def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> NodeState:
+    node = server.node
+    return NodeState(
+        node=node.settings.id,
+        version=VERSION,
+        uptime_seconds=int(time.time() - server.clock.started),
+        clients=len(server.reactor.sessions),
+        memory_bytes=memory_bytes,
+        disk_free_bytes=node.store.space.free_bytes(),
+        is_disk_full=node.full_disk.refusal is not None,
+        watermark_lag_us=watermark_lag_us,
+        connected=connected(server),
+        refused_clocks=sorted(node.clocks.ahead),
+        shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
+    )
+
+
+def _shard_state(server: Server, shard: ShardId, status: Status) -> ShardState:
+    shards, store = server.node.shards, server.node.store
+    replicas = []
+    for node in sorted(status.configuration.members()):
+        member = member_status(status, node)
+        is_live = None if member.live is None else bool(member.live)
+        replicas.append(ReplicaState(node, member.role.decode(), is_live, member.state == b"snapshot", member.lag))
+    if shard == METADATA:
+        return ShardState(shard, status.leader or 0, status.term, replicas, 0, 0, [])
+    space = shards.snapshot.local[shard].space
+    keys = sum(database.size for database in space.by_id)
+    disk_bytes = shards.replicas[shard].log_size.bytes
+    if store.is_open:
+        disk_bytes += sum(store.engine.approximate_size(*shard_range(table, shard)) for table in _STATE_TABLES)
+    return ShardState(shard, status.leader or 0, status.term, replicas, keys, disk_bytes, _moves(shard, space))
+
+
+def _moves(shard: int, space: Keyspace) -> list[SlotMove]:
+    moves = []
+    for goal in () if space.slot_table is None else space.slot_table.goals:
+        runs = [(first >> HASH_BITS, last >> HASH_BITS) for first, last, _ in runs_left(space, shard, goal)]
+        if runs:
+            moves.append(SlotMove(goal.first, goal.last, goal.shard, count_slots(runs)))
+    return moves

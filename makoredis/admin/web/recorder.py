@@ -1,0 +1,105 @@
+"""Keeps a node's last hour for the console. It runs on every node, with or without an HTTP port.
+
+Once a second it reads counters that exist anyway. It sends nothing unless a peer requests a report.
+"""
+
+import time
+import traceback
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+import trio
+
+from makoredis.admin.web import probe
+from makoredis.admin.web.events import Observer, growth
+from makoredis.admin.web.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECONDS, Event, Report, Sample
+from makoredis.base import console
+from makoredis.base.ids import NodeId
+from makoredis.base.record import wire_encode
+from makoredis.cluster.net.messages import ReportResponse
+from makoredis.server.memory.meter import resident_bytes
+from makoredis.server.server import Server
+
+
+class Recorder:
+    """Lives on the node's loop."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._samples: deque[Sample] = deque(maxlen=HISTORY_SECONDS // SAMPLE_SECONDS)
+        self._events: defaultdict[str, deque[Event]] = defaultdict(lambda: deque(maxlen=EVENTS_MAX))
+        """By kind."""
+        self._observer = Observer(server.node.settings.id)
+        self._totals = probe.totals(server)
+        self._totals_at = time.monotonic()
+        self._lag_us = 0
+        """The highest since the last sample."""
+        self._final_at = time.monotonic()
+        """When everything was last seen to be final."""
+        self._memory_bytes = 0
+        self._has_failed = False
+        self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
+        server.node.inbox.on_report_request = self._respond
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            with self._contained():
+                self._look(time.time())
+            await trio.sleep(1 - time.time() % 1)
+
+    def report(self, since: int) -> Report:
+        """With the samples and events from a time on, in Unix seconds."""
+        samples = [sample for sample in self._samples if sample.at >= since]
+        events = [event for kind in self._events.values() for event in kind if event.at >= since]
+        return Report(probe.node_state(self._server, self._resident_bytes(), self._watermark_lag_us()), samples, events)
+
+    def _respond(self, peer: NodeId, since: int) -> None:
+        with self._contained():
+            self._server.node.outbox.send(peer, ReportResponse(wire_encode(self.report(since))))
+
+    @contextmanager
+    def _contained(self) -> Iterator[None]:
+        """A node must not stop for its console. Only the first error is logged: it may repeat every second."""
+        try:
+            yield
+        except Exception:  # noqa: BLE001 - see above
+            if not self._has_failed:
+                console.log("error", f"internal error while recording for the console:\n{traceback.format_exc()}")
+            self._has_failed = True
+
+    def _resident_bytes(self) -> int:
+        with suppress(OSError):  # no descriptor is free: the last reading will do
+            self._memory_bytes = resident_bytes()
+        return self._memory_bytes
+
+    def _look(self, now: float) -> None:
+        for kind, text in self._observer.observe(probe.observation(self._server)):
+            self._events[kind].append(Event(now, kind, text))
+        self._lag_us = max(self._lag_us, self._watermark_lag_us())
+        at = int(now) // SAMPLE_SECONDS * SAMPLE_SECONDS
+        if not self._samples or at != self._samples[-1].at:  # also after the clock was set back
+            self._samples.append(self._sample(at))
+
+    def _watermark_lag_us(self) -> int:
+        """An idle shard's watermark stands still. The next write must not show that whole pause as lag."""
+        lag_us, now = probe.watermark_lag_us(self._server), time.monotonic()
+        if not lag_us:
+            self._final_at = now
+        return min(lag_us, int((now - self._final_at) * 1e6))
+
+    def _sample(self, at: int) -> Sample:
+        before, now = self._totals, probe.totals(self._server)
+        seconds = max(1.0, time.monotonic() - self._totals_at)
+        lag_us, self._lag_us = self._lag_us, 0
+        self._totals, self._totals_at = now, time.monotonic()
+        counts = enumerate(map(growth, before.latencies, now.latencies))
+        return Sample(
+            at=at,
+            commands_per_second=growth(before.commands, now.commands) / seconds,
+            retries_per_second=growth(before.retries, now.retries) / seconds,
+            latencies={bucket: count for bucket, count in counts if count},
+            memory_bytes=self._resident_bytes(),
+            watermark_lag_us=lag_us,
+        )

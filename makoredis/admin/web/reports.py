@@ -1,0 +1,97 @@
+"""What a node tells the console about itself. No record has a key or a value.
+
+Reports travel between nodes, so their fields are a wire format: append, never reorder.
+"""
+
+from collections.abc import Callable
+
+from makoredis.base.record import Wire, wire_decoder
+
+SAMPLE_SECONDS = 5
+HISTORY_SECONDS = 3600
+EVENTS_MAX = 50
+"""Per node and kind, so that many elections do not push out a FLUSHALL."""
+
+
+class Sample(Wire):
+    """One interval of one node."""
+
+    at: int
+    """Its end in Unix seconds, a multiple of `SAMPLE_SECONDS`, so that the samples of all nodes line up."""
+    commands_per_second: float
+    retries_per_second: float
+    latencies: dict[int, int]
+    """The buckets of `server.latencies` that are not empty."""
+    memory_bytes: int
+    watermark_lag_us: int
+    """The highest that was seen."""
+
+
+class Event(Wire):
+    """Something that a node has observed. Nodes that observe the same thing use the same text."""
+
+    at: float
+    kind: str
+    text: str
+
+
+class ReplicaState(Wire):
+    """One member of a shard's group. Only the leader knows more than the role."""
+
+    node: int
+    role: str
+    is_live: bool | None = None
+    is_copying: bool = False
+    """Whether it is receiving a snapshot."""
+    lag: int | None = None
+    """In log entries."""
+
+
+class SlotMove(Wire):
+    """Slots that a shard is giving away."""
+
+    first: int
+    last: int
+    target: int
+    slots_left: int
+
+
+class ShardState(Wire):
+    """A shard, or the metadata group (0), as one of its replicas sees it."""
+
+    shard: int
+    leader: int
+    """0: unknown."""
+    term: int
+    replicas: list[ReplicaState]
+    keys: int
+    disk_bytes: int
+    moves: list[SlotMove]
+
+
+class NodeState(Wire):
+    """A node at present."""
+
+    node: int
+    version: str
+    uptime_seconds: int
+    clients: int
+    memory_bytes: int
+    disk_free_bytes: int
+    is_disk_full: bool
+    watermark_lag_us: int
+    connected: list[int]
+    refused_clocks: list[int]
+    shards: list[ShardState]
+    """Those that it has a replica of."""
+
+
+class Report(Wire):
+    """The state, and the history since the time that was requested."""
+
+    state: NodeState
+    samples: list[Sample]
+    events: list[Event]
+
+
+decode_report: Callable[[bytes], Report] = wire_decoder(Report)

@@ -1,0 +1,179 @@
+// Polls this node for the state of the cluster, and shows it. What a node reports becomes text nodes, never markup.
+
+import { Charts } from "./charts.js";
+import * as format from "./format.js";
+
+const POLL_MS = 1500;
+const TIMEOUT_MS = 6000;
+const OVERLAP_SECONDS = 30;
+const SLOTS = 16384;
+
+const byId = id => document.getElementById(id);
+const sum = values => values.reduce((total, value) => total + value, 0);
+
+function element(tag, properties, ...children) {
+  const made = Object.assign(document.createElement(tag), properties);
+  made.append(...children.filter(child => child != null && child !== false));
+  return made;
+}
+
+const badge = (tone, text) => element("span", { className: `badge ${tone}` }, text);
+const fact = (name, value, className = "") => element("div", { className }, element("dt", {}, name), element("dd", {}, value));
+
+function showVerdict(tone, verdict, reasons) {
+  if (byId("verdict").textContent + byId("reasons").textContent === verdict + reasons.join("")) return;
+  byId("banner").className = tone;
+  byId("verdict").textContent = verdict;
+  byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
+}
+
+function showTotals({ nodes, shards }) {
+  const data = shards.filter(shard => shard.id);
+  const facts = {
+    "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
+    "Shards available": `${data.filter(shard => !shard.outage).length} of ${data.length}`,
+    "Under-replicated": format.count(data.filter(shard => shard.voters_up < shard.voters).length),
+    "Keys": format.count(sum(data.map(shard => shard.keys))),
+    "Commands": format.rate(charts.latest("commands")),
+    "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
+  };
+  byId("totals").replaceChildren(...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
+}
+
+/** Pairs of a zone's name and its nodes; nodes without a zone come last. */
+function byZone(nodes) {
+  const names = [...new Set(nodes.map(node => node.zone))].sort((a, b) => !a - !b || a.localeCompare(b));
+  return names.map(name => [name, nodes.filter(node => node.zone === name)]);
+}
+
+function nodeCard(node) {
+  const title = element("div", { className: "title" },
+    element("strong", {}, `node ${node.id}`),
+    element("span", { className: "muted" }, node.address),
+    element("span", {},
+      node.is_drained && badge("neutral", "drained"),
+      node.is_disk_full && badge("disk", "disk full"),
+      badge(node.health, node.health)));
+  const facts = element("dl", {},
+    fact("Leads shards", `${node.leads} of ${node.replicas}`),
+    fact("Clients", format.count(node.clients)),
+    fact("Uptime", format.duration(node.uptime_seconds)),
+    fact("Memory", format.bytes(node.memory_bytes)),
+    fact("Disk free", format.bytes(node.disk_free_bytes)),
+    fact("Version", node.version ?? "–"));
+  return element("article", { id: `node-${node.id}`, className: `card node ${node.health}` }, title, facts);
+}
+
+function showNodes(zones) {
+  const hasZones = zones.some(([name]) => name);
+  byId("zones").replaceChildren(...zones.map(([name, nodes]) => {
+    const zone = element("div", { className: "zone" },
+      hasZones && element("h3", {}, name ? `Zone ${name}` : "No zone"),
+      element("div", { className: "nodes" }, ...nodes.map(nodeCard)));
+    zone.style.flex = `${nodes.length} 1 ${18 * nodes.length}rem`;
+    return zone;
+  }));
+}
+
+function replicaCell(replica) {
+  if (!replica) return element("td", { className: "place" });
+  const { role, health, lag } = replica;
+  const roles = { voter: "follower", learner: "joining" };
+  const tone = health === "up" && (role === "learner" || role === "leaving") ? "moving" : health;
+  const made = badge(`replica ${role} ${tone}`, health === "up" ? roles[role] ?? role : health);
+  made.title = lag == null ? role : `${role}, ${format.count(lag)} log entries behind`;
+  return element("td", { className: "place" }, made);
+}
+
+function migration({ first, last, to, slots_left }) {
+  const total = last - first + 1;
+  return element("div", { className: "migration" },
+    element("progress", { max: total, value: total - slots_left }),
+    `slots ${first}–${last} to shard ${to}, ${format.count(slots_left)} left`);
+}
+
+function shardRow(shard, nodes) {
+  const number = (text, title = "") => element("td", { className: "number", title }, shard.id ? text : "");
+  const replicas = `${shard.voters_up} of ${shard.voters}`;
+  const states = { "healthy": "healthy", "under-replicated": `under-replicated: ${replicas}` };
+  return element("tr", { id: `shard-${shard.id}` },
+    element("th", { scope: "row", title: `term ${shard.term}` }, shard.id ? `shard ${shard.id}` : "metadata"),
+    element("td", {},
+      badge(shard.health, states[shard.health] ?? `unavailable: ${shard.outage}`),
+      shard.phase && badge("moving", shard.phase),
+      ...shard.moves.map(migration)),
+    number(format.count(shard.slots), `${format.count(100 * shard.slots / SLOTS)} % of all slots`),
+    number(format.count(shard.keys)),
+    number(format.bytes(shard.disk_bytes), "checkpoint and log of one replica"),
+    ...nodes.map(node => replicaCell(shard.replicas.find(replica => replica.node === node.id))));
+}
+
+function showShards(shards, nodes) {
+  const heading = (className, ...children) => element("th", { scope: "col", className }, ...children);
+  const head = element("tr", {}, heading("", "Shard"), heading("", "State"),
+    ...["Slots", "Keys", "On disk"].map(title => heading("number", title)),
+    ...nodes.map(node => heading("place", `node ${node.id}`, node.zone && ` · ${node.zone}`)));
+  const rows = shards.toSorted((a, b) => !a.id - !b.id).map(shard => shardRow(shard, nodes));
+  byId("shards").replaceChildren(element("thead", {}, head), element("tbody", {}, ...rows));
+}
+
+function showEvents(events) {
+  const rows = events.map(({ time, kind, text, nodes }) => element("tr", { title: `seen by node ${nodes.join(", ")}` },
+    element("td", { className: "muted" }, format.moment(time)),
+    element("td", {}, badge(kind, kind)),
+    element("td", {}, text)));
+  byId("events").replaceChildren(element("tbody", {}, ...rows));
+}
+
+function show(state) {
+  const main = document.querySelector("main"), zones = byZone(state.nodes);
+  main.hidden = false;
+  main.className = "";
+  document.title = `${state.verdict} · ${state.cluster}`;
+  byId("cluster").textContent = state.cluster;
+  byId("viewpoint").textContent = `as seen from node ${state.node} at ${format.clock(state.time)}`;
+  showVerdict(state.verdict, state.verdict, state.reasons);
+  charts.add(state.charts);
+  showTotals(state);
+  showNodes(zones);
+  showShards(state.shards, zones.flatMap(([, nodes]) => nodes));
+  showEvents(state.events);
+}
+
+function showSilence(reason) {
+  document.querySelector("main").className = "stale";
+  document.title = `no connection · ${byId("cluster").textContent}`;
+  showVerdict("neutral", "no connection", [reason, "the cluster may be fine: open the console of another node"]);
+}
+
+const charts = new Charts((title, note) => {
+  const box = element("div", {});
+  const caption = element("figcaption", {}, title, element("small", {}, note));
+  byId("panels").append(element("figure", { className: "card chart" }, caption, box));
+  return box;
+});
+
+/** The state of the cluster; null if this node cannot tell. */
+async function request(since) {
+  try {
+    const response = await fetch(`console/state?since=${since}`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    if (response.ok) return await response.json();
+    showSilence(`this node says: ${await response.text()}`);
+  } catch {
+    showSilence("this node does not respond");
+  }
+  return null;
+}
+
+// Only new samples are requested, except when other nodes report than before: they may bring older ones.
+let reporting = "", since = 0;
+for (;;) {
+  const state = document.hidden && reporting ? undefined : await request(since);
+  if (state) {
+    show(state);
+    const now = state.nodes.filter(node => node.health === "up").map(node => node.id).join() || "none";
+    since = now === reporting || !since ? Math.max(0, charts.end - OVERLAP_SECONDS) : 0;
+    reporting = now;
+  }
+  await new Promise(resolve => setTimeout(resolve, POLL_MS));
+}
