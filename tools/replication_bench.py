@@ -10,50 +10,30 @@ import argparse
 import cProfile
 import pstats
 import time
-from collections.abc import Callable
-from random import Random
-from typing import Any
 
 from makoredis.base.ids import NodeId
-from makoredis.server.net.session import Session, Work
-from tests.sim.cluster.chaos import Socket
 from tests.sim.cluster.node import Process
-from tests.sim.consensus.network import Clock
+from tests.sim.cluster.sockets import ClientSocket
+from tests.sim.cluster.world import Connection, World
 
 ROUNDS = 5
 REPLY_BYTES = len(b"+OK\r\n")
 
 
-class Client:
+class Client(Connection):
     """A connection to the leader that sends a pipeline whenever the last one is answered."""
 
-    def __init__(self, process: Process, number: int, depth: int, together: "list[Client]") -> None:
-        self.process = process
-        self.together = together
+    def __init__(self, process: Process, number: int, depth: int) -> None:
+        super().__init__(ClientSocket(process, self._on_data))
         self.missing = 0
         self.depth = depth
         self.answered = 0
         key = b"key:%012d" % number
         self.frame = b"*3\r\n$3\r\nSET\r\n$16\r\n%s\r\n$3\r\nxxx\r\n" % key * depth
-        socket: Any = Socket(self._on_data)
-        self.session: Session = process.server.new_session(socket, "client:1", "node:1")
-        self.session.flush_queue = process.server.reactor.flush_queue
 
     def send(self) -> None:
-        """Its next pipeline is read in the same turn as those of others who send now."""
         self.missing = self.depth * REPLY_BYTES
-        if not self.together:
-            self.process.deliver(self._read_all)
-        self.together.append(self)
-
-    def _read_all(self) -> None:
-        clients = self.together[:]
-        self.together.clear()
-        work: list[Work] = []
-        for client in clients:
-            client.session.want_flush()
-            work.append((client.session, client.session.parser.parse(client.frame)))
-        self.process.server.reactor._execute(work)
+        self.socket.feed(self.frame)
 
     def _on_data(self, data: bytes) -> None:
         self.missing -= len(data)
@@ -83,31 +63,6 @@ class Meter:
         self.turns += 1
 
 
-class World:
-    """Three nodes on a network that loses nothing."""
-
-    def __init__(self) -> None:
-        self.clock = Clock()
-        self.rng = Random(1)
-        members = (NodeId(1), NodeId(2), NodeId(3))
-        self.processes = {id: Process(self, id, members) for id in members}
-        for process in self.processes.values():
-            process.start()
-
-    def delay_us(self, sender: NodeId, to: NodeId) -> int:
-        return 100
-
-    def is_reachable(self, sender: NodeId, to: NodeId) -> bool:
-        return True
-
-    def run_until(self, condition: Callable[[], bool]) -> None:
-        while not condition():
-            self.clock.run_next()
-
-    def leader(self) -> Process | None:
-        return next((each for each in self.processes.values() if each.node.host.serves()), None)
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--clients", type=int, default=50)
@@ -116,13 +71,10 @@ def main() -> None:
     parser.add_argument("--profile", choices=("leader", "follower"), help="shows where the time goes")
     options = parser.parse_args()
     world = World()
-    world.run_until(lambda: world.leader() is not None)
     leader = world.leader()
-    assert leader is not None
     meters = {process.id: Meter(process) for process in world.processes.values()}
     follower = next(process for process in world.processes.values() if process is not leader)
-    together: list[Client] = []
-    clients = [Client(leader, number, options.pipeline, together) for number in range(options.clients)]
+    clients = [Client(leader, number, options.pipeline) for number in range(options.clients)]
     for client in clients:
         client.send()
     rounds: list[dict[str, float]] = []
@@ -151,10 +103,11 @@ def _round(
     requests: int,
 ) -> dict[str, float]:
     before = sum(client.answered for client in clients)
-    index = leader.applied()
+    index = leader.group().applied_index
     start = {id: (meter.seconds, meter.turns) for id, meter in meters.items()}
-    world.run_until(lambda: sum([client.answered for client in clients]) >= before + requests)
-    count, entries = sum(client.answered for client in clients) - before, leader.applied() - index
+    world.until(lambda: sum([client.answered for client in clients]) >= before + requests)
+    count = sum(client.answered for client in clients) - before
+    entries = leader.group().applied_index - index
     figures = {"batch": count / entries}
     for name, process in (("leader", leader), ("follower", follower)):
         seconds, turns = start[process.id]

@@ -1,8 +1,8 @@
 """`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N]`: many runs.
 
-Runs both worlds of transactions over several shards (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those
-whose every reply is `foretold`, and those whose clients all want the same keys, with several shards (`crowd`, `throng`,
-`tagged`) and with one (`chaos`, here `replicas`); and those with subscribers and caching clients (`listening`).
+Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those whose
+every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
+`replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
@@ -10,9 +10,10 @@ Consensus alone has `tests.sim.consensus.run`.
 import argparse
 import sys
 import time
-from collections.abc import Callable
+import traceback
 
-from tests.sim.cluster import chaos, crowd, foretold, listening
+from tests.sim.cluster import chaos, crowd, faults, foretold, listening, resizing
+from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
 SERVERS = {
@@ -21,37 +22,33 @@ SERVERS = {
     "throng": crowd.Throng,
     "tagged": crowd.Tagged,
     "listening": listening.World,
+    "replicas": chaos.World,
+    "resizing": resizing.World,
 }
-KINDS = ("model", "cluster", *SERVERS, "replicas")
+KINDS = ("model", "cluster", *SERVERS)
 
 
 def run(seed: int, kind: str, shards: int | None = None) -> tuple[list[str], float, str]:
     """One run: what is wrong, simulated seconds, and what it was like."""
     if kind in SERVERS:
         return run_servers(SERVERS[kind](seed, shards))
-    if kind == "replicas":
-        return run_replicas(seed)
     focus = {} if shards is None else {"shards": shards}
     simulation = Simulation(seed, is_cluster=kind == "cluster", focus=focus)
     problems = simulation.run()
     return problems, simulation.world.now_us / 1e6, f"{simulation.options}\n  {simulation.world.statistics}"
 
 
-def run_servers(world: foretold.World) -> tuple[list[str], float, str]:
-    return problems_of(world.run), world.clock.now / 1e6, world.story()
-
-
-def run_replicas(seed: int) -> tuple[list[str], float, str]:
-    world = chaos.World(seed, clients=2, crowd=8)
-    return problems_of(lambda: world.run(4_000)), world.clock.now / 1e6, f"{len(world.operations)} transactions"
-
-
-def problems_of(run_world: Callable[[], None]) -> list[str]:
+def run_servers(world: faults.World) -> tuple[list[str], float, str]:
+    problems = []
     try:
-        run_world()
+        world.run()
     except AssertionError as error:
-        return [str(error)]
-    return []
+        problems = [str(error)]
+    except Exception:  # noqa: BLE001 - a node has crashed by itself; the other seeds still run
+        problems = [traceback.format_exc(limit=-4)]
+    finally:
+        System.shut_down()
+    return problems, world.clock.now / 1e6, world.story()
 
 
 def main() -> int:

@@ -1,53 +1,26 @@
-"""Clients and faults against a simulated cluster, all from one seed; then peace, in which all must be answered."""
+"""Clients that pipeline appends and reads of a few common lists, under `faults`, with lulls in which groups quiesce.
+
+Beyond `crowd`, the order of each connection's requests is checked (`checker`), and that a refused write stays refused.
+"""
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any
 
 import hiredis
 
-from makoredis.base.ids import NodeId
-from makoredis.server.net.session import Session
+from tests.sim.cluster import faults
 from tests.sim.cluster.checker import Operation, check
 from tests.sim.cluster.node import Process
-from tests.sim.consensus.network import Clock
+from tests.sim.cluster.world import MS
 
-MS = 1000
-"""Microseconds."""
 KEYS = [b"k0", b"k1", b"k2"]
 APPEND_IF = b"""
 if redis.call('LLEN', KEYS[1]) == tonumber(ARGV[1]) then return redis.call('RPUSH', KEYS[1], ARGV[2]) end
 return 0
 """
 """Appends to a list of a certain length alone."""
-
-
-class Socket:
-    """What a session writes to."""
-
-    _next_fd = 1_000_000
-
-    def __init__(self, on_data: Callable[[bytes], None]) -> None:
-        Socket._next_fd += 1
-        self.fd = Socket._next_fd
-        self.family = 0
-        self.on_data = on_data
-        self.input = b""
-
-    def fileno(self) -> int:
-        return self.fd
-
-    def send(self, data: bytes) -> int:
-        self.on_data(bytes(data))
-        return len(data)
-
-    def recv(self, size: int) -> bytes:
-        assert len(self.input) <= size
-        data, self.input = self.input, b""
-        return data
-
-    def close(self) -> None:
-        """Nobody listens."""
 
 
 class Client:
@@ -65,7 +38,7 @@ class Client:
     # -- connection
 
     def connect(self) -> None:
-        up = [process for process in self.world.processes.values() if process.is_up]
+        up = self.world.up()
         if not up:
             self.world.clock.after(100 * MS, self.connect)
             return
@@ -73,10 +46,7 @@ class Client:
         self.connections += 1
         self.waiting = []
         self.reader = hiredis.Reader()
-        connection = self.connections
-        self.socket: Any = Socket(lambda data: self._on_data(connection, data))
-        self.session: Session = self.process.server.new_session(self.socket, "client:1", "node:1")
-        self.session.flush_queue = self.process.server.reactor.flush_queue
+        self.connection = faults.connect(self.process, partial(self._on_data, self.connections), self.rng)
         self._think()
 
     def crashed(self, process: Process) -> None:
@@ -86,9 +56,7 @@ class Client:
             self.world.clock.after(self.rng.randint(1, 50) * MS, self.connect)
 
     def disconnect(self) -> None:
-        process, session = self.process, self.session
-        session.sock = None
-        process.deliver(lambda: process.server.reactor.close(session, "gone"))
+        self.connection.close()
         self.connect()
 
     # -- requests
@@ -112,13 +80,7 @@ class Client:
         else:
             for _ in range(self.rng.choice((1, 1, 2, 5))):
                 requests += self._transaction()
-        process, session, server = self.process, self.session, self.process.server
-
-        def run() -> None:
-            if session.closed_reason is None:
-                server.reactor._run_parsed(session, requests)
-
-        process.deliver(run)
+        self.connection.say(*requests)
 
     def _series(self) -> list[list[bytes]]:
         """Equal commands, which are run together, each a transaction of its own to the client."""
@@ -185,6 +147,7 @@ class Client:
         assert not isinstance(reply, hiredis.ReplyError), f"{operation.name} failed: {reply}"
         if kind != "ignore":
             operation.end = self.world.clock.now
+            self.world.answered += 1
             replies = [reply] if kind == "single" else reply
             for request, each in zip(operation.parts, replies, strict=True):  # type: ignore[attr-defined]
                 if request[0] in (b"EVAL", b"RPUSHX") and each == 0:
@@ -219,15 +182,7 @@ class Member(Client):
             return
         moment = Random(f"{self.world.seed} {self.world.clock.now}")
         name = moment.choice((b"RPUSH", b"RPUSH", b"RPUSHX", b"LLEN"))
-        requests = [self._request(name) for _ in range(self.rng.choice((1, 1, 1, 2)))]
-        reactor, session, socket = self.process.server.reactor, self.session, self.socket
-
-        def read() -> None:
-            if session.sock is socket and session.closed_reason is None:
-                socket.input += b"".join(map(encode_request, requests))
-                reactor._readable(session, reactor._gathered)
-
-        self.process.deliver(read)
+        self.connection.say(*[self._request(name) for _ in range(self.rng.choice((1, 1, 1, 2)))])
         if self.rng.random() < 0.1:  # it says more before it has its answers
             self.world.clock.after(self.rng.randint(0, 5 * MS), lambda: self.waiting and self._speak(connection))
 
@@ -239,26 +194,14 @@ class Member(Client):
         return request
 
 
-def encode_request(request: list[bytes]) -> bytes:
-    """As a client sends it."""
-    return b"*%d\r\n" % len(request) + b"".join([b"$%d\r\n%s\r\n" % (len(word), word) for word in request])
-
-
-class World:
+class World(faults.World):
     """One run."""
 
-    def __init__(self, seed: int, size: int = 3, clients: int = 5, crowd: int = 0) -> None:
-        self.seed = seed
-        self.rng = Random(f"cluster {seed}")
-        self.clock = Clock()
-        self.cuts: set[tuple[NodeId, NodeId]] = set()
-        self.slow: dict[tuple[NodeId, NodeId], int] = {}
+    milliseconds = 4000
+
+    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+        super().__init__(seed, shards, **focus)
         self.operations: list[Operation] = []
-        self.is_over = False
-        self.lulls = Random(f"lulls {seed}")
-        quiesce_ticks = self.lulls.choice((0, 6, 12))
-        self.has_lulls = quiesce_ticks > 0
-        """Whether clients rest now and then, so that the group falls silent."""
         self.lull_until = 0
         self._values = 0
         self.counts: list[tuple[Operation, bytes, int]] = []
@@ -266,15 +209,6 @@ class World:
         self.keys = list(KEYS)
         self.lengths: dict[bytes, int] = {}
         """Of the lists, as clients have heard last."""
-        members = tuple(NodeId(number) for number in range(1, size + 1))
-        self.processes = {node: Process(self, node, members, quiesce_ticks) for node in members}
-        self.clients: list[Client] = []
-        for process in self.processes.values():
-            process.long_share = (0.0, 0.0, 0.01, 0.1)[seed % 4]
-            process.start()
-            process.disk.delay_us = self.rng.choice(((100, 2_000), (1_000, 20_000)))
-        self.clients = [Client(self, number) for number in range(clients)]
-        self.clients += [Member(self, number) for number in range(clients, clients + crowd)]
 
     def next_value(self) -> int:
         self._values += 1
@@ -287,166 +221,30 @@ class World:
             self.keys.append(key)
         return [KEYS[0], key]
 
-    # -- the network, as connections see it
-
-    def is_reachable(self, sender: NodeId, to: NodeId) -> bool:
-        return (sender, to) not in self.cuts and self.processes[to].is_up
-
-    def delay_us(self, sender: NodeId, to: NodeId) -> int:
-        return self.rng.randint(50, 1_500) + self.slow.get((sender, to), 0)
-
-    def crashed(self, process: Process) -> None:
-        for client in self.clients:
-            client.crashed(process)
-
-    # -- a run
-
-    def run(self, milliseconds: int) -> None:
-        """Raises: AssertionError that names the seed."""
-        try:
-            self._run_until(1500 * MS)
-            end = self.clock.now + milliseconds * MS
-            while self.clock.now < end:
-                self._run_until(self.clock.now + self.rng.randint(5, 400) * MS)
-                if self.has_lulls and self.lulls.random() < 0.1:
-                    self.lull_until = self.clock.now + self.lulls.randint(300, 3_000) * MS
-                self.rng.choice(self._faults())()
-            self._make_peace()
-            final = self._final()
-            for operation, key, length in self.counts:
-                operation.reads.append((key, final[key][:length]))
-            check(self.operations, final)
-        except AssertionError as error:
-            raise AssertionError(f"seed {self.seed}: {error}") from error
-
-    def _run_until(self, time: int) -> None:
-        while self.clock.next_at <= time:
-            self.clock.run_next()
-        self.clock.now = time
+    def _make_clients(self) -> list[Any]:
+        """For every other seed, mostly a crowd."""
+        kinds = [Client] * 2 + [Member] * 8 if self.seed % 2 else [Client] * 5
+        return [kind(self, number) for number, kind in enumerate(kinds)]
 
     def _faults(self) -> list[Callable[[], None]]:
-        return [
-            self._crash_one,
-            self._crash_one,
-            self._crash_all,
-            self._restart,
-            self._restart,
-            self._isolate,
-            self._break_connection,
-            self._break_connection,
-            self._pause,
-            self._resume,
-            self._heal,
-            self._heal,
-            self._slow_down,
-            self._transfer,
-            self._rest,
-            self._rest,
-        ]
+        return super()._faults() + [self._lull] * bool(self.settings["quiesce_seconds"])
 
-    def _pick(self, *, is_up: bool) -> Process | None:
-        found = [process for process in self.processes.values() if process.is_up == is_up]
-        return self.rng.choice(found) if found else None
+    def _lull(self) -> None:
+        self.lull_until = self.clock.now + self.rng.randint(300, 3_000) * MS
 
-    def _crash_one(self) -> None:
-        leaders = [each for each in self.processes.values() if each.is_up and each.node.host.is_leader]
-        process = self.rng.choice(leaders) if leaders and self.rng.random() < 0.5 else self._pick(is_up=True)
-        if process is not None:
-            process.crash()
-
-    def _crash_all(self) -> None:
-        if self.rng.random() < 0.2:
-            for process in self.processes.values():
-                if process.is_up:
-                    process.crash()
-
-    def _restart(self) -> None:
-        process = self._pick(is_up=False)
-        if process is not None:
-            process.start()
-
-    def _isolate(self) -> None:
-        one = self.rng.choice(list(self.processes))
-        for other in self.processes:
-            if other != one and self.rng.random() < 0.8:
-                self.cuts |= self.rng.choice(({(one, other)}, {(other, one)}, {(one, other), (other, one)}))
-        for sender, to in self.cuts:
-            if self.processes[sender].is_up:
-                self.processes[sender].transport.hang_up(to)
-
-    def _break_connection(self) -> None:
-        process = self._pick(is_up=True)
-        if process is not None:
-            process.transport.hang_up(self.rng.choice(list(process.transport.links)))
-
-    def _heal(self) -> None:
-        self.cuts.clear()
-        self.slow.clear()
-
-    def _slow_down(self) -> None:
-        sender, to = self.rng.sample(list(self.processes), 2)
-        self.slow[sender, to] = self.rng.choice((20, 100, 700)) * MS
-
-    def _pause(self) -> None:
-        process = self._pick(is_up=True)
-        if process is not None:
-            process.pause()
-
-    def _resume(self) -> None:
-        for process in self.processes.values():
-            process.resume()
-
-    def _transfer(self) -> None:
-        for process in self.processes.values():
-            host = process.node.host
-            if process.is_up and host.is_leader and host.core.status().transferring_to is None:
-                target = self.rng.choice(list(process.transport.links))
-                process.deliver(lambda host=host, target=target: host.is_leader and _try_transfer(host, target))  # type: ignore[misc]
-
-    def _rest(self) -> None:
-        """Nothing happens for a while."""
-
-    def _make_peace(self) -> None:
-        self._heal()
-        self._resume()
-        for process in self.processes.values():
-            if not process.is_up:
-                process.start()
-        self._run_until(self.clock.now + 4000 * MS)
-        self.is_over = True
-        self._run_until(self.clock.now + 4000 * MS)
+    def _await_answers(self) -> None:
+        self._settle(lambda: not any(client.waiting for client in self.clients))
         for client in self.clients:
             unanswered = [operation.name for operation, _ in client.waiting]
             assert not unanswered, f"in peace nobody answers {unanswered} of node {client.process.id}"
 
-    def _final(self) -> dict[bytes, list[bytes]]:
-        states = []
-        for process in self.processes.values():
-            database = process.node.host.space.databases[0]
-            values: list[Any] = [database.get(key) for key in self.keys]
-            states.append({key: list(value) if value else [] for key, value in zip(self.keys, values)})
-        assert all(state == states[0] for state in states), "the replicas differ"
-        assert len({process.applied() for process in self.processes.values()}) == 1, "a replica is behind"
-        answers = self._answers()
-        assert all(known == answers[0] for known in answers), "the replicas know different answers"
-        return states[0]
+    def _check(self) -> None:
+        final, *others = map(self._lists, self.processes.values())
+        assert all(each == final for each in others), "the replicas differ"
+        for operation, key, length in self.counts:
+            operation.reads.append((key, final[key][:length]))
+        check(self.operations, final)
 
-    def _answers(self) -> list[dict[tuple[int, int, int], bytes]]:
-        """What each replica can answer once more, without what one of them knows the client to have: a leader drops
-        that before the others, and does not fetch it back when it is deposed."""
-        tables = [process.node.host.executor.requests for process in self.processes.values()]
-        return [
-            {
-                (incarnation, session, sequence): answer
-                for incarnation, session, answers in table.dump()
-                for sequence, answer in answers.items()
-                if not any(each.is_past(incarnation, session, sequence) for each in tables)
-            }
-            for table in tables
-        ]
-
-
-def _try_transfer(host: Any, target: NodeId) -> None:
-    status = host.core.status()
-    if status.role.name == "LEADER" and status.transferring_to is None:  # a node that was paused hears of it twice
-        host.core.transfer_leadership(target)
+    def _lists(self, process: Process) -> dict[bytes, list[bytes]]:
+        databases = [space.databases[0] for space in process.node.spaces()]
+        return {key: [each for database in databases for each in database.get(key) or ()] for key in self.keys}

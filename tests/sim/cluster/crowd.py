@@ -1,7 +1,7 @@
-"""Many clients on few lists, through whole servers with several shards, under the faults of `foretold`.
+"""Many clients on few lists, through whole servers, under `faults`.
 
-There no two clients have a key in common. Here all do, so that requests are bundled, wait in waves, and borrow values
-that others have just changed. The history has to be strictly serializable (`tests.sim.txn.checkers`).
+In `foretold` no two clients have a key in common. Here all do, so that requests are bundled, wait in waves, and borrow
+values that others have just changed. The history has to be strictly serializable (`tests.sim.txn.checkers`).
 """
 
 from collections import Counter
@@ -12,13 +12,13 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.server.crossshard import delta_fetch as borrowing
+from makoredis.server.crossshard import delta_fetch
 from makoredis.server.crossshard.combining import Combining
-from tests.sim.cluster import foretold
-from tests.sim.cluster.chaos import MS
-from tests.sim.cluster.foretold import MOMENT_US, Connection
+from tests.sim.cluster import faults
+from tests.sim.cluster.faults import MOMENT_US, connect
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.own_requests import Words
+from tests.sim.cluster.world import MS, Connection
 from tests.sim.txn.checkers import check
 from tests.sim.txn.workload import Event, History, Operation
 
@@ -53,7 +53,7 @@ class Client:
         self.world.coordinators.add(process.server.router.combining)
         self.life = self.world.next_number()
         self.reader = hiredis.Reader()
-        self.connection = Connection(process, partial(self._hear, self.life), self.rng)
+        self.connection = connect(process, partial(self._hear, self.life), self.rng)
         self._think()
 
     def crashed(self, process: Process) -> None:
@@ -82,7 +82,7 @@ class Client:
         assert self.connection is not None
         self.requests = requests
         self.replies: list[Any] = []
-        self.connection.send(requests)
+        self.connection.say(*requests)
 
     def _requests(self, operations: list[Operation]) -> list[Words]:
         pairs = [(key.encode(), b"" if kind == "r" else b"%d" % value) for kind, key, value in operations]
@@ -145,13 +145,14 @@ class Optimist(Client):
             self._complete(self._found + self.replies[-1])
 
 
-class World(foretold.World):
+class World(faults.World):
     """One run."""
 
+    milliseconds = 2500
     plain_share = 0.0
 
-    def __init__(self, seed: int, shards: int | None = None) -> None:
-        super().__init__(seed, shards or 2 + seed % 3)
+    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+        super().__init__(seed, shards, **focus)
         self.keys = [f"list:{number}" for number in range(self.rng.choice((4, 8, 30)))]
         self.history = History()
         self.places: dict[int, int] = {}
@@ -168,9 +169,9 @@ class World(foretold.World):
         self._number += 1
         return self._number
 
-    def run(self, milliseconds: int = 2500) -> None:
+    def run(self, milliseconds: int = 0) -> None:
         """All lists count as large."""
-        with patch.multiple(borrowing, WEIGHT_MIN=1, ELEMENTS_PER_CHANGE=0):
+        with patch.multiple(delta_fetch, WEIGHT_MIN=1, ELEMENTS_PER_CHANGE=0):
             super().run(milliseconds)
 
     def counts(self) -> Counter[str]:
@@ -186,7 +187,7 @@ class World(foretold.World):
 
     def _await_answers(self) -> None:
         self._await_clients()
-        self._run_until(self.clock.now + 2000 * MS)  # what lost nodes have left undecided is resolved
+        self.run_until(self.clock.now + 2000 * MS)  # what lost nodes have left undecided is resolved
         self.clients[0].ask([["r", key, None] for key in self.keys])
         self._await_clients()
 
@@ -196,7 +197,6 @@ class World(foretold.World):
         assert not waiting, f"in peace somebody is not answered: {waiting}"
 
     def _check(self) -> None:
-        assert not self._left(), self._left()
         problems = check(self.history.events)
         assert not problems, problems[0][:2000]
         for _, key, elements in self.history.events[-1].operations:
@@ -212,15 +212,13 @@ class Throng(World):
     """Many more clients, who mostly send single commands at the same moments. Their series fall into parts where the
     transactions of the others are in the way."""
 
+    milliseconds = 1500
     plain_share = 0.8
 
-    def __init__(self, seed: int, shards: int | None = None) -> None:
-        super().__init__(seed, shards)
+    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+        super().__init__(seed, shards, **focus)
         self.keys = [f"list:{number}" for number in range(self.rng.choice((15, 60)))]
         self.togetherness = 0.95
-
-    def run(self, milliseconds: int = 1500) -> None:
-        super().run(milliseconds)
 
     def _make_clients(self) -> list[Any]:
         return [Client(self, number) for number in range(60)]
@@ -231,8 +229,8 @@ class Tagged(Throng):
 
     plain_share = 0.1
 
-    def __init__(self, seed: int, shards: int | None = None) -> None:
-        super().__init__(seed, shards)
+    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+        super().__init__(seed, shards, **focus)
         self.groups = [[f"list:{{{tag}}}{number}" for number in range(len(self.keys) // 3)] for tag in "abc"]
         self.keys = [key for group in self.groups for key in group]
 

@@ -1,4 +1,4 @@
-"""Publishers, subscribers and caching clients (`tests.feed_history`) under the faults of `foretold`."""
+"""Publishers, subscribers and caching clients (`tests.feed_history`) under `faults`."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,10 +6,10 @@ from random import Random
 from typing import Any
 
 from tests.feed_history import NOTIFY, Cache, History, Peer, Publisher, Subscriber
-from tests.sim.cluster import foretold
-from tests.sim.cluster.chaos import MS
-from tests.sim.cluster.foretold import Connection
+from tests.sim.cluster import faults
+from tests.sim.cluster.faults import connect
 from tests.sim.cluster.node import Process
+from tests.sim.cluster.world import MS, Connection
 
 NOTIFIED = partial(Subscriber, of_keys=True)
 
@@ -32,15 +32,16 @@ class Client:
             self.world.clock.after(100 * MS, self._connect)
             return
         self.peer = peer = self.make_peer(self.world.history, self.rng)
-        self.connection = Connection(process, lambda data: peer.is_open and peer.receive(data), self.rng)
+        self.connection = connect(process, lambda data: peer.is_open and peer.receive(data), self.rng)
         self.connection.socket.on_close = partial(self._ended, peer)
-        self.connection.send(peer.first_requests())
+        if requests := peer.first_requests():
+            self.connection.say(*requests)
         self._speak(peer)
 
     def _speak(self, peer: Peer) -> None:
         if peer.is_open and not self.world.is_over:
             if requests := peer.next_requests():
-                self.connection.send(requests)
+                self.connection.say(*requests)
             self.world.clock.after(self.rng.randint(1, 30) * MS, partial(self._speak, peer))
 
     def crashed(self, process: Process) -> None:
@@ -53,28 +54,18 @@ class Client:
             self.world.clock.after(self.rng.randint(1, 50) * MS, self._connect)
 
 
-class World(foretold.World):
+class World(faults.World):
     """One run."""
 
-    def __init__(self, seed: int, shards: int | None = None) -> None:
-        super().__init__(seed, shards)
-        self.history = History(lambda: self.clock.now, may_relay=seed % 3 == 0)
+    milliseconds = 2500
+
+    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+        super().__init__(seed, shards, **focus)
+        self.history = History(lambda: self.clock.now)
         self.is_configured = seed % 2 == 0
         """Whether all nodes start with `notify-keyspace-events`; otherwise subscribers set it on the last node."""
-        for process in self.processes.values():
-            process.start = partial(self._start, process, process.start)
-            self._configure(process)
-
-    def _start(self, process: Process, start: Callable[[], None]) -> None:
-        start()
-        self._configure(process)
-
-    def _configure(self, process: Any) -> None:
-        if self.is_configured:
-            Connection(process, lambda data: None, Random(0)).send([NOTIFY])
-
-    def run(self, milliseconds: int = 2500) -> None:
-        super().run(milliseconds)
+        for process in self.processes.values() if self.is_configured else ():
+            process.parameters[NOTIFY[2].decode()] = NOTIFY[3].decode()
 
     def _make_clients(self) -> list[Any]:
         makers = [Publisher, Subscriber, NOTIFIED, Cache] * 3
@@ -98,7 +89,7 @@ class World(foretold.World):
         assert not waiting(), f"in peace somebody is not answered: {waiting()}"
 
     def _check(self) -> None:
-        self._run_until(self.clock.now + 1000 * MS)  # slow sockets take the rest
+        self.run_until(self.clock.now + 1000 * MS)  # slow sockets take the rest
         spaces = next(iter(self.processes.values())).node.spaces()
         written = {key for key in self.history.written_keys() if any(space.by_id[0].get(key) for space in spaces)}
         problems = self.history.problems(written)

@@ -1,17 +1,28 @@
-"""What requests are answered, and what is stored then, where nothing goes wrong: foretold by a node that is alone."""
+"""What requests are answered, and what is stored then, where nothing goes wrong.
+
+The oracle calls the bare command handlers on one keyspace, one request after the other. It shares no code with the
+request path: what concerns a connection (MULTI, WATCH, SELECT, CLIENT REPLY) is modelled here.
+"""
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
 
-from makoredis.base.ids import NodeId
+from makoredis.base.errors import ClientError
+from makoredis.commands.arguments import wrong_arity
+from makoredis.commands.lua.engine import ScriptEngine
+from makoredis.commands.registry import COMMANDS, Command, WouldBlock, load
+from makoredis.data.access import Access
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values.stream import Stream
-from tests.sim.cluster.chaos import MS, Socket
-from tests.sim.cluster.node import EPOCH_US, Process
+from resp.encode import encode
+from resp.replies import NULL_ARRAY, OK, QUEUED, Error, Raw, Reply
+from tests.sim.cluster.node import EPOCH_US
 from tests.sim.cluster.own_requests import Words, food_for
-from tests.sim.consensus.network import Clock
+
+UNKNOWN = "ERR unknown command 'NOSUCH', with args beginning with: "
+NO_CLUSTER = Error(b"ERR This instance has cluster support disabled")
+ABORTED = Error(b"EXECABORT Transaction discarded because of previous errors.")
 
 State = dict[tuple[int, bytes], tuple[bytes, int]]
 """Values and deadlines by database and key."""
@@ -49,45 +60,99 @@ def _without_times(encoded: bytes) -> object:
 
 
 class Oracle:
-    """A node that is alone, and answers at once. Its clock is ahead of all others."""
+    """The keyspace."""
 
-    def __init__(self, others: Clock) -> None:
-        self.others = others
-        self.clock = Clock()
+    def __init__(self, now_ms: Callable[[], int], *, is_standalone: bool) -> None:
+        """
+        Args:
+            now_ms: a clock that is ahead of all nodes'.
+        """
+        load()
+        self.now_ms = now_ms
+        self.is_standalone = is_standalone
         self.rng = Random(1)
-        self.process = Process(self, NodeId(1), (NodeId(1),))
-        self.process.start()
-        self.process.disk.is_quick = True
-        while not self.process.node.host.is_leader:
-            self.clock.run_next()
-        self.space = self.process.node.host.space
+        self.space = Keyspace()
+        self.space.scripting = ScriptEngine()
 
 
 class Asked:
-    """A client's counterpart at the oracle."""
+    """A connection's counterpart at the oracle. Nobody else changes its keys."""
 
     def __init__(self, oracle: Oracle) -> None:
         self.oracle = oracle
-        self.server = oracle.process.server
-        self.replies = b""
-        socket: Any = Socket(self._note)
-        self.session = self.server.new_session(socket, "client:1", "node:1")
-        self.session.flush_queue = self.server.reactor.flush_queue
-
-    def _note(self, data: bytes) -> None:
-        self.replies += data
+        self.database, self.protocol = 0, 2
+        self.reply_mode = b"ON"
+        self.queued: list[Words] | None = None
+        self.is_aborted = False
+        self.watched: dict[tuple[int, bytes | None], bool] = {}
+        """By database and key, whether it has changed since WATCH."""
 
     def ask(self, request: Words) -> bytes:
-        """What a request is answered."""
+        """What a request is answered. What it waits for has been pushed by then."""
         if food := food_for(request):
-            self._turn(lambda: self.server.reactor._run_parsed(self.session, [food]))
-        self.replies = b""
-        self._turn(lambda: self.server.reactor._run_parsed(self.session, [request]))
-        if self.session.blocked is not None:
-            self._turn(lambda: self.server.blocking.expire(self.server.now_ms + 1000))
-        return self.replies
+            self._run([food])
+        if request[:2] == [b"CLIENT", b"REPLY"]:
+            self.reply_mode = request[2]
+            return OK.encoded if request[2] == b"ON" else b""
+        try:
+            reply = self._answer(request)
+        except ClientError as error:
+            self.is_aborted = self.queued is not None
+            reply = Error(error.text)
+        mode = self.reply_mode
+        if mode == b"SKIP":
+            self.reply_mode = b"ON"
+        return encode(reply, self.protocol) if mode == b"ON" else b""
 
-    def _turn(self, action: Callable[[], object]) -> None:
-        self.oracle.clock.now = self.oracle.others.now + 2_000 * MS
-        self.oracle.process.inbox = [action]
-        self.oracle.process.turn()
+    def _answer(self, request: Words) -> Reply:
+        """Raises: ClientError for a request that is refused before it is queued or run."""
+        match request:
+            case [b"MULTI"]:
+                self.queued, self.is_aborted = [], False
+            case [b"EXEC" | b"DISCARD" as name]:
+                queued, is_stale = self.queued or [], any(self.watched.values())
+                self.queued, self.watched = None, {}
+                if name == b"EXEC":
+                    return ABORTED if self.is_aborted else NULL_ARRAY if is_stale else self._run(queued)
+            case [b"WATCH", key]:
+                self.watched.setdefault((self.database, key), False)
+            case [b"SELECT", number]:
+                self.database = int(number)
+            case [b"HELLO", protocol]:  # clients skip its reply
+                self.protocol = int(protocol)
+            case [b"READONLY" | b"READWRITE"]:
+                return NO_CLUSTER if self.oracle.is_standalone else OK
+            case _:
+                _find(request)
+                if self.queued is None:
+                    return self._run([request], may_block=True)[0]
+                self.queued.append(request)
+                return QUEUED
+        return OK
+
+    def _run(self, requests: list[Words], *, may_block: bool = False) -> list[Reply]:
+        """As one transaction. Each reply is encoded before the next command can change what it refers to."""
+        oracle = self.oracle
+        access = Access(oracle.space, oracle.rng, self.database, oracle.now_ms(), self.protocol)
+        access.may_block = may_block
+        replies: list[Reply] = []
+        for request in requests:
+            command = _find(request)
+            try:
+                reply = command.handler(access, *request[1 + command.row.name.count("|") :])
+            except ClientError as error:
+                reply = Error(error.text)
+            replies.append(Raw(encode(reply.on_timeout if type(reply) is WouldBlock else reply, self.protocol)))
+        self.watched |= dict.fromkeys(self.watched.keys() & {(each.db, each.key) for each in access.effects}, True)
+        return replies
+
+
+def _find(request: Words) -> Command:
+    """Raises: ClientError."""
+    command = COMMANDS.get(b"|".join(request[:2]).decode("latin-1").upper()) or COMMANDS.get(request[0].decode())
+    if command is None:
+        assert request == [b"NOSUCH"], f"the oracle does not know {request}"
+        raise ClientError(UNKNOWN)
+    if not command.row.accepts(len(request)):
+        raise wrong_arity(command.row.name)
+    return command

@@ -1,27 +1,18 @@
-"""Shards come and go under load and faults, on nodes with the real loader, membership, checkpoints and snapshots."""
+"""Shards come and go under load and faults, in a cluster or on a standalone node."""
 
 from collections import Counter
 from collections.abc import Generator
-from dataclasses import replace
-from pathlib import Path
 from random import Random
-from types import SimpleNamespace
-from typing import Any, ClassVar
+from typing import Any
 
-from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.group.loader import SOLE_SHARD, GroupLoader
-from makoredis.cluster.membership.driver import Membership
-from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.state.keepers import Keepers
-from makoredis.cluster.state.row_loading import load_table
-from makoredis.storage.disk import DiskState, Durability
+from makoredis.base.ids import NodeId
 from makoredis.storage.layout import key_shard
-from makoredis.storage.state import StateTable
 from resp.decode import ReplyParser
 from resp.replies import Error
-from tests.sim.cluster.node import SimulatedNode
-from tests.sim.cluster.shards_node import Client, ShardsProcess, ShardsWorld
-from tests.sim.consensus.network import Clock
+from tests.sim.cluster import world
+from tests.sim.cluster.faults import draw_settings
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.world import Client
 
 ACCOUNTS = [b"account:%d" % number for number in range(16)]
 COUNTERS = [b"counter:%d" % number for number in range(8)]
@@ -43,61 +34,10 @@ def check(condition: object, text: str) -> None:
         raise Violation(text)
 
 
-def _quiet(text: str) -> None:
-    """Nobody reads it."""
-
-
-class ResizingNode(SimulatedNode):
-    def __init__(self, process: "ResizingProcess", settings: NodeSettings) -> None:
-        settings = replace(settings, log_bytes_keep=CHECKPOINT_BYTES)
-        super().__init__(process, settings)
-        rows, earlier = process.rows, list(process.lives)
-        process.lives.append(self.incarnation)
-        folder = process.world.folder / str(process.id)
-        folder.mkdir(parents=True, exist_ok=True)
-        self.store: Any = SimpleNamespace(
-            engine=rows,
-            is_open=True,
-            write_ops=lambda ops, sync: rows.write(ops),
-            directory=SimpleNamespace(path=folder, begin_process=lambda incarnation: earlier),
-        )
-        loader = GroupLoader(self.store, self.disk, Durability.SYNC, settings, self.outbox.send_group)
-        loader.rng, loader.now = Random(process.rng.random()), self.now
-        table, executor, self._space = StateTable(rows, SOLE_SHARD), self.host.executor, self.host.space
-        loader.initialise(table)
-        load_table(rows, table, executor, _quiet)
-        self.host = loader.host(table, executor)
-        self.host.flush_peers = self.outbox.flush
-        self.keepers = Keepers(self.host, self.store, table, Durability.SYNC)
-        self.host.snapshots = self.keepers.snapshots
-        self.host.applied_index = table.checkpoint.index
-        self.membership = Membership(settings.id, self.host, {}, lambda book: None, self._report_followed, dict)
-        self._load_shards(loader, _quiet)
-
-    def load_core(self, process: Any, shard: ShardId) -> Any:
-        """The base class cannot read checkpoints. Its host is replaced before it runs."""
-        return None, None
-
-
-class ResizingProcess(ShardsProcess):
-    node_class = ResizingNode
-    own_settings: ClassVar[dict[str, Any]] = {"shards": 2, "spreads_leaders": True}
-
-    def _on_tick(self) -> None:
-        self.node._resize()
-        super()._on_tick()
-        self.node.membership.tick()
-        self.node.keepers.tick(CHECKPOINT_BYTES, DiskState.RUNNING, is_refusing=False)
-
-    def crash(self) -> None:
-        self.node.keepers.close()
-        super().crash()
-
-
 class Actor:
     """Runs a script on one node, over a new connection after each crash."""
 
-    def __init__(self, process: ShardsProcess, script: Script, prelude: list[list[bytes]], pause_ms: int) -> None:
+    def __init__(self, process: Process, script: Script, prelude: list[list[bytes]], pause_ms: int) -> None:
         self.world: ResizingWorld = process.world
         self.process, self.script, self.prelude, self.pause_ms = process, script, prelude, pause_ms
         self.client: Client | None = None
@@ -140,27 +80,24 @@ class Actor:
         self.requests = self.script.send(replies)
 
 
-class ResizingWorld(ShardsWorld):
-    """Three nodes that begin with two shards."""
+class ResizingWorld(world.World):
+    """Three nodes that begin with two shards, unless `settings` say otherwise."""
 
-    process_class = ResizingProcess
+    shards = 2
 
-    def __init__(self, folder: Path, seed: int, *, has_faults: bool = False) -> None:
-        self.folder, self.has_faults = folder / str(seed), has_faults
-        self.clock, self.rng = Clock(), Random(seed)
+    def __init__(self, seed: int, *, has_faults: bool = False, **settings: Any) -> None:
+        small = {"log_bytes_keep": CHECKPOINT_BYTES, "log_bytes_per_checkpoint": CHECKPOINT_BYTES}
+        super().__init__(seed, **small | {"spreads_leaders": True} | settings)
+        self.has_faults = has_faults
+        self.first_count = self.known(self.node(1)).last
         self.is_over = False
         self.counts: Counter[str] = Counter()
         self.acknowledged: Counter[bytes] = Counter()
         self.attempted: Counter[bytes] = Counter()
         self.actors: list[Actor] = []
-        members = (NodeId(1), NodeId(2), NodeId(3))
-        self.processes = {id: self.process_class(self, id, members) for id in members}
-        for process in self.processes.values():
-            process.start()
-        self.run(3000)
         pairs = [word for key in ACCOUNTS for word in (key, b"%d" % BALANCE)]
         pairs += [word for key in COUNTERS for word in (key, b"0")]
-        self.ask(self.processes[members[0]], [b"MSET", *pairs])
+        self.ask(self.node(1), [b"MSET", *pairs])
         self.run(2000)
 
     def delay_us(self, sender: NodeId, to: NodeId) -> int:
@@ -194,7 +131,7 @@ class ResizingWorld(ShardsWorld):
             self.actors.append(Actor(process, self._write(), [], 150))
             self.actors.append(Actor(process, self._read("reads"), [], 150))
             self.actors.append(Actor(process, self._read("snapshots"), [[b"READONLY"]], 80))
-        first = self.processes[NodeId(self.rng.randint(1, 3))]
+        first = self.node(self.rng.choice(self.members))
         self.actors.append(Actor(first, self._flush(), [[b"SELECT", b"1"]], 200))
 
     def _write(self) -> Script:
@@ -227,7 +164,7 @@ class ResizingWorld(ShardsWorld):
 
     # -- the operator and faults
 
-    def operate(self, process: ShardsProcess) -> Script:
+    def operate(self, process: Process) -> Script:
         """Adds shards, moves slots and removes shards, by what one node knows."""
         while True:
             known, first = self.known(process), self.rng.randrange(12_000)
@@ -254,7 +191,7 @@ class ResizingWorld(ShardsWorld):
         elif kind == "isolate":
             self.isolate(victim)
             self.go_on(milliseconds)
-            self.isolated = None
+            self.heal()
         elif kind == "pause":
             victim.pause()
             self.go_on(milliseconds)
@@ -287,7 +224,7 @@ class ResizingWorld(ShardsWorld):
         known = nodes[0].shards.slots.set
         check(not known.is_changing, f"the change does not end: {known}")
         self.counts["removed"] += len(known.tombstones)
-        self.counts["added"] += known.last - 2
+        self.counts["added"] += known.last - self.first_count
         for process in self.processes.values():
             shards: Any = process.node.shards
             check(shards.slots.set == known and sorted(shards.replicas) == known.shards, "nodes differ in shards")
@@ -297,3 +234,20 @@ class ResizingWorld(ShardsWorld):
             for key, value in zip(COUNTERS, values):
                 check(self.acknowledged[key] <= value <= self.attempted[key], f"{key!r} ends as {value}")
             check(sum(values[len(COUNTERS) :]) == BALANCE * len(ACCOUNTS), f"the accounts end as {values}")
+
+
+class World:
+    """A run under faults whose deployment the seed chooses, for `tests.sim.run`."""
+
+    def __init__(self, seed: int, shards: int | None = None) -> None:
+        drawn = draw_settings(Random(f"settings {seed}"))
+        self.settings = {name: drawn[name] for name in ("size", "shards", "election_rule", "is_synchronous")}
+        self.settings["shards"] = shards or min(drawn["shards"], 3)
+        self.world = ResizingWorld(seed, has_faults=True, **self.settings)
+        self.clock = self.world.clock
+
+    def run(self) -> None:
+        self.world.play(10)
+
+    def story(self) -> str:
+        return f"{self.settings} {dict(self.world.counts)}"

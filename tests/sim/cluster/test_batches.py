@@ -8,8 +8,9 @@ import pytest
 
 from makoredis.server.batching.request import LOGGED_BYTES_MAX, WATCHES_MAX
 from makoredis.txn.commit.messages import KeyLock
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, is_nothing_kept, last_replies
+from tests.sim.cluster.world import replies
 
 COUNT = "return redis.call('INCR', KEYS[1])"
 COUNT_BOTH = "redis.call('INCR', KEYS[1]) return redis.call('INCR', ARGV[1])"
@@ -22,10 +23,6 @@ def world() -> SpreadWorld:
     return SpreadWorld()
 
 
-def executed(world: SpreadWorld) -> int:
-    return world.participant(3).pending.executed
-
-
 def say(client: Any, *requests: str) -> None:
     client.say(*[request.encode().split() for request in requests])
 
@@ -35,7 +32,7 @@ def test_whatever_is_for_one_shard_is_one_transaction(world: SpreadWorld, node: 
     sha = world.ask(node, ["SCRIPT", "LOAD", COUNT])
     world.ask(node, ["FUNCTION", "LOAD", LIBRARY % 5])
     world.run(500)
-    before = executed(world)
+    executed = world.count_transactions(3)
     clients = [
         world.send(node, "MULTI", "INCR {a}0", "LPOP {a}0", "GET {a}none", "BLPOP {a}none 0", "EXEC"),
         world.send(node, ["EVAL", COUNT_BOTH, "1", "{a}1", "{a}1"]),
@@ -48,7 +45,7 @@ def test_whatever_is_for_one_shard_is_one_transaction(world: SpreadWorld, node: 
     assert first[:5] == ["OK", *["QUEUED"] * 4] and first[5][0] == 1 and first[5][2:] == [None, None]
     assert str(first[5][1]).startswith("WRONGTYPE")
     assert others == [[2], [1, 6], [1, ["{a}2", "x"]], ["OK", "OK", "7"]]
-    assert executed(world) - before == 1 and is_nothing_kept(world, node)
+    assert executed() == 1 and is_nothing_kept(world, node)
     stats = world.ask(node, "INFO commandstats")
     assert all(f"cmdstat_{name}:calls=1," in stats for name in ("multi", "exec", "eval", "evalsha", "fcall", "rename"))
     assert "keyspace_misses:1\r" in world.ask(node, "INFO stats")
@@ -75,10 +72,10 @@ def test_a_script_that_takes_long_goes_alone(world: SpreadWorld, node: int, monk
     monkeypatch.setattr(leader.outbox, "say_alive", lambda: looks.append(0.001))
     monkeypatch.setattr(leader, "now", lambda now=leader.now: now() + sum(looks))
     long = "local n = redis.call('INCR', KEYS[1]) pcall(function() for i = 1, 3e6 do end end) return n"
-    before = executed(world)
+    executed = world.count_transactions(3)
     clients = [world.send(node, ["EVAL", script, "1", "a"]) for script in (COUNT, long, COUNT)]
     world.run(200)
-    assert last_replies(clients) == [1, 3, 2] and executed(world) - before == 2
+    assert last_replies(clients) == [1, 3, 2] and executed() == 2
 
 
 @HERE_AND_ELSEWHERE
@@ -112,11 +109,11 @@ def test_who_has_to_wait_is_woken_by_the_log(world: SpreadWorld, node: int) -> N
 def test_of_those_who_watch_a_key_the_first_wins(world: SpreadWorld, node: int) -> None:
     clients = [world.send(node, f"WATCH {key}", f"GET {key}") for key in ("a", "a", "{a}0")]
     world.run(50)
-    before = executed(world)
+    executed = world.count_transactions(3)
     for client, key in zip(clients, ("a", "a", "{a}0")):
         say(client, "MULTI", f"INCR {key}", "EXEC")
     world.run(50)
-    assert last_replies(clients) == [[1], None, [1]] and executed(world) - before == 1
+    assert last_replies(clients) == [[1], None, [1]] and executed() == 1
     for client in clients:
         say(client, "MULTI", "INCR a", "EXEC")
     world.run(50)
@@ -139,34 +136,34 @@ def test_keys_are_still_watched_when_a_transaction_has_to_go_alone(world: Spread
 @HERE_AND_ELSEWHERE
 @pytest.mark.parametrize("is_in_the_log", [False, True])
 def test_when_the_leader_is_lost_each_is_executed_once(world: SpreadWorld, node: int, is_in_the_log: bool) -> None:
-    leader = world.node(3)
-    if is_in_the_log:
-        world.participant(3).chosen = lambda index: None  # type: ignore[method-assign]
-    else:
-        leader.node.shards.replicas[3].propose = lambda: False
+    leader, executed = world.node(3), world.count_transactions(3)
+    if not is_in_the_log:
+        world.cut((3, 1), (3, 2), is_noticed=False)
     clients = [world.send(node, "MULTI", "INCR a", "EXEC"), world.send(node, ["EVAL", COUNT, "1", "{a}0"])]
+    world.until(executed)
+    world.cut((1, 3), (2, 3), is_noticed=False)
     world.run(20)
     assert last_replies(clients) == [None, None]
-    vars(leader.node.shards.replicas[3]).pop("propose", None)
     world.isolate(leader)
     world.run(3000)
-    world.isolated = None
+    world.heal()
     world.run(5000)
     assert [replies(client) for client in clients] == [["OK", "QUEUED", [1]], [1]]
     assert world.ask(2, "MGET a {a}0") == ["1", "1"] and is_nothing_kept(world, node)
 
 
 def test_without_a_leader_exec_says_so(world: SpreadWorld) -> None:
+    world.ask(1, "CONFIG SET request-timeout-ms 2000")
     client = world.send(1, "MULTI", "INCR a", "EXEC", "INCR a")
     world.isolate(world.node(1))
-    world.run(70_000)
+    world.run(8000)
     assert [str(reply)[:11] for reply in replies(client)] == ["OK", "QUEUED", "CLUSTERDOWN", "CLUSTERDOWN"]
 
 
 def test_a_leader_with_other_libraries_calls_no_function(world: SpreadWorld) -> None:
     world.ask(1, ["FUNCTION", "LOAD", LIBRARY % 5])
     world.run(500)
-    world.node(3).node.host.space.libraries[b"counting"] = (LIBRARY % 1).encode()
+    world.node(3).node.definitions().libraries[b"counting"] = (LIBRARY % 1).encode()
     assert world.ask(1, "FCALL add 1 a") == 5
 
 

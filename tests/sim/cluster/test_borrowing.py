@@ -49,8 +49,6 @@ def stored(world: SpreadWorld) -> set[bytes]:
 def test_a_transaction_sees_what_its_replica_does_not_show_yet(
     world: SpreadWorld, node: int, fill: list[str], change: str, look: str, seen: object
 ) -> None:
-    for process in world.processes.values():
-        process.server.config.data.has_module_types = True
     settled(world, *fill)
     world.ask(2, change)
     assert world.ask(node, "MULTI", change, "INCR c", look, "EXEC")[-1] == seen

@@ -3,7 +3,8 @@
 import pytest
 
 from makoredis.txn.commit.messages import KeyLock
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 CREATE = "local id = redis.call('INCR', KEYS[1]) redis.call('SET', 'job:' .. id, id) return id"
 NODES = (1, 2, 3)
@@ -38,14 +39,14 @@ def test_who_waits_for_a_hot_key_goes_with_all_who_come_meanwhile(
     world: SpreadWorld, requests: tuple[str, ...]
 ) -> None:
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"a", True)])
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     for _ in range(30):
         world.send(1, *requests)
         world.run(5)
     assert len(world.participant(3).locks.waiting()) == 1
     world.participant(3).unlock("somebody")
     world.run(200)
-    assert world.participant(3).pending.executed - before == 2
+    assert executed() == 2
     if requests[0] == "MULTI":
         assert (world.info(1, "bundles_committed"), world.info(1, "bundled_requests")) == (2, 30)
     assert world.ask(2, "MGET a c") == ["30", "-30"]

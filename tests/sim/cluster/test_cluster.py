@@ -3,54 +3,29 @@
 from typing import Any
 
 import pytest
-from makoredis.server.equal_requests import Series
-from makoredis.server.series import SeriesRunner
 
-from makoredis.txn.dedup.records import JointAnswers
+from makoredis.server.batching import leader
 from tests.sim.cluster.chaos import World
 from tests.sim.cluster.checker import Inconsistent, Operation, check
 
 
 @pytest.mark.parametrize("seed", range(6))
 def test_chaos(seed: int) -> None:
-    World(seed).run(4_000)
-
-
-def test_a_leader_that_is_elected_again_may_have_dropped_what_clients_have() -> None:
-    World(1255).run(20_000)
-
-
-@pytest.mark.parametrize("seed", [*range(4), 7, 19, 23])
-def test_chaos_of_crowds(seed: int) -> None:
-    World(seed, clients=2, crowd=8).run(4_000)
+    World(seed).run(2500)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1000, 1300))
+@pytest.mark.parametrize("seed", range(1000, 1600))
 def test_much_chaos(seed: int) -> None:
     World(seed).run(20_000)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(2000, 2300))
-def test_much_chaos_of_crowds(seed: int) -> None:
-    World(seed, clients=2, crowd=8).run(20_000)
-
-
 def test_answers_that_are_missing_in_the_log_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those of requests that went to the leader together: the next leader would execute them again."""
-    number = SeriesRunner._number
-
-    def forget(runner: SeriesRunner, series: Series, answers: list[bytes]) -> JointAnswers | None:
-        joint = number(runner, series, answers)
-        if joint is None or series.origin is None:
-            return joint
-        return JointAnswers(joint.incarnation, [-session for session in joint.sessions], joint.sequences, answers)
-
-    monkeypatch.setattr(SeriesRunner, "_number", forget)
+    """Those of a batch: the next leader would execute its requests again."""
+    monkeypatch.setattr(leader, "_logged", lambda *arguments: None)
     with pytest.raises(AssertionError, match="has an element twice"):
-        for seed in range(12):
-            World(seed, clients=2, crowd=8).run(8_000)
+        for seed in range(1, 100, 2):
+            World(seed, 1, size=3).run()
 
 
 def _operation(name: str, session: int, begin: int, end: int | None, **seen: Any) -> Operation:

@@ -24,6 +24,10 @@ from tests.sim.cluster.crowd import Tagged, Throng, World
 SEEDS_MAX = 60
 
 
+def with_several_shards(kind: type[World], seed: int) -> World:
+    return kind(seed, 2 + seed % 3, size=3)
+
+
 def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) -> None:
     counts: Counter[str] = Counter()
 
@@ -38,7 +42,7 @@ def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(Leader, "_run_group", counted)
     for kind, seeds in ((World, 12), (Throng, 6), (Tagged, 6)):
         for seed in range(seeds):
-            world = kind(seed)
+            world = with_several_shards(kind, seed)
             world.run()
             counts += world.counts()
     assert counts["borrowed"] > 100 and counts["joined"] > 100, "what this is about has taken place"
@@ -131,5 +135,5 @@ def test_a_broken_rule_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) ->
     kind = Tagged if name in OF_BATCHES else Throng if name in OF_SERIES else World
     with pytest.raises(AssertionError) as found:
         for seed in range(SEEDS_MAX):
-            kind(seed).run()
+            with_several_shards(kind, seed).run()
     print(f"{name}, seed {seed}: {str(found.value)[:100]}")

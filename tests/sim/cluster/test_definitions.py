@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from makoredis.cluster.net.messages import Leads
 from makoredis.server.jobs.definitions import PATIENCE_SECONDS
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
 NODES = (1, 2, 3)
@@ -29,7 +29,7 @@ def milliseconds_for(world: SpreadWorld, node: int, *requests: str | list[str]) 
 
 
 def defined(world: SpreadWorld, node: int) -> Any:
-    space = world.node(node).node.host.space
+    space = world.node(node).node.definitions()
     return dict(space.libraries), dict(space.catalog)
 
 
@@ -51,7 +51,7 @@ def test_all_nodes_have_what_is_acknowledged(world: SpreadWorld, node: int) -> N
 
 
 def test_a_node_that_hangs_is_waited_for_once(world: SpreadWorld) -> None:
-    leader = next(node for node in NODES if world.node(node).node.host.is_leader)
+    leader = next(node for node in NODES if world.node(node).group(0).is_leader)
     other = leader % 3 + 1
     world.node(other).pause()
     waits = [milliseconds_for(world, leader, ["FUNCTION", "LOAD", "REPLACE", LIBRARY % each]) for each in range(2)]
@@ -60,12 +60,3 @@ def test_a_node_that_hangs_is_waited_for_once(world: SpreadWorld) -> None:
     world.run(3000)
     milliseconds_for(world, leader, "FUNCTION FLUSH")
     assert defined(world, other) == ({}, {})
-
-
-def test_a_node_of_an_earlier_version_is_not_waited_for(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It answers at once, and does not say how far it is."""
-    old = world.node(2).server
-    monkeypatch.setattr(
-        old.router.definitions, "asked", lambda peer, _: old.forwarding.send(peer, Leads(*old.forwarding.leadership()))
-    )
-    assert milliseconds_for(world, 1, ["FUNCTION", "LOAD", LIBRARY % 1]) < 200

@@ -2,9 +2,7 @@
 
 import pytest
 
-from tests.sim.cluster.chaos import MS
-from tests.sim.cluster.shards_node import Client, ShardsWorld
-from tests.sim.cluster.test_blocking import Waiter, World, transfer
+from tests.sim.cluster.world import MS, Client, ShardsWorld, World, replies
 
 WAY_MS = 50
 WRITTEN_MS = 8
@@ -18,21 +16,21 @@ def test_a_write_takes_one_round_trip_through_any_node() -> None:
         process = world.leader() if leader else world.follower()
         took = []
         for number in range(40):
-            waiter = Waiter(world, process, [[b"INCR", b"n"]])
-            world.run(500)
-            assert len(waiter.answers) == 1, number
+            waiter = Client(process, [[b"INCR", b"n"]])
+            world.run(250)
+            assert len(replies(waiter)) == 1, number
             took.append(waiter.waited_ms())
         assert max(took[-10:]) < 2 * WAY_MS + WRITTEN_MS
-    assert waiter.answers[0][1] == b":80\r\n"
+    assert waiter.replies == b":80\r\n"
 
 
 def test_so_does_a_pipeline_that_reads_what_it_writes() -> None:
     world = World()
     world.message_us = WAY_MS * MS
     for number in range(40):
-        waiter = Waiter(world, world.follower(), [[b"SET", b"k", b"%d" % number], [b"GET", b"k"], [b"STRLEN", b"k"]])
-        world.run(500)
-    assert b"".join(data for _, data in waiter.answers) == b"+OK\r\n$2\r\n39\r\n:2\r\n"
+        waiter = Client(world.follower(), [[b"SET", b"k", b"%d" % number], [b"GET", b"k"], [b"STRLEN", b"k"]])
+        world.run(250)
+    assert waiter.replies == b"+OK\r\n$2\r\n39\r\n:2\r\n"
     assert waiter.waited_ms() < 2 * WAY_MS + WRITTEN_MS
 
 
@@ -40,13 +38,13 @@ def test_so_does_the_first_one_after_a_change_of_leaders() -> None:
     world = World()
     world.message_us = WAY_MS * MS
     for _ in range(40):
-        Waiter(world, world.leader(), [[b"INCR", b"n"]])
-        world.run(500)
-    transfer(world, world.follower())
-    world.run(1000)
-    waiter = Waiter(world, world.follower(), [[b"INCR", b"n"]])
+        Client(world.leader(), [[b"INCR", b"n"]])
+        world.run(250)
+    assert world.ask(1, f"MAKO TRANSFER {world.follower().id} SHARD 1") == "OK"
+    world.run(2000)
+    waiter = Client(world.follower(), [[b"INCR", b"n"]])
     world.run(500)
-    assert waiter.waited_ms() < 2 * WAY_MS + WRITTEN_MS
+    assert waiter.replies == b":41\r\n" and waiter.waited_ms() < 2 * WAY_MS + WRITTEN_MS
 
 
 def test_as_does_one_to_any_shard() -> None:
@@ -74,6 +72,6 @@ def test_nothing_more_is_said_where_nodes_are_near(way_ms: int) -> None:
     world = World()
     world.message_us = way_ms * MS + 100
     for _ in range(40):
-        Waiter(world, world.follower(), [[b"INCR", b"n"]])
+        Client(world.follower(), [[b"INCR", b"n"]])
         world.run(50)
-    assert not any(process.node.host.knows_early for process in world.processes.values())
+    assert not any(process.group().knows_early for process in world.processes.values())

@@ -1,6 +1,7 @@
 """A subscriber gets each message once and none from before, a caching client every invalidation; or it is closed."""
 
 import re
+from collections import Counter
 from random import Random
 
 import pytest
@@ -11,27 +12,15 @@ from resp.encode import encode
 from tests.feed_history import Cache, History, Publication, Subscriber
 from tests.sim.cluster import listening
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.shards_node import Client, ShardsProcess, ShardsWorld
-from tests.sim.cluster.test_transactions import ask, requests
+from tests.sim.cluster.world import Client, ShardsWorld, World, ask, requests
 
 
-class OneShardProcess(ShardsProcess):
-    node_class = Process.node_class
-    own_settings = {}  # noqa: RUF012
-
-
-class OneShardWorld(ShardsWorld):
-    process_class = OneShardProcess
-
-
-@pytest.fixture(params=[OneShardWorld, ShardsWorld])
+@pytest.fixture(params=[World, ShardsWorld])
 def world(request: pytest.FixtureRequest) -> ShardsWorld:
-    world = request.param()
-    world.run(2000)
-    return world
+    return request.param(max_staleness_seconds=3.0)
 
 
-def connect(world: ShardsWorld, process: ShardsProcess, text: str, milliseconds: int = 500) -> Client:
+def connect(world: ShardsWorld, process: Process, text: str, milliseconds: int = 500) -> Client:
     client = Client(process)
     client.say(*requests(text))
     world.run(milliseconds)
@@ -56,7 +45,7 @@ def test_a_node_that_lags_delivers_nothing_from_before(world: ShardsWorld, text:
     ask(world, leader, "PUBLISH news old / SET old 1")
     client = connect(world, behind, text.format("news __keyevent@0__:set"))
     assert b"news" not in client.replies, "it is not confirmed while the node is cut off"
-    world.isolated = None
+    world.heal()
     world.run(2000)
     ask(world, leader, "PUBLISH news fresh / SET fresh 1")
     world.run(1000)
@@ -79,10 +68,10 @@ def test_a_node_that_is_cut_off_closes_its_listeners(world: ShardsWorld) -> None
     process = world.member(leads=False)
     texts = ("SUBSCRIBE a", "SSUBSCRIBE a", "HELLO 3 / CLIENT TRACKING ON / GET k", "SUBSCRIBE +switch-master", "PING")
     clients = [connect(world, process, text) for text in texts]
-    world.run(12_000)
+    world.run(5000)
     assert not any(client.session.closed_reason for client in clients), "silence alone is no gap"
     world.isolate(process)
-    world.run(11_000)
+    world.run(4000)
     assert [bool(client.session.closed_reason) for client in clients] == [True, True, True, False, False]
     assert b"subscribe" in connect(world, process, "SUBSCRIBE +switch-master").replies
     process.server.config.request_timeout_seconds = 1
@@ -134,12 +123,14 @@ def test_reading_a_key_again_does_not_hide_its_change(world: ShardsWorld) -> Non
             assert b"invalidate" in cache.replies, key
 
 
-@pytest.mark.parametrize("shards", [1, 3])
-@pytest.mark.parametrize("seed", range(3))
-def test_listening_under_faults(seed: int, shards: int) -> None:
-    world = listening.World(seed, shards)
-    world.run()
-    assert all(world.history.counts().values()), world.story()
+@pytest.mark.parametrize(("size", "shards"), [(1, 1), (3, 1), (3, 3)])
+def test_listening_under_faults(size: int, shards: int) -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(3):
+        world = listening.World(seed, shards, size=size)
+        world.run()
+        counts.update(world.history.counts())
+    assert all(counts.values()), counts
 
 
 @pytest.mark.long
@@ -157,7 +148,7 @@ def test_the_simulation_notices_a_missing_safeguard(
     monkeypatch.setattr(owner, name, lambda *arguments: None)
     with pytest.raises(AssertionError, match=problem):
         for seed in range(19, 200, 2):
-            listening.World(seed, 1).run()
+            listening.World(seed, 1, size=3).run()
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,7 @@ import gc
 import pytest
 
 from makoredis.server.net.session import Session
-from tests.sim.cluster.shards_node import ShardsWorld
-from tests.sim.cluster.test_blocking import Waiter, World
+from tests.sim.cluster.world import Client, ShardsWorld, World
 
 
 def sessions() -> int:
@@ -18,17 +17,16 @@ def sessions() -> int:
 def test_nothing_holds_on_to_them(world_class: type[World], request_: bytes) -> None:
     """Circles would be freed by the collector alone, which seldom looks at what has been there for long."""
     world = world_class()
-    world.run(2000)
     process = world.follower()
     gc.collect()
     gc.disable()
     try:
         before = sessions()
         for _ in range(10):
-            client = Waiter(world, process, [request_.split()])
+            client = Client(process, [request_.split()])
             world.run(200)
             assert client.session.blocked is not None or client.session.held
-            process.server.reactor.close(client.session, "gone")
+            client.close()
             world.run(200)
             client.session.sock = client.socket = client.session = None  # type: ignore[assignment]
         assert sessions() < before + 5  # the nodes remember whom they have served last

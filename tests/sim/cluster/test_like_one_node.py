@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 
 @pytest.fixture

@@ -2,30 +2,26 @@
 
 import pytest
 
-from tests.sim.cluster.shards_node import ShardsWorld
-from tests.sim.cluster.test_blocking import Waiter, World
-from tests.sim.cluster.test_own_order import replies
-from tests.sim.cluster.test_transactions import ask, requests
+from tests.sim.cluster.world import Client, ShardsWorld, World, ask, requests
 
 
-def hears(client: Waiter, event: bytes) -> bool:
-    return b"__keyevent@0__:" + event in replies(client)
+def hears(client: Client, event: bytes) -> bool:
+    return b"__keyevent@0__:" + event in client.replies
 
 
 @pytest.mark.parametrize("world_class", [World, ShardsWorld])
 def test_a_node_is_asked_for_what_its_clients_hear(world_class: type[World]) -> None:
     world = world_class()
-    world.run(2000)
     one, two, three = world.processes.values()
     ask(world, one, "CONFIG SET notify-keyspace-events E$")
     ask(world, two, "CONFIG SET notify-keyspace-events El")
-    clients = [Waiter(world, process, requests("PSUBSCRIBE __key*")) for process in (one, two, three)]
+    clients = [Client(process, requests("PSUBSCRIBE __key*")) for process in (one, two, three)]
     for process in (one, two, three):
         world.run(100)
         ask(world, process, "SET a 1 / SET b 1 / SET c 1 / LPUSH l 1")
-    assert [replies(client).count(b":set") for client in clients] == [9, 0, 0]
+    assert [client.replies.count(b":set") for client in clients] == [9, 0, 0]
     assert [hears(client, b"lpush") for client in clients] == [False, True, False]
-    Waiter(world, one, [[b"CONFIG", b"SET", b"notify-keyspace-events", b""]])
+    Client(one, [[b"CONFIG", b"SET", b"notify-keyspace-events", b""]])
     two.crash()
     world.run(2000)
     assert not any(process.server.config.data.notify_events for process in (one, three))

@@ -4,31 +4,16 @@ import hashlib
 
 import pytest
 
-from tests.sim.cluster.node import SimulatedNode
-from tests.sim.cluster.shards_node import Client, ShardsProcess, ShardsWorld
-from tests.sim.cluster.spread import replies
+from tests.sim.cluster.world import Client, ShardsWorld, World, ask, replies
 
 
-class OneShardProcess(ShardsProcess):
-    node_class = SimulatedNode
-    own_settings = {}  # noqa: RUF012
-
-
-class OneShardWorld(ShardsWorld):
-    process_class = OneShardProcess
-
-
-@pytest.fixture(params=[OneShardWorld, ShardsWorld], ids=["one shard", "three shards"])
+@pytest.fixture(params=[World, ShardsWorld], ids=["one shard", "three shards"])
 def world(request):
     return request.param()
 
 
 def leader_of(world, key):
-    for process in world.processes.values():
-        shards = process.node.shards
-        if (process.node.host if shards is None else shards.replicas[shards.slots.shard_of(key)]).is_leader:
-            return process
-    raise AssertionError("no leader")
+    return world.leader(world.node(1).node.shards.slots.shard_of(key))
 
 
 def follower_of(world, key):
@@ -47,10 +32,11 @@ def test_a_write_that_may_have_happened_gets_a_prefix_that_clients_do_not_retry(
     leader = leader_of(world, b"k")
     followers = [each for each in world.processes.values() if each is not leader]
     client = Client(leader)
+    ask(world, leader, "CONFIG SET request-timeout-ms 3000")
     for follower in followers:
         follower.pause()
     say(client, "INCR k")
-    world.run(33_000)
+    world.run(6000)
     assert prefixes(client) == ["UNKNOWN"]
     for follower in followers:
         follower.resume()
@@ -77,16 +63,17 @@ def test_what_no_leader_has_seen_gets_clusterdown(world, command):
 def test_a_pipeline_waits_once(world):
     process = follower_of(world, b"k")
     client = Client(process)
+    ask(world, process, "CONFIG SET request-timeout-ms 5000")
     world.isolate(process)
     world.run(4000)
     commands = ["INCR k", "DBSIZE", "BLPOP q 1", "PUBLISH c m", "MULTI", "INCR k", "EXEC", *["GET k"] * 300, "PING"]
     say(client, *commands)
-    world.run(34_000)
+    world.run(9000)
     found = prefixes(client)
     assert len(found) == len(commands) and found[-1] == "PONG"
     assert set(found[:4] + found[7:-1]) == {"CLUSTERDOWN"}
     assert found[6] in ("CLUSTERDOWN", "EXECABORT")
-    world.isolated = None
+    world.heal()
     world.run(4000)
     say(client, "INCR k")
     world.run(1000)

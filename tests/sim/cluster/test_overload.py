@@ -13,8 +13,9 @@ from makoredis.base.ids import ShardId
 from makoredis.server.crossshard import group_commit as bundles
 from makoredis.server.crossshard import solo
 from makoredis.txn.commit.messages import KeyLock
-from tests.sim.cluster.shards_node import Client, ShardsProcess
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import Client, replies
 
 TRANSFER = [[b"MULTI"], [b"INCR", b"a"], [b"INCR", b"b"], [b"INCR", b"c"], [b"EXEC"]]
 REPLY_LINES = 8
@@ -27,7 +28,7 @@ QUEUE_MAX = 20
 class LoopingClient(Client):
     """Sends the transaction again as soon as it has the reply."""
 
-    def __init__(self, crowd: "Crowd", process: ShardsProcess) -> None:
+    def __init__(self, crowd: "Crowd", process: Process) -> None:
         super().__init__(process)
         self.crowd = crowd
         self.say(*TRANSFER)
@@ -83,7 +84,6 @@ def longest_queue(world: SpreadWorld) -> int:
 
 def kill_a_leader(world: SpreadWorld, crowd: Crowd) -> None:
     world.node(3).crash()
-    world.isolated = world.node(3).id
     crowd.run(2000)
 
 
@@ -118,7 +118,7 @@ def world() -> SpreadWorld:
 @pytest.mark.parametrize("fault", [kill_a_leader, pause_a_leader, move_a_leader, hold_a_lock])
 def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[SpreadWorld, Crowd], None]) -> None:
     crowd = Crowd(world)
-    crowd.run(500)
+    crowd.run(2000)  # at first the rate is higher than it stays
     rate_before, _ = crowd.run(1000)
     fault(world, crowd)
     crowd.run(1500)
@@ -181,7 +181,6 @@ def lose_shard_3(world: SpreadWorld) -> None:
     for node in (1, 2):
         world.node(node).node.shards.replicas[ShardId(3)].core.tick = lambda elapsed: None
     world.node(3).crash()
-    world.isolated = world.node(3).id
     world.run(1000)
 
 

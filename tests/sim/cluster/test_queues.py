@@ -9,7 +9,8 @@ import pytest
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.shard.in_place import InPlace
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 QUEUES = ("a", "{a}2", "c")
 POPS = ("BLPOP a {}", "BLPOP c {}", "BLPOP a {{a}}2 {}", "BLPOP c a {}", "BLMPOP {} 2 {{a}}2 c LEFT")
@@ -20,8 +21,6 @@ class Queues:
     def __init__(self, seed):
         self.rng, self.world = Random(seed), SpreadWorld()
         self.world.message_us = self.rng.choice((100, 2000))
-        for process in self.world.processes.values():
-            process.long_share = self.rng.choice((0, 0.05))
         self.consumers = [self.world.send(at % 3 + 1, "PING") for at in range(9)]
         self.asked = [1] * len(self.consumers)
         self.pushers, self.pushed = [], []
@@ -46,9 +45,9 @@ class Queues:
         if fault == "isolate":
             world.isolate(one)
             world.run(rng.choice((100, 1200)))
-            world.isolated = None
+            world.heal()
         elif fault == "hang up":
-            one.transport.hang_up(other.id)
+            one.hang_up(other.id)
         elif fault == "transfer":
             one.deliver(partial(self.transfer, one.node.shards.replicas[ShardId(rng.choice((2, 3)))], other.id))
         else:

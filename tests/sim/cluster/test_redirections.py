@@ -2,30 +2,14 @@
 
 from functools import partial
 from random import Random
-from typing import Any, ClassVar
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
-from tests.sim.cluster.shards_node import SHARDS, Client, ShardsNode, ShardsProcess, ShardsWorld
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.world import Client, ShardsWorld
 
 
-class RedirectingNode(ShardsNode):
-    def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
-        """The port is the node's number."""
-        return {node: ("sim", node) for node in self.settings.members}
-
-
-class RedirectingProcess(ShardsProcess):
-    node_class = RedirectingNode
-    own_settings: ClassVar[dict[str, Any]] = {"shards": SHARDS, "redirects": True}
-
-
-class RedirectingWorld(ShardsWorld):
-    message_us = 20_000
-    process_class = RedirectingProcess
-
-
-def hops(world: RedirectingWorld, process: ShardsProcess, hops_max: int) -> int:
+def hops(world: ShardsWorld, process: Process, hops_max: int) -> int:
     """How often a client is sent on that asks this node for a key of the first shard."""
     for count in range(hops_max):
         client = Client(process)
@@ -44,7 +28,8 @@ def hand_over(replica: ShardReplica, target: NodeId) -> None:
 
 def test_nobody_is_sent_in_circles_during_elections() -> None:
     """Clients follow a few redirections, and then give up."""
-    world = RedirectingWorld()
+    world = ShardsWorld(redirects=True)
+    world.message_us = 20_000
     rng = Random(1)
     seen = set()
     for _ in range(60):

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -19,24 +18,30 @@ from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 from resp.replies import OK
 from tests.sim.cluster.resizing import ACCOUNTS, COUNTERS, ResizingWorld, Violation, check
-from tests.sim.cluster.shards_node import Client
+from tests.sim.cluster.world import Client
 
 KEY_COUNT = len(ACCOUNTS) + len(COUNTERS)
 Scenario = Callable[[ResizingWorld], None]
+DEPLOYMENTS = pytest.mark.parametrize(
+    "settings", [{"size": 1, "shards": 1}, {"size": 3, "shards": 1}], ids=["standalone", "cluster"]
+)
 
 
-def test_without_faults_no_client_gets_an_error(tmp_path: Path) -> None:
-    world = ResizingWorld(tmp_path, 0)
-    world.play(10)
+@DEPLOYMENTS
+def test_without_faults_no_client_gets_an_error(settings: dict[str, int]) -> None:
+    """Both begin with one shard."""
+    world = ResizingWorld(0, **settings)
+    world.play(30 // settings["size"])  # each node has an operator
     assert min(world.counts[name] for name in ("added", "removed", "writes", "reads", "snapshots")) >= 2
 
 
+@DEPLOYMENTS
 @pytest.mark.parametrize("seeds", [range(1, 2), pytest.param(range(2, 60), marks=pytest.mark.long)], ids=str)
-def test_under_faults_nothing_is_lost_and_every_change_ends(tmp_path: Path, seeds: range) -> None:
+def test_under_faults_nothing_is_lost_and_every_change_ends(seeds: range, settings: dict[str, int]) -> None:
     counts: Counter[str] = Counter()
     for seed in seeds:
         print("seed", seed)
-        world = ResizingWorld(tmp_path, seed, has_faults=True)
+        world = ResizingWorld(seed, has_faults=True, **settings)
         world.play(20)
         counts += world.counts
     assert min(counts[name] for name in ("added", "removed", "writes", "reads", "snapshots")) >= 2 * len(seeds)
@@ -44,9 +49,9 @@ def test_under_faults_nothing_is_lost_and_every_change_ends(tmp_path: Path, seed
 
 def nodes(world: ResizingWorld) -> tuple[Any, Any]:
     """A node to give commands to, and one that leads nothing."""
-    world.ask(world.leader(), [b"MAKO", b"TRANSFER", b"1"])
+    world.ask(world.leader(0), [b"MAKO", b"TRANSFER", b"1"])
     world.go_on(1000)
-    assert world.ask(world.leader(), [b"MAKO", b"DRAIN", b"3"]) == OK
+    assert world.ask(world.leader(0), [b"MAKO", b"DRAIN", b"3"]) == OK
     world.go_on(1000)
     return world.processes[NodeId(1)], world.processes[NodeId(3)]
 
@@ -102,7 +107,7 @@ def read_a_snapshot_from_before_a_removal(world: ResizingWorld) -> None:
     client = Client(hear_of_a_removal_before_its_migrations(world))
     client.say([b"READONLY"], [b"DBSIZE"])
     world.go_on(100)
-    world.isolated = None
+    world.heal()
     world.go_on(3000)
     check(client.replies == b"+OK\r\n:%d\r\n" % KEY_COUNT, f"DBSIZE is {client.replies!r}")
 
@@ -130,7 +135,7 @@ def replay_an_old_set_to_a_node_that_has_not_caught_up(world: ResizingWorld) -> 
     """By that set it is the only founder of a shard, as a repaired node may read in the metadata group's log."""
     _, late = nodes(world)
     late.crash()
-    world.isolated = late.id
+    world.isolate(late)
     late.start()
     old = grown(first_set(2, version=1), 3, Configuration(voters=(late.id,)))
     late.node.shards.set_news[NodeId(1)] = ShardSetNews(old)
@@ -172,17 +177,17 @@ MUTATIONS: dict[str, tuple[Scenario, type, str, object]] = {
 
 
 @pytest.mark.parametrize("name", MUTATIONS)
-def test_a_rule_holds_and_shows_when_it_is_broken(tmp_path: Path, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rule_holds_and_shows_when_it_is_broken(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     scenario, owner, attribute, broken = MUTATIONS[name]
-    scenario(ResizingWorld(tmp_path, 1))
+    scenario(ResizingWorld(1))
     monkeypatch.setattr(owner, attribute, broken)
     with pytest.raises(Violation):
-        scenario(ResizingWorld(tmp_path, 1))
+        scenario(ResizingWorld(1))
 
 
-def test_requests_for_a_shard_that_was_removed_meanwhile(tmp_path: Path) -> None:
+def test_requests_for_a_shard_that_was_removed_meanwhile() -> None:
     """Their node was cut off, so no leader has seen them: they go where the keys are now."""
-    world = ResizingWorld(tmp_path, 1)
+    world = ResizingWorld(1)
     asked, late = nodes(world)
     key = next(key for key in COUNTERS if late.node.shards.slots.shard_of(key) == 2)
     world.isolate(late)
@@ -192,14 +197,14 @@ def test_requests_for_a_shard_that_was_removed_meanwhile(tmp_path: Path) -> None
     clients[1].say([b"STRLEN", key])
     clients[2].say([b"MSET", *(word for key in ACCOUNTS for word in (key, b"1"))])
     change(world, asked, b"REMOVESHARD", b"2")
-    world.isolated = None
+    world.heal()
     world.go_on(3000)
     assert [client.replies for client in clients] == [b":1\r\n", b":1\r\n", b"+OK\r\n"]
     assert world.ask(asked, [b"MGET", key, *ACCOUNTS]) == [b"1"] * (1 + len(ACCOUNTS))
 
 
-def test_a_subscriber_misses_no_change_or_is_closed(tmp_path: Path) -> None:
-    world = ResizingWorld(tmp_path, 1)
+def test_a_subscriber_misses_no_change_or_is_closed() -> None:
+    world = ResizingWorld(1)
     asked, late = nodes(world)
     healthy, cut_off = Client(asked), Client(late)
     for process in world.processes.values():
@@ -219,8 +224,8 @@ def test_a_subscriber_misses_no_change_or_is_closed(tmp_path: Path) -> None:
     assert cut_off.session.closed_reason is not None
 
 
-def test_a_write_whose_answer_was_lost_with_its_shard_is_not_repeated(tmp_path: Path) -> None:
-    world = ResizingWorld(tmp_path, 1)
+def test_a_write_whose_answer_was_lost_with_its_shard_is_not_repeated() -> None:
+    world = ResizingWorld(1)
     asked, late = nodes(world)
     key = next(key for key in COUNTERS if late.node.shards.slots.shard_of(key) == 2)
     leader: Any = world.processes[late.node.shards.leaders.of(2)[0]]
@@ -230,13 +235,13 @@ def test_a_write_whose_answer_was_lost_with_its_shard_is_not_repeated(tmp_path: 
         world.clock.run_next()
     world.isolate(late)
     change(world, asked, b"REMOVESHARD", b"2")
-    world.isolated = None
+    world.heal()
     world.go_on(3000)
     assert client.replies.startswith(b"-UNKNOWN") and world.ask(asked, [b"GET", key]) == b"1"
 
 
-def test_a_node_that_dies_while_it_deletes_rows_finishes_after_its_restart(tmp_path: Path) -> None:
-    world = ResizingWorld(tmp_path, 1)
+def test_a_node_that_dies_while_it_deletes_rows_finishes_after_its_restart() -> None:
+    world = ResizingWorld(1)
     asked, late = nodes(world)
     late.node.resizer._replicas.tick = lambda: None
     change(world, asked, b"REMOVESHARD", b"2")

@@ -1,117 +1,136 @@
-"""A pipeline of equal commands is one request where there are several nodes: executed once, answered one by one."""
+"""A pipeline, or the requests of many clients of one node, travel as a batch; each is its client's own all the same."""
 
 import pytest
 
-from makoredis.base.ids import NodeId
-from tests.sim.cluster.chaos import World
+from makoredis.cluster.full_disk import DISK_FULL_TEXT
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.test_blocking import Waiter
+from tests.sim.cluster.world import Client, Words, World, ask, replies
 
-PUSHES = [[b"RPUSH", b"k0", b"%d" % number] for number in range(5)]
-LENGTHS = b":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n"
-MS = 1000
+COUNT = 10
+PUSHES = [[b"RPUSH", b"k0", b"%d" % number] for number in range(COUNT)]
+LENGTHS = [b":%d\r\n" % length for length in range(1, COUNT + 1)]
+WRONG = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
+REFUSED = b"-%b\r\n" % DISK_FULL_TEXT.encode()
 
 
 @pytest.fixture
 def world() -> World:
-    world = World(1, clients=0)
-    world._run_until(2000 * MS)
+    world = World()
+    world.ask(world.leader().id, "GET k0")  # now it has a lease
     return world
 
 
-def rest(world: World, milliseconds: int) -> None:
-    world._run_until(world.clock.now + milliseconds * MS)
+def crowd(process: Process, requests: list[Words]) -> list[Client]:
+    """Clients that send one of these each, at the same moment."""
+    return [Client(process, [request]) for request in requests]
 
 
-def node(world: World, *, leads: bool) -> Process:
-    return next(each for each in world.processes.values() if each.node.host.is_leader == leads)
+def answers(clients: list[Client]) -> list[bytes]:
+    return [client.replies for client in clients]
 
 
-def answers(waiter: Waiter) -> bytes:
-    return b"".join(data for _, data in waiter.answers)
-
-
-def records(process: Process) -> list[dict[int, bytes]]:
-    return [answers for _, _, answers in process.node.host.executor.requests.dump()]
+def fill_disks(world: World) -> None:
+    """All, so that the leader stays."""
+    for process in world.processes.values():
+        process.fill_disk()
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_it_is_one_request(world: World, leads: bool) -> None:
-    process = node(world, leads=leads)
-    waiter = Waiter(world, process, PUSHES)  # type: ignore[arg-type]
-    rest(world, 1000)
-    assert answers(waiter) == LENGTHS
-    assert world._final()[b"k0"] == [b"0", b"1", b"2", b"3", b"4"]
-    assert [records(each) for each in world.processes.values()] == [[{1: LENGTHS}]] * 3
-    assert process.server.routes.by_name["RPUSH"].calls == (5 if leads else 0)
+def test_a_pipeline_is_one_transaction(world: World, leads: bool) -> None:
+    process, executed = world.member(leads=leads), world.count_transactions()
+    client = Client(process, PUSHES)
+    world.run(100)
+    assert client.replies == b"".join(LENGTHS) and executed() == 1
+    assert f"cmdstat_rpush:calls={COUNT}," in world.ask(process.id, "INFO commandstats")
 
 
-WRONG = b"-WRONGTYPE Operation against a key holding the wrong kind of value\r\n"
-
-
-@pytest.mark.parametrize(
-    ("requests", "expected", "asked"),
-    [
-        ("SET k1 x|LPOP k1|GETSET k1 y", b"+OK\r\n" + WRONG + b"$1\r\nx\r\n", 1),
-        ("GET k1|STRLEN k1|LLEN k2", b"$-1\r\n:0\r\n:0\r\n", 1),
-        ("GET k1|SET k1 x|GET k1|LPOP k1", b"$-1\r\n+OK\r\n$1\r\nx\r\n" + WRONG, 4),
-    ],
-)
-def test_a_follower_asks_for_commands_of_several_kinds(
-    world: World, requests: str, expected: bytes, asked: int
-) -> None:
-    """At once, but reads apart from writes: what is answered to writes is in the log."""
-    follower = node(world, leads=False)
-    before = follower.server.forwarding.forwarded_count
-    waiter = Waiter(world, follower, [request.encode().split() for request in requests.split("|")])  # type: ignore[arg-type]
-    rest(world, 1000)
-    assert answers(waiter) == expected
-    assert follower.server.forwarding.forwarded_count - before == asked
+def test_so_are_the_requests_of_a_crowd(world: World) -> None:
+    executed = world.count_transactions()
+    clients = crowd(world.follower(), PUSHES)
+    world.run(100)
+    assert answers(clients) == LENGTHS and executed() == 1
 
 
 @pytest.mark.parametrize("leads", [True, False])
 def test_reads_of_what_has_expired_leave_no_answers_in_the_log(world: World, leads: bool) -> None:
-    process = node(world, leads=leads)
-    requests = [[b"SET", b"k1", b"x", b"PX", b"100"], [b"SET", b"k2", b"y"]]
+    process = world.member(leads=leads)
     for each in world.processes.values():
-        each.server.expiry.run = lambda: None  # type: ignore[method-assign]
-    Waiter(world, process, requests)  # type: ignore[arg-type]
-    rest(world, 1000)
-    waiter = Waiter(world, process, [[b"GET", b"k1"], [b"GET", b"k2"], [b"GET", b"k2"]])  # type: ignore[arg-type]
-    rest(world, 1000)
-    assert answers(waiter) == b"$-1\r\n$1\r\ny\r\n$1\r\ny\r\n"
-    kept = b"".join(answer for record in records(process) for answer in record.values())
-    assert b"y" not in kept
+        each.server.expiry.is_on = False
+    ask(world, process, "SET k1 x PX 100 / SET k2 value")
+    assert ask(world, process, "GET k1 / GET k2 / GET k2") == b"$-1\r\n" + 2 * b"$5\r\nvalue\r\n"
+    assert not any(b"$5\r\nvalue" in row for row in process.rows.by_key.values())
 
 
-@pytest.mark.parametrize("requests", [PUSHES, [[b"LPOP", b"k0"]] * 5])
-def test_it_is_asked_again_when_its_leader_is_lost(world: World, requests: list[list[bytes]]) -> None:
+@pytest.mark.parametrize("pipeline", [PUSHES, [[b"LPOP", b"k0"]] * COUNT], ids=["push", "pop"])
+def test_a_pipeline_is_retried_when_its_leader_is_lost(world: World, pipeline: list[Words]) -> None:
     """It was executed, and nobody else has heard of it. Its client hears what became of it on the next leader."""
-    leader = node(world, leads=True)
-    others = [each for each in world.processes if each != leader.id]
-    first = Waiter(world, node(world, leads=False), PUSHES)  # type: ignore[arg-type]
-    rest(world, 1000)
-    assert answers(first) == LENGTHS
-    world.cuts |= {pair for other in others for pair in ((leader.id, other), (other, leader.id))}
-    for other in others:
-        leader.transport.hang_up(NodeId(other))
-    waiter = Waiter(world, leader, requests)  # type: ignore[arg-type]
-    reader = Waiter(world, leader, [[b"STRLEN", b"k1"], [b"STRLEN", b"k1"], [b"STRLEN", b"k1"]])  # type: ignore[arg-type]
-    rest(world, 5000)
-    assert not leader.node.host.is_leader
-    assert not waiter.answers
-    world._heal()
-    rest(world, 5000)
-    is_push = requests is PUSHES
-    assert answers(waiter) == (
-        b":6\r\n:7\r\n:8\r\n:9\r\n:10\r\n" if is_push else b"$1\r\n0\r\n$1\r\n1\r\n$1\r\n2\r\n$1\r\n3\r\n$1\r\n4\r\n"
-    )
-    assert answers(reader) == b":0\r\n" * 3
-    assert len(world._final()[b"k0"]) == (10 if is_push else 0)
+    leader, follower = world.leader(), world.follower()
+    Client(follower, PUSHES)
+    world.run(100)
+    world.isolate(leader)
+    writer, reader = Client(leader, pipeline), Client(leader, [[b"STRLEN", b"k1"]] * 3)
+    world.run(2000)
+    assert not leader.group().is_leader and not writer.replies
+    world.heal()
+    world.run(2000)
+    is_push = pipeline is PUSHES
+    assert replies(writer) == [COUNT + 1 + at if is_push else str(at) for at in range(COUNT)]
+    assert replies(reader) == [0] * 3
+    assert world.ask(follower.id, "LLEN k0") == (2 * COUNT if is_push else 0)
 
 
-def test_each_of_them_is_told_of_a_refusal(world: World) -> None:
-    node(world, leads=True).node.full_disk.refusal = "MISCONF no room"
-    waiter = Waiter(world, node(world, leads=False), PUSHES)  # type: ignore[arg-type]
-    rest(world, 1000)
-    assert answers(waiter) == b"-MISCONF no room\r\n" * 5
+def test_so_is_a_crowd(world: World) -> None:
+    """The leader has executed them, and its answers are lost."""
+    leader, follower, executed = world.leader(), world.follower(), world.count_transactions()
+    clients = crowd(follower, PUSHES)
+    world.until(executed)
+    world.isolate(leader)
+    world.run(2000)
+    assert sorted(answers(clients)) == sorted(LENGTHS)
+    assert sorted(world.ask(follower.id, "LRANGE k0 0 -1")) == [str(number) for number in range(COUNT)]
+
+
+def test_each_is_told_of_a_refusal(world: World) -> None:
+    fill_disks(world)
+    pipeline = Client(world.follower(), PUSHES)
+    writers, readers = crowd(world.follower(), PUSHES), crowd(world.follower(), [[b"LLEN", b"k0"]] * COUNT)
+    world.run(100)
+    assert pipeline.replies == COUNT * REFUSED
+    assert answers(writers) == [REFUSED] * COUNT and answers(readers) == [b":0\r\n"] * COUNT
+
+
+def test_a_client_that_says_more_meanwhile_is_answered_in_order(world: World) -> None:
+    executed = world.count_transactions()
+    clients = crowd(world.follower(), PUSHES)
+    world.until(executed)
+    for client, request in zip(clients, ([b"PING"], [b"RPUSH", b"k1", b"x"], [b"LLEN", b"k0"])):
+        client.say(request)
+    world.run(100)
+    more = [b"+PONG\r\n", b":1\r\n", b":%d\r\n" % COUNT]
+    assert answers(clients) == [length + follow for length, follow in zip(LENGTHS, more)] + LENGTHS[3:]
+
+
+def test_a_client_that_leaves_takes_nobody_along(world: World) -> None:
+    executed = world.count_transactions()
+    clients = crowd(world.follower(), PUSHES)
+    world.until(executed)
+    clients[0].close()
+    world.run(100)
+    assert answers(clients) == [b"", *LENGTHS[1:]]
+
+
+def test_an_error_concerns_its_client_alone(world: World) -> None:
+    ask(world, world.follower(), "SET k1 x")
+    clients = crowd(world.follower(), [[b"RPUSH", b"k%d" % (number == 3), b"y"] for number in range(COUNT)])
+    world.run(100)
+    assert answers(clients) == [*LENGTHS[:3], WRONG, *LENGTHS[3:-1]]
+
+
+def test_long_requests_and_replies_of_a_crowd(world: World) -> None:
+    count, value = 60, bytes(15_000)
+    clients = crowd(world.follower(), [[b"SET", b"k%d" % number, value] for number in range(count)])
+    world.run(100)
+    for number, client in enumerate(clients):
+        client.say([b"GET", b"k%d" % number])
+    world.run(100)
+    assert answers(clients) == [b"+OK\r\n$%d\r\n%s\r\n" % (len(value), value)] * count

@@ -1,12 +1,12 @@
 """Requests of many clients are run together by a shard's leader, as far as nothing is in the way of each."""
 
-import time
 from typing import Any
 
 import pytest
 
 from makoredis.txn.commit.messages import KeyLock
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 HERE_AND_ELSEWHERE = pytest.mark.parametrize("node", [3, 1])
 """Shard 3 has the keys of these stories."""
@@ -34,11 +34,11 @@ def is_nothing_kept(world: SpreadWorld, node: int) -> bool:
 def test_only_who_wants_a_locked_key_goes_alone(world: SpreadWorld, node: int, locked: int) -> None:
     leader = world.participant(3)
     assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}%d" % locked, True)])
-    before = leader.pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, f"INCR {{a}}{number}") for number in range(5)]
     world.run(50)
     assert last_replies(clients) == [None if number == locked else 1 for number in range(5)]
-    assert leader.pending.executed - before == 1
+    assert executed() == 1
     leader.unlock("somebody")
     world.run(50)
     assert last_replies(clients) == [1] * 5 and is_nothing_kept(world, node)
@@ -49,11 +49,11 @@ def test_only_who_wants_a_locked_key_goes_alone(world: SpreadWorld, node: int, l
 def test_each_key_of_a_command_counts(world: SpreadWorld, node: int) -> None:
     leader = world.participant(3)
     assert leader.locks.try_lock("somebody", [KeyLock(0, b"{a}locked", True)])
-    before = leader.pending.executed
+    executed = world.count_transactions(3)
     seconds = ("{a}x", "{a}locked", "{a}y", "c", "{a}z")
     clients = [world.send(node, f"MSET {{a}}{number} {{a}}locked {key} 2") for number, key in enumerate(seconds)]
     world.run(50)
-    assert last_replies(clients) == ["OK", None, "OK", "OK", "OK"] and leader.pending.executed - before == 2
+    assert last_replies(clients) == ["OK", None, "OK", "OK", "OK"] and executed() == 2
     leader.unlock("somebody")
     assert world.ask(2, ["MGET", *seconds]) == ["2"] * 5
 
@@ -65,11 +65,11 @@ def test_nobody_waits_for_a_shard_whose_work_only_another_has_seen(world: Spread
     other.two_phase.closable_ts = lambda last_ts: 0  # type: ignore[method-assign]
     across = world.send(3, "MSET {a}0 10 {a}1 10 c 10")
     world.run(20)
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, f"INCR {{a}}{number}") for number in range(5)]
     world.run(50)
     assert last_replies([across, *clients]) == [None, None, None, 1, 1, 1]
-    assert world.participant(3).pending.executed - before == 2
+    assert executed() == 2
     del other.two_phase.closable_ts
     world.run(200)
     assert last_replies([across, *clients]) == ["OK", 11, 11, 1, 1, 1] and is_nothing_kept(world, node)
@@ -102,11 +102,11 @@ def test_a_client_that_leaves_is_not_waited_for(world: SpreadWorld) -> None:
 
 @HERE_AND_ELSEWHERE
 def test_different_commands_are_one_transaction(world: SpreadWorld, node: int) -> None:
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, request) for request in MIXED]
     world.run(50)
     assert last_replies(clients) == MIXED_REPLIES
-    assert world.participant(3).pending.executed - before == 1
+    assert executed() == 1
     readers = [world.send(node, request) for request in ("STRLEN {a}0", "HGET {a}2 f", "GET {a}3", "EXISTS {a}1")]
     world.run(50)
     assert [replies(reader) for reader in readers] == [[1], ["v"], [None], [1]]
@@ -124,11 +124,11 @@ def test_commands_over_several_shards_are_not_among_them(world: SpreadWorld) -> 
 
 @HERE_AND_ELSEWHERE
 def test_equal_writes_with_options_are_one_transaction(world: SpreadWorld, node: int) -> None:
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, f"SET a {number} NX EX 100") for number in range(4)]
     world.run(50)
     assert [replies(client) for client in clients] == [["OK"], [None], [None], [None]]
-    assert world.participant(3).pending.executed - before == 1
+    assert executed() == 1
 
 
 @HERE_AND_ELSEWHERE
@@ -136,12 +136,12 @@ def test_synchronous_execution_holds_the_keys_of_a_series_until_it_is_chosen(wor
     leader, replica = world.participant(3), world.node(3).node.shards.replicas[3]
     leader.is_synchronous = True
     replica.propose = lambda: False
-    before = leader.pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, f"INCR {{a}}{number}") for number in range(4)]
     world.run(20)
     clients += [world.send(node, f"INCR {{a}}{number}") for number in (0, 4, 5)]
     world.run(20)
-    assert leader.pending.executed - before == 2 and len(leader.locks.waiting()) == 1
+    assert executed() == 2 and len(leader.locks.waiting()) == 1
     del replica.propose
     world.run(200)
     assert last_replies(clients) == [1, 1, 1, 1, 2, 1, 1] and not len(leader.locks)
@@ -166,11 +166,11 @@ def test_long_answers_end_a_transaction(world: SpreadWorld, node: int, monkeypat
     long = "x" * 1000
     for number in range(5):
         world.ask(1, f"RPUSH a {number}{long}")
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, f"{name} a") for name in ("LPOP", "RPOP", "LPOP", "RPOP", "LPOP")]
     world.run(200)
     assert sorted(reply[0] for reply in last_replies(clients)) == list("01234")
-    assert world.participant(3).pending.executed - before == 2 and is_nothing_kept(world, node)
+    assert executed() == 2 and is_nothing_kept(world, node)
 
 
 @HERE_AND_ELSEWHERE
@@ -178,7 +178,7 @@ def test_a_slow_one_among_equal_ones_is_in_the_slow_log(
     world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     route = world.node(3).server.routes.by_name["DEL"]
-    monkeypatch.setattr(route, "handler", lambda access, key: time.sleep(0.02 if key == b"{a}2" else 0))
+    monkeypatch.setattr(route, "handler", lambda access, key: world.node(3).stall(0.02 if key == b"{a}2" else 0))
     for number in range(4):
         world.send(node, f"DEL {{a}}{number}")
     world.run(50)
@@ -190,7 +190,7 @@ def test_a_slow_one_among_them_is_in_the_slow_log(
     world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     route = world.node(3).server.routes.by_name["HGETALL"]
-    monkeypatch.setattr(route, "handler", lambda access, key: time.sleep(0.02))
+    monkeypatch.setattr(route, "handler", lambda access, key: world.node(3).stall(0.02))
     for request in ("STRLEN a", "HGETALL a", "TYPE a"):
         world.send(node, request)
     world.run(50)

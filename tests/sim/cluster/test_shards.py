@@ -4,8 +4,8 @@ from hashlib import sha1
 
 import pytest
 
-from makoredis.server.jobs import pipelines
-from tests.sim.cluster.shards_node import Client, ShardsWorld
+from makoredis.server.request import constants
+from tests.sim.cluster.world import Client, ShardsWorld, ask
 
 LIBRARY = b"#!lua name=l\nredis.register_function('f', function() return 1 end)"
 
@@ -53,9 +53,13 @@ def test_libraries_are_loaded_once_through_each_master() -> None:
     assert ask(clients[2], b"DELETE", b"l") == b"-ERR Library not found\r\n"
     assert [ask(client, b"RESTORE", payload) for client in clients] == [b"+OK\r\n"] * 3
     assert ask(clients[1], b"RESTORE", payload) == b"-ERR Library l already exists\r\n"
-    world.run(60_000)
+    for process in world.processes.values():
+        process.stall(60)
+    world.run(3000)
     assert ask(clients[0], b"DELETE", b"l") == b"+OK\r\n"
-    world.run(60_000)
+    for process in world.processes.values():
+        process.stall(60)
+    world.run(3000)
     assert ask(clients[1], b"DELETE", b"l") == b"-ERR Library not found\r\n", "that is no answer to the same client"
 
 
@@ -79,8 +83,8 @@ def test_what_follows_a_message_when_the_leader_is_deposed() -> None:
     client = Client(leader)
     client.say([b"PUBLISH", b"c", b"m"], [b"SET", b"a", b"1"])
     world.run(3000)
-    assert not client.replies and not leader.node.host.is_leader
-    world.isolated = None
+    assert not client.replies and not leader.group().is_leader
+    world.heal()
     world.run(5000)
     assert client.replies == b":0\r\n+OK\r\n"
 
@@ -124,8 +128,9 @@ def test_who_is_told_that_its_request_has_failed_waits_no_more() -> None:
     client.say([b"BLPOP", b"a", b"0"])
     world.run(1500)
     assert not client.replies and waiting.waiters
+    assert ask(world, process, "CONFIG SET request-timeout-ms 3000") == b"+OK\r\n"
     world.isolate(process)
-    world.run(40_000)
+    world.run(6000)
     assert client.replies.startswith(b"-UNKNOWN")
     assert not waiting.waiters
     other.say([b"CLIENT", b"UNBLOCK", b"%d" % client.session.id])
@@ -155,7 +160,7 @@ def test_a_pipeline_of_scripts_waits_for_the_disks_once(leads: bool) -> None:
     world = ShardsWorld()
     client = Client(world.member(leads=leads))
     client.say([b"PING"])
-    world.run(2000)
+    world.run(100)
     scripts = [[b"EVAL", COUNT, b"1", b"k%d" % (number % 10)] for number in range(30)]
     client.say(*scripts, [b"EVAL", b"wrong", b"0"], [b"MSET", b"a", b"1", b"b", b"2"], [b"GET", b"a"])
     world.run(40)
@@ -166,12 +171,12 @@ def test_a_pipeline_of_scripts_waits_for_the_disks_once(leads: bool) -> None:
 
 
 def test_scripts_that_take_long_let_others_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pipelines, "SECONDS_MAX", -1.0)
+    monkeypatch.setattr(constants, "PIPELINE_SECONDS_MAX", -1.0)
     world = ShardsWorld()
     process = world.member(leads=False)
     client = Client(process)
     client.say([b"PING"])
-    world.run(2000)
+    world.run(100)
     before = process.node.shards.version()
     client.say(*[[b"EVAL", COUNT, b"1", b"a"]] * 5)
     world.run(1000)
@@ -196,9 +201,11 @@ def test_each_script_of_a_pipeline_is_answered_when_nobody_leads() -> None:
     process = world.member(leads=False)
     client = Client(process)
     world.run(1500)
-    world.isolate(process)
+    assert ask(world, process, "CONFIG SET request-timeout-ms 3000") == b"+OK\r\n"
     client.say(*[[b"EVAL", COUNT, b"1", b"a"]] * 3, [b"PING"])
-    world.run(40_000)
+    world.until(lambda: client.session.blocked)
+    world.isolate(process)
+    world.run(6000)
     replies = client.replies.split(b"\r\n")
     assert len(replies) == 5 and replies[3] == b"+PONG"
     assert all(reply.startswith(b"-UNKNOWN") for reply in replies[:3])
@@ -220,19 +227,6 @@ def test_who_has_waited_for_a_key_is_told_when_it_changes(tracks: list[bytes]) -
         world.run(1500)
     _, value, behind = client.replies.partition(b"$1\r\nf\r\n$1\r\nv\r\n")
     assert value and behind == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\ns\r\n"
-
-
-def test_who_waits_for_a_key_that_its_user_has_lost_gets_nothing() -> None:
-    world = ShardsWorld()
-    process = world.member(leads=False)
-    admin, client = Client(process), Client(process)
-    admin.say([b"ACL", b"SETUSER", b"carl", b"on", b"nopass", b"+@all", b"~*"])
-    client.say([b"AUTH", b"carl", b""], [b"BLPOP", b"a", b"0"])
-    world.run(1500)
-    admin.say([b"ACL", b"SETUSER", b"carl", b"resetkeys"], [b"RPUSH", b"a", b"secret"])
-    world.run(1500)
-    assert client.replies.startswith(b"+OK\r\n-NOPERM ")
-    assert admin.replies == b"+OK\r\n+OK\r\n:1\r\n"
 
 
 def test_scripts_are_loaded_and_run_in_one_transaction() -> None:

@@ -3,8 +3,9 @@
 import pytest
 
 from makoredis.cluster.full_disk import DISK_FULL_TEXT
-from makoredis.server.jobs import pipelines
-from tests.sim.cluster.spread import SpreadWorld, replies
+from makoredis.server.request import constants
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import replies
 
 COUNT = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"]
 TRANSFER = ("MULTI", "DECR a", "INCR c", "EXEC")
@@ -32,10 +33,10 @@ def test_all_kinds_of_request_are_one_transaction(world: SpreadWorld) -> None:
 
 
 def test_transactions_of_one_shard_are_one_of_that_shard(world: SpreadWorld) -> None:
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     answers = said(world, *("MULTI", "INCR a", "EXPIRE a 100", "EXEC") * 10)
     assert answers[3::4] == [[count, 1] for count in range(1, 11)]
-    assert (world.participant(3).pending.executed - before, world.info(1, "coordinated_transactions")) == (1, 0)
+    assert (executed(), world.info(1, "coordinated_transactions")) == (1, 0)
 
 
 @pytest.mark.parametrize(
@@ -56,7 +57,7 @@ def test_a_transaction_that_is_odd_goes_by_itself(world: SpreadWorld, odd: tuple
 
 def test_nothing_is_cut_within_a_transaction(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """There is time for one step in each run."""
-    monkeypatch.setattr(pipelines, "SECONDS_MAX", -1)
+    monkeypatch.setattr(constants, "PIPELINE_SECONDS_MAX", -1)
     answers = said(world, *TRANSFER * 3)
     assert answers[3::4] == [[-1, 1], [-2, 2], [-3, 3]]
     assert world.info(1, "coordinated_transactions") == 3
@@ -72,7 +73,7 @@ def test_what_transactions_publish_is_heard_in_order(world: SpreadWorld) -> None
 
 def test_a_full_disk_refuses_what_writes_and_answers_the_rest(world: SpreadWorld) -> None:
     world.ask(1, "SET a 5")
-    world.node(3).node.full_disk.refusal = DISK_FULL_TEXT
+    world.node(3).fill_disk()
     refused = DISK_FULL_TEXT.split()[0]
     assert said(world, *TRANSFER, "GET a", "SET a 6") == ["OK", "QUEUED", "QUEUED", "EXECABORT", "5", refused]
 
@@ -80,7 +81,7 @@ def test_a_full_disk_refuses_what_writes_and_answers_the_rest(world: SpreadWorld
 @pytest.mark.parametrize("key", ["a", "c"], ids=["one shard", "several"])
 def test_a_transaction_that_is_refused_publishes_nothing(world: SpreadWorld, key: str) -> None:
     listener = world.send(2, "SUBSCRIBE news")
-    world.node(3).node.full_disk.refusal = DISK_FULL_TEXT
+    world.node(3).fill_disk()
     world.run(50)
     refused = ("MULTI", "INCR a", "PUBLISH news lost", "EXEC")
     answers = said(world, *refused, "MULTI", f"GET {key}", "PUBLISH news kept", "EXEC", milliseconds=1000)

@@ -4,31 +4,25 @@ import re
 
 import pytest
 
-from makoredis.server.net.session import Session
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.test_blocking import Waiter, World
+from tests.sim.cluster.world import Client, World
 
 _INVALIDATION = re.compile(rb">2\r\n\$10\r\ninvalidate\r\n\*1\r\n\$1\r\nk\r\n")
 _VALUE = re.compile(rb"\$\d+\r\n(\d+)\r\n")
 
 
-class Reader(Waiter):
+class Reader(Client):
     """A client that believes what it was told: it keeps what it has read until it hears that it changed."""
 
     def __init__(self, world: World, process: Process) -> None:
-        super().__init__(world, process, [[b"HELLO", b"3"], [b"CLIENT", b"TRACKING", b"ON"]])
-        self.process = process
-        self.session: Session = process.server.by_id[max(process.server.by_id)]
+        super().__init__(process, [[b"HELLO", b"3"], [b"CLIENT", b"TRACKING", b"ON"]])
         world.run(100)
-        self.answers.clear()
-
-    def ask(self, request: list[bytes]) -> None:
-        self.process.deliver(lambda: self.process.server.reactor._run_parsed(self.session, [request]))
+        self.replies = b""
 
     def kept(self) -> bytes | None:
         """What it holds of `k` after all that it has heard."""
         value = None
-        rest = b"".join(data for _, data in self.answers)
+        rest = self.replies
         while rest:
             if found := _INVALIDATION.match(rest):
                 value = None
@@ -47,10 +41,10 @@ def test_no_client_keeps_an_old_value(is_leader: bool) -> None:
     reader = Reader(world, process)
     world.message_us = 5000
     for wait_ms in range(8, 20):  # the change is announced to followers some 15 ms after it began
-        Waiter(world, world.leader(), [[b"SET", b"k", b"%d" % (2 * wait_ms)]])
+        Client(world.leader(), [[b"SET", b"k", b"%d" % (2 * wait_ms)]])
         world.run(wait_ms)
-        reader.ask([b"GET", b"k"])
+        reader.say([b"GET", b"k"])
         world.run(500)
-        Waiter(world, world.leader(), [[b"SET", b"k", b"%d" % (2 * wait_ms + 1)]])
+        Client(world.leader(), [[b"SET", b"k", b"%d" % (2 * wait_ms + 1)]])
         world.run(500)
         assert reader.kept() is None, wait_ms

@@ -6,8 +6,9 @@ import pytest
 
 from makoredis.server.batching.waiting import Waiting
 from makoredis.txn.commit.messages import KeyLock
-from tests.sim.cluster.spread import SpreadWorld, replies
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, last_replies
+from tests.sim.cluster.world import replies
 
 
 @pytest.fixture
@@ -209,7 +210,7 @@ def test_idle_clients_do_not_turn_batching_off(world, node, idle):
     world.ask(node, "CONFIG SET notify-keyspace-events KEA")
     world.send(node, idle)
     world.run(300)
-    before = world.participant(3).pending.executed
+    executed = world.count_transactions(3)
     clients = [world.send(node, f"INCR {{a}}{number}") for number in range(8)]
     world.run(50)
-    assert last_replies(clients) == [1] * 8 and world.participant(3).pending.executed - before == 1
+    assert last_replies(clients) == [1] * 8 and executed() == 1

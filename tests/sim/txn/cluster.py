@@ -39,7 +39,8 @@ from makoredis.txn.entries import decode_payload
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica as TxnReplica
-from tests.sim.cluster.node import Rows, SimulatedDisk
+from tests.sim.rows import Rows
+from tests.sim.txn.disk import SimulatedDisk
 from tests.sim.txn.in_place import ask_again
 from tests.sim.txn.keepers import EarlyCheckpointer, Keeper, open_table, sweep
 from tests.sim.txn.workload import contents, program
@@ -130,7 +131,7 @@ class Process:
         self.stopped_at = 0.0
         """When it was, while it finds that."""
         self.incarnation += 1
-        self.disk = SimulatedDisk(self)  # type: ignore[arg-type]  # it needs what a Process has here too
+        self.disk = SimulatedDisk(self)
         self.joint_disk = JointDisk(self.disk, nothing)
         self.core_ticked_us = world.now_us
         slots = SlotMap(world.options.shards)
@@ -142,7 +143,7 @@ class Process:
         """In a row, for want of anything to do."""
         self.said = 0
         """Messages."""
-        self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, Keyspace, self._send, Random(0))
+        self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, self._send, Random(0))
         self._use(world.machines)
         self.shards.resolve_after_us = world.options.resolve_after_us
         self.shards.peers = lambda: [NodeId(node.id) for node in world.nodes if node is not self]
@@ -173,6 +174,7 @@ class Process:
         config = CoreConfig(
             NodeId(self.id),
             members,
+            election_rule=options.election_rule,
             election_ticks=ELECTION_TICKS,
             quiesce_ticks=options.quiesce_ticks,
             limits=LIMITS if options.checkpoints else Limits(),

@@ -12,7 +12,7 @@ from makoredis.cluster.state.row_loading import leftovers
 from makoredis.cluster.state.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.storage.state import StateTable
-from tests.sim.cluster.node import Rows
+from tests.sim.rows import Rows
 
 
 class Steps(Pace):

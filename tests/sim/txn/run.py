@@ -9,6 +9,7 @@ from random import Random
 from typing import Any
 from unittest import mock
 
+from makoredis.consensus.core import ElectionRule
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.output import Reply
@@ -314,6 +315,7 @@ class Simulation:
             self.options.quiesce_ticks = self.lulls.choice([0, 3, 8, 15])
             self.options.lull_every_us = self.lulls.choice([200_000, 600_000]) * bool(self.options.quiesce_ticks)
             self.options.skipped_ticks = self.lulls.choice([0, 4, 8])
+            self.options.election_rule = Random(f"protocol {seed}").choice(list(ElectionRule))
             self.options.is_far = Random(f"far {seed}").random() < 0.5
         self.options.hang_up = Random(f"sessions {seed}").choice([0.0, 0.02, 0.2])
         self.options.others = Random(f"others {seed}").choice([0, 1, 3])

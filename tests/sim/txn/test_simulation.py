@@ -5,10 +5,13 @@ from typing import Any
 
 import pytest
 
+from makoredis.consensus.core import ElectionRule
 from tests.sim.txn.checkers import check
 from tests.sim.txn.run import Simulation
 from tests.sim.txn.workload import Event
 
+RAFT = {"election_rule": ElectionRule.RAFT}
+"""The seeds below were found before they chose the protocol."""
 FOUND = (
     1145,  # a checkpoint had the answer to a request that was lost with its leader
     400975,  # a leader that had not heard of its successor wrote a checkpoint of what was in nobody's log
@@ -52,17 +55,17 @@ def test_what_was_found(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", FOUND_ON_REAL_CORES)
 def test_what_was_found_on_real_cores(seed: int) -> None:
-    run(seed, "cluster", {"hang_up": 0.0, "checkpoints": 0.0, "others": 0})
+    run(seed, "cluster", {"hang_up": 0.0, "checkpoints": 0.0, "others": 0, **RAFT})
 
 
 @pytest.mark.parametrize("seed", FOUND_WITH_CHECKPOINTS)
 def test_what_was_found_with_checkpoints(seed: int) -> None:
-    run(seed, "cluster", {"others": 0})
+    run(seed, "cluster", {"others": 0, **RAFT})
 
 
 @pytest.mark.parametrize("seed", FOUND_WITH_OTHERS)
 def test_what_was_found_with_others(seed: int) -> None:
-    run(seed, "cluster")
+    run(seed, "cluster", RAFT)
 
 
 @pytest.mark.parametrize("seed", range(15))

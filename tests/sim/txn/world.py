@@ -12,6 +12,7 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
+from makoredis.consensus.core import ElectionRule
 from makoredis.txn.commit.coordinator import Coordinator, Finished
 from makoredis.txn.commit.messages import Aborted, Committed, Message, Part, Prepared, Refused
 from makoredis.txn.dedup.records import RequestRecord
@@ -68,6 +69,8 @@ class Options:
     """Whether keys belong to shards by their slots, which may move."""
     is_synchronous: bool = False
     """Whether locks are held until what they are for is durable."""
+    election_rule: ElectionRule = ElectionRule.RAFT
+    """Of real cores."""
     reconfigure_every_us: int = 0
     """How often a shard's members change (only real cores have members)."""
     stop_every_us: int = 0

@@ -1,0 +1,100 @@
+"""The disk of a simulated node: the real store and group commit, on rows in memory and without a thread."""
+
+import os
+from collections import deque
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Any
+
+from makoredis.storage.disk import DiskThread, Durability
+from makoredis.storage.engine import Op, Ops
+from makoredis.storage.store import Store
+from tests.sim.cluster.sockets import READABLE
+from tests.sim.rows import Rows
+
+
+class MemoryEngine:
+    """In place of LevelDB."""
+
+    def __init__(self, rows: Rows, path: Path) -> None:
+        path.mkdir(exist_ok=True)
+        self.rows = rows
+        self.place, self.get, self.scan, self.snapshot = rows.place, rows.get, rows.scan, rows.snapshot
+
+    def batch(self, ops: Iterable[Op]) -> Ops:
+        return list(ops)
+
+    def write(self, batches: Sequence[Ops], *, sync: bool) -> None:
+        for ops in batches:
+            self.rows.write(ops)
+
+    def write_ops(self, ops: Ops, *, sync: bool) -> None:
+        self.rows.write(ops)
+
+    def _nothing(self, *arguments: object) -> int:
+        """There are no files, buffers or views."""
+        return 0
+
+    sync = flush = compact = close = has_views = approximate_size = memory_bytes = buffered_bytes = _nothing
+
+
+class SimulatedDisk(DiskThread[Any]):
+    """The thread's work is done by events of the simulated clock. What is queued during a write goes with the next."""
+
+    def __init__(self, process: Any, store: Store, durability: Durability) -> None:
+        super().__init__(store, durability)
+        self._worker.join()
+        os.close(self.wakeup_fd)
+        self.process = process
+        self.wakeup_fd = process.open_file(self)
+        self.average_write_seconds = 0.001
+        self.is_quick = process.rng.random() < 0.5
+        """Whether the loop writes by itself while nothing is queued."""
+        self._writing: deque[Any] = deque()
+        self._is_dead = False
+
+    def write(self, ops: Ops, token: Any) -> bool:
+        if self.is_quick:
+            return super().write(ops, token)
+        self.submit(ops, token)
+        return False
+
+    def submit(self, ops: Ops, token: Any) -> None:
+        super().submit(ops, token)
+        self._begin()
+
+    def take_completed(self) -> list[Any]:
+        return [self._completed.popleft() for _ in range(len(self._completed))]
+
+    def events(self) -> int:
+        return READABLE if self._completed else 0
+
+    def finish(self) -> None:
+        """Ends the write under way now."""
+        if self._writing and not self._is_dead:
+            self._turn(self._poll())
+            self._begin()
+
+    def crash(self) -> None:
+        """The write under way reaches the disk or not."""
+        if self.process.rng.random() < 0.5:
+            self.finish()
+        self._is_dead = True
+
+    def _begin(self) -> None:
+        if not self._writing and not self._queue.empty():
+            while not self._queue.empty():
+                self._writing.append(self._queue.get())
+            self.process.world.clock.after(self.process.rng.randint(*self.process.disk_us), self.finish)
+
+    def _poll(self) -> Any:
+        return self._writing.popleft() if self._writing else None
+
+    def _wake(self) -> None:
+        self.process.notify(self.wakeup_fd)
+
+    def _note_write(self, started: float) -> None:
+        self.write_count += 1
+
+    def _run(self) -> None:
+        """The thread ends at once."""

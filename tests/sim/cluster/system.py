@@ -1,0 +1,192 @@
+"""The operating system under the simulated nodes: clocks, randomness, epoll, sockets, disk and memory.
+
+makoredis has no hooks for the simulation. While one runs, every global of its modules that is a way to the operating
+system is replaced (`_SUBSTITUTES`). They are found by identity, so it does not matter which module imports what. The
+substitutes act for `System.current`, the node whose code runs. One simulation exists at a time.
+"""
+
+import atexit
+import os
+import random
+import select
+import socket
+import sys
+import time
+from math import inf
+from types import SimpleNamespace
+from typing import Any, ClassVar
+
+import trio
+
+from makoredis.base import console
+from makoredis.base.uptime import uptime_seconds
+from makoredis.cluster.state.pace import Pace
+from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_bytes
+from makoredis.storage.disk import DiskThread
+from makoredis.storage.engine import LevelDbEngine
+from makoredis.storage.space import DiskSpace
+from tests.sim.cluster.disk import MemoryEngine, SimulatedDisk
+from tests.sim.cluster.sockets import Epoll, Idle, PeerSocket
+
+
+class System:
+    """What is installed, and for whom."""
+
+    current: ClassVar[Any] = None
+    processes: ClassVar[list[Any]] = []
+    _places: ClassVar[list[tuple[dict[str, Any], str, Any, Any]]] = []
+    """The globals to replace: a module's namespace, the name, the real value and its substitute."""
+    _scanned: ClassVar[set[str]] = set()
+
+    @classmethod
+    def install(cls) -> None:
+        """Replaces the globals, also of modules that were imported since the last call."""
+        for name in sys.modules.keys() - cls._scanned:
+            cls._scanned.add(name)
+            if name.startswith("makoredis."):
+                assert sys.modules[name].__file__.endswith(".py"), "simulations need the uncompiled sources"
+                names = vars(sys.modules[name])
+                cls._places += [(names, key, *_BY_ID[id(value)]) for key, value in names.items() if id(value) in _BY_ID]
+        for names, key, _, substitute in cls._places:
+            names[key] = substitute
+
+    @classmethod
+    def shut_down(cls) -> None:
+        """Ends the simulation: removes the nodes' directories and restores the globals."""
+        if cls.processes:
+            cls.install()  # a module that was imported meanwhile may have copied a substitute
+            while cls.processes:
+                cls.processes.pop().remove()
+            for names, key, real, _ in cls._places:
+                names[key] = real
+            cls.current = None
+
+
+class _Module:
+    """A module with some names replaced."""
+
+    def __init__(self, real: Any, **names: Any) -> None:
+        vars(self).update(names, _real=real)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._real, name)
+
+
+# -- time
+
+
+def _seconds() -> float:
+    return System.current.uptime_us() / 1e6
+
+
+def _nanoseconds() -> int:
+    return System.current.uptime_us() * 1000
+
+
+def _wall_seconds() -> float:
+    return System.current.wall_us() / 1e6
+
+
+def _wall_nanoseconds() -> int:
+    return System.current.wall_us() * 1000
+
+
+def _sleep(seconds: float) -> None:
+    System.current.stall(seconds)
+
+
+class _Pace(Pace):
+    """Time stands still within a turn, so chance says when a tick has done enough background work."""
+
+    def is_over(self) -> bool:
+        return self.seconds != inf and System.current.rng.random() < 0.05
+
+
+_TIME = {
+    "monotonic": _seconds,
+    "perf_counter": _seconds,
+    "perf_counter_ns": _nanoseconds,
+    "thread_time": _seconds,
+    "time": _wall_seconds,
+    "time_ns": _wall_nanoseconds,
+    "sleep": _sleep,
+}
+
+# -- trio: `Process` drives the reactor's and the timer's coroutines
+
+
+class _Scope:
+    """Its deadline has no effect: `Process` calls `Timer.run_if_due`."""
+
+    deadline = inf
+
+    def cancel(self) -> None:
+        System.current.wake()
+
+    def __enter__(self) -> "_Scope":
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        """Nothing is caught."""
+
+
+class _Forever:
+    def __await__(self) -> Any:
+        yield
+
+
+async def _wait(seconds: float) -> None:
+    """Only a wait before the first poll returns: it is the one that the node has just been woken from."""
+    if System.current.epoll.has_polled:
+        raise Idle(seconds)
+
+
+_TRIO = _Module(
+    trio,
+    CancelScope=_Scope,
+    current_time=_seconds,
+    sleep=_wait,
+    sleep_forever=_Forever,
+    lowlevel=SimpleNamespace(
+        checkpoint=lambda: _wait(0),
+        wait_readable=lambda fd: _wait(inf),
+        current_clock=lambda: SimpleNamespace(current_time=_seconds),
+    ),
+)
+
+# -- memory and disk space
+
+
+class _Memory(MemoryMeter):
+    """The test's process is not the node's."""
+
+    def _allocated(self) -> int:
+        return 0
+
+
+class _Space(DiskSpace):
+    def free_bytes(self) -> int:
+        return System.current.free_bytes
+
+
+_SUBSTITUTES = [
+    (time, _Module(time, **_TIME)),
+    *((getattr(time, name), substitute) for name, substitute in _TIME.items()),
+    (uptime_seconds, lambda: System.current.uptime_us() / 1e6),
+    (Pace, _Pace),
+    (trio, _TRIO),
+    (random.SystemRandom, lambda: random.Random(System.current.rng.random())),
+    (select, _Module(select, epoll=lambda: Epoll(System.current))),
+    (socket, _Module(socket, socket=lambda *kind: PeerSocket(System.current))),
+    (os, _Module(os, fsync=lambda fd: None, fdatasync=lambda fd: None)),
+    (LevelDbEngine, lambda path, create: MemoryEngine(System.current.rows, path)),
+    (DiskThread, lambda store, durability: SimulatedDisk(System.current, store, durability)),
+    (DiskSpace, _Space),
+    (MemoryMeter, _Memory),
+    (resident_bytes, lambda: 0),
+    (mapped_bytes, lambda: 0),
+    (console.log, lambda level, text: System.current.log(level, text)),
+]
+_BY_ID = {id(value): pair for pair in _SUBSTITUTES for value in pair}
+
+atexit.register(System.shut_down)

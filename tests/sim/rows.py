@@ -1,0 +1,35 @@
+"""An ordered store in memory: what of a simulated node survives a crash."""
+
+from collections.abc import Iterator
+
+from makoredis.storage.engine import Ops
+
+
+class Rows:
+    """What of a node survives a crash."""
+
+    def __init__(self, place: str) -> None:
+        self.place = place
+        self.by_key: dict[bytes, bytes] = {}
+
+    def get(self, key: bytes) -> bytes | None:
+        return self.by_key.get(key)
+
+    def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
+        yield from sorted((key, value) for key, value in self.by_key.items() if start <= key < stop)
+
+    def snapshot(self) -> "Rows":
+        """As they are now."""
+        frozen = Rows(self.place)
+        frozen.by_key = dict(self.by_key)
+        return frozen
+
+    def close(self) -> None:
+        """Of a snapshot: it is not needed any more."""
+
+    def write(self, ops: Ops) -> None:
+        for key, value in ops:
+            if value is None:
+                self.by_key.pop(key, None)
+            else:
+                self.by_key[key] = value
