@@ -172,6 +172,12 @@ class Node:
     def _has_caught_up(self) -> bool:
         return self.inbox.recency.at(self.metadata.applied_index) > 0
 
+    def has_definitions(self) -> bool:
+        """Whether `definitions` has every change that was committed before this process started."""
+        if self.metadata.is_settled():
+            return True
+        return self._has_caught_up() and not self.shards.definitions.local[METADATA].waiting_count()
+
     def _make_space(self) -> Keyspace:
         space = Keyspace(self._databases, self._config)
         space.begins_long = self.outbox.begin_long_command

@@ -45,6 +45,7 @@ from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.pause import Pause
+from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
 from makoredis.server.request.waits import Waits
 from makoredis.server.routes import Routes
@@ -119,8 +120,9 @@ class Server:
         self.pause = Pause(clock, timer, clients, conditions, scripting)
         self.waits = Waits(node, clock, timer, stats, clients)
         self.long_requests = LongRequests(node, routes, clients, router.batcher)
+        self.recovery = Recovery(node, config, clients)
         self.dispatcher = Dispatcher(
-            node, config, stats, routes, acl, conditions, self.pause, feed, handlers, accounts, router
+            node, config, stats, routes, acl, conditions, self.pause, feed, self.recovery, handlers, accounts, router
         )
         self.reactor = Reactor(
             self, node, config, clock, timer, stats, clients, self.dispatcher, self.long_requests, self.waits
@@ -249,6 +251,7 @@ class Server:
         self.node.tick()
         if self.node.is_replicated:
             self.switches.tick()
+            self.recovery.tick()
         self.router.tick()
         self.expiry.run()
         self.answer_saves()

@@ -42,6 +42,8 @@ class Wait(Enum):
     PAUSE = auto()
     BARRIER = auto()
     """A subscription begins behind a read barrier (`feed`)."""
+    DEFINITIONS = auto()
+    """A restarted node does not have the functions and indexes yet (`recovery`)."""
     LONG_VALUE = auto()
     """A value is sent to the followers first (`long_requests`)."""
     SAVE = auto()

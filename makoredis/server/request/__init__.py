@@ -4,5 +4,6 @@
 * `reach` and `keys` say what it touches; `router` chooses its way, and `in_flight` tracks and retries it
 * `accounts` counts it; `constants` are shared by all stages
 * refusals: `outage` (no leader), `oversize` (too large for the log), `witness` (no data here)
-* delays: `pause`, `long_requests` (large values go to the followers first), `waits` (WAIT)
+* delays: `pause`, `long_requests` (large values go to the followers first), `waits` (WAIT), `recovery` (functions
+  and indexes after a restart)
 """

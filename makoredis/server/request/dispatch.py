@@ -22,6 +22,7 @@ from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import is_routed, lacks_leader, names_of
 from makoredis.server.request.outage import OVERDUE
 from makoredis.server.request.pause import Pause
+from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
 from makoredis.server.request.witness import witness_refusal
 from makoredis.server.routes import NO_REPLY, Route, Routes
@@ -44,6 +45,7 @@ class Dispatcher:
         conditions: Conditions,
         pause: Pause,
         feed: Feed,
+        recovery: Recovery,
         handlers: Handlers,
         accounts: Accounts,
         router: Router,
@@ -56,6 +58,7 @@ class Dispatcher:
         self.conditions = conditions
         self.pause = pause
         self.feed = feed
+        self.recovery = recovery
         self.handlers = handlers
         self.accounts = accounts
         self.router = router
@@ -130,6 +133,9 @@ class Dispatcher:
         if self.pause.holds(session, route, argv):
             self.pause.park(session, argv)
             return
+        if self.recovery.holds(session, route):
+            self.recovery.park(session, argv)
+            return
         if self.feed.holds(session, route, argv):
             return
         session.reply_mode_waiting = session.reply_mode
@@ -185,6 +191,8 @@ class Dispatcher:
 
     def _lacks_leader(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a command would have to wait for a leader that does not answer."""
+        if self.recovery.holds(session, route):
+            return True
         if not is_routed(route, self.node):
             return False
         return lacks_leader(self.node.shards, names_of(route, argv, session.database, self.config.databases))

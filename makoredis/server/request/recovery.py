@@ -1,0 +1,59 @@
+"""Holds the commands that use functions or indexes until a restarted node has caught up with the metadata group.
+
+They read this node's own replica of that group (docs/adr/0069), which starts at its checkpoint. Without the wait, a
+client would be told that a function or an index does not exist, although the keys are already served.
+"""
+
+from makoredis.cluster.node import Node
+from makoredis.server.config.config import Config
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session, Wait
+from makoredis.server.request.reach import Reach
+from makoredis.server.routes import Route
+
+_USERS = ("FCALL", "FT.", "FLUSH")
+"""Prefixes of the commands on keys that read definitions."""
+
+
+class Recovery:
+    """The sessions that wait for the definitions."""
+
+    def __init__(self, node: Node, config: Config, clients: ClientTable) -> None:
+        self._node = node
+        self._config = config
+        self._clients = clients
+        self._is_over = not node.is_replicated
+        self._parked: list[tuple[Session, float]] = []
+        """Each with when it began to wait; monotonic seconds."""
+
+    def holds(self, session: Session, route: Route) -> bool:
+        """Whether a command has to wait."""
+        if self._is_over:
+            return False
+        routes = [queued for queued, _ in session.multi or ()] if route.name == "EXEC" else [route]
+        return any(each.reach is Reach.DEFINITIONS or each.name.startswith(_USERS) for each in routes) and self._lasts()
+
+    def _lasts(self) -> bool:
+        """A witness, and a node that is no member, have no definitions to wait for."""
+        self._is_over = self._is_over or self._node.has_definitions()
+        return not self._is_over and self._node.has_replica()
+
+    def park(self, session: Session, argv: list[bytes]) -> None:
+        """Keeps a command, and with it all of the session's that follow."""
+        session.block(Wait.DEFINITIONS)
+        session.backlog.appendleft(argv)
+        self._parked.append((session, self._node.now()))
+
+    def tick(self) -> None:
+        """Resumes the sessions when the node has caught up. After `request-timeout-ms` their commands are overdue."""
+        lasts, parked, self._parked = self._lasts(), self._parked, []
+        for session, since in parked:
+            if session.blocked is not Wait.DEFINITIONS:
+                continue
+            if not lasts:
+                self._clients.release(session)
+            elif self._node.now() - since < self._config.request_timeout_seconds:
+                self._parked.append((session, since))
+            else:
+                session.note_timeout()
+                self._clients.release(session)
