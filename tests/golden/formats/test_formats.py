@@ -16,12 +16,10 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
-from makoredis.cluster import shard_backup
 from makoredis.cluster.membership import members
 from makoredis.cluster.net import chunked_stream as lanes
 from makoredis.cluster.net import messages
 from makoredis.cluster.state import backup, snapshot_stream
-from makoredis.cluster.state import row_loading as loading
 from makoredis.commands.registry import load
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.consensus import messages as consensus_messages
@@ -34,23 +32,23 @@ from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.search.definition import Definition
 from makoredis.server.jobs import operations
-from makoredis.server.request.constants import ForwardKind
 from makoredis.storage import layout, log, state
 from makoredis.txn import entries
 from makoredis.txn.commit import messages as txn_messages
 from makoredis.txn.shard import slot_migration as handover
 from makoredis.txn.state import checkpoint
+from makoredis.upgrade import format2
 from tests.golden.formats.shapes import are_only_longer, shapes
 from tests.unit.storage.conftest import open_test_store
 
 load()
 STATE = [
-    *(entries.EntryPayload, members.Notes, loading.StateBlob, checkpoint.ShardCheckpoint, slot_goals.StoredTable),
+    *(entries.EntryPayload, members.Notes, checkpoint.ShardCheckpoint, slot_goals.StoredTable),
     Definition,
 ]
 MESSAGES = [
     *(messages.PeerMessage, consensus_messages.Message, txn_messages.Message),
-    *(ForwardKind, txn_messages.Refusal, txn_messages.Fate),
+    *(txn_messages.Refusal, txn_messages.Fate),
     *(operations.Operation, operations.Ran, operations.Fetched, operations.Looked, operations.Surveyed),
     *(operations.Answered, *(question.found for _, question in sorted(QUESTIONS.items()))),
     *(handover.Operation, handover.Left, handover.Described, snapshot_stream.StreamHeader, lanes.PieceHead),
@@ -58,7 +56,8 @@ MESSAGES = [
 FORMATS: dict[str, tuple[object, list[Any]]] = {
     "protocol": ((messages.PROTOCOL_VERSION, layout.FORMAT_VERSION), MESSAGES + STATE),
     "disk": (layout.FORMAT_VERSION, [EntryKind, HardState, state.Checkpoint, *STATE]),
-    "backup": ((backup.FORMAT_VERSION, backup.FORMAT_VERSION_SHARDS), [backup.BackupHead, shard_backup.ShardPart]),
+    "backup": (backup.FORMAT_VERSION, [backup.FrameKind, backup.BackupHead]),
+    "format2": (2, [format2.StateBlob, format2.Notes]),
 }
 
 
