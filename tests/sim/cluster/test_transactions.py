@@ -31,7 +31,6 @@ def test_what_concerns_the_connection_stays_on_its_node(text: str, heard: bytes)
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-@pytest.mark.xfail(strict=True, reason="a transaction has one protocol")
 def test_each_reply_is_in_the_protocol_of_its_moment(is_leader: bool) -> None:
     world = World()
     process = world.leader() if is_leader else world.follower()

@@ -67,10 +67,8 @@ class Options:
     """When participants ask each other for want of a decision; if soon, while the coordinator is still at it."""
     moves_slots: bool = False
     """Whether keys belong to shards by their slots, which may move."""
-    is_synchronous: bool = False
-    """Whether locks are held until what they are for is durable."""
+    is_synchronous: bool = False  # locks are held until what they are for is durable
     election_rule: ElectionRule = ElectionRule.RAFT
-    """Of real cores."""
     reconfigure_every_us: int = 0
     """How often a shard's members change (only real cores have members)."""
     stop_every_us: int = 0
