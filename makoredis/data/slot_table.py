@@ -75,6 +75,8 @@ class SlotTable:
             return self.shards[0]
         by_slot = self._by_slot
         if by_slot is None:
+            if len(self.shards) == 1:
+                return self.shards[0]  # the list would take 128 KiB of a small `maxmemory`
             by_slot = self._by_slot = self._slots()
         slot = slot_of(key)
         return by_slot[slot] or self.at(slot << HASH_BITS | crc32(key))

@@ -11,6 +11,8 @@ HISTORY_SHARE = 4
 BUFFER_SHARE = 8
 """So do the storage engine's write buffer and the rows that checkpoints have captured."""
 GROUP_BYTES_MIN = 512 << 10
+ALONE_LOG_BYTES = 32 << 10
+"""The log in memory of a group with one member. Its size is only estimated, and the error counts as data."""
 BUFFER_BYTES_MIN = 2 << 20
 CHANGED_KEY_BYTES = 100
 """What one key takes in the set of keys that the next checkpoint has to write, beside its name."""

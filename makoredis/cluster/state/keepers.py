@@ -1,7 +1,7 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
 from makoredis.cluster.group.log_owner import LogOwner
-from makoredis.cluster.state.budget import GROUP_BYTES_MIN, Budget, budget_for
+from makoredis.cluster.state.budget import ALONE_LOG_BYTES, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
@@ -49,7 +49,7 @@ class Keepers:
             checkpointer.set_budget(budget)
         for group in self._logged:
             is_alone = group.core.state.is_only_voter and not group.core.state.peers
-            group.core.keep_at_most(GROUP_BYTES_MIN if is_alone else budget.group_bytes)
+            group.core.keep_at_most(ALONE_LOG_BYTES if is_alone else budget.group_bytes)
 
     def history_bytes(self) -> int:
         """About how much memory the logs, the records of past writes and the rows of checkpoints take."""

@@ -15,7 +15,7 @@ whole shard was changed, it is everything.
 from collections.abc import Iterable, Mapping, Sized
 from typing import Final
 
-from makoredis.data.effects import AssignSlots, Effect, ExchangeDatabases
+from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 from makoredis.txn.state.journal import Journals
@@ -24,6 +24,8 @@ WRITES_MAX = 200_000
 """Keys per generation."""
 ENTRY_BYTES = 120
 """What a key takes in a generation beside its name."""
+DELETED_BYTES = 80
+"""What a deleted key takes besides: the keyspace no longer shares the object that holds its name."""
 RUNS_MAX = 128
 """Runs of keys that were handed over lately."""
 RUNS_KEEP_US = 10_000_000
@@ -150,6 +152,8 @@ class WriteTimes:
                 times[key] = ts
                 if len(times) > count:
                     self._young_bytes += ENTRY_BYTES + len(key)
+                if type(effect) is Delete:
+                    self._young_bytes += DELETED_BYTES
             if db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
                 self._runs.append((effect.first, effect.last, ts))
         if self._runs:
