@@ -25,6 +25,8 @@ POOL_MAX = 16
 """Candidates that are remembered from one choice to the next."""
 SMALL_OBJECT_BYTES = 78
 """What a small object takes on average; see `makoredis.server.memory.meter`."""
+ENTRY_INDEX_BYTES = 24
+"""What a stream's node keeps for each entry beside its content."""
 _SMALL_MAX = 512
 _TABLE_ENTRY_BYTES = 104
 _SAMPLES = 5
@@ -156,6 +158,8 @@ def _value_bytes(value: Value) -> int:
     if isinstance(value, bytes | bytearray):
         return _object_bytes(value)
     if isinstance(value, Hash):
+        if value.packed_bytes:
+            return 3 * SMALL_OBJECT_BYTES + value.packed_bytes
         return _elements_bytes((text for pair in value.fields.items() for text in pair), 2 * len(value), True)
     if isinstance(value, List):
         return _elements_bytes(value, len(value), False)
@@ -165,7 +169,7 @@ def _value_bytes(value: Value) -> int:
         return _elements_bytes(value, len(value), True) + SMALL_OBJECT_BYTES * len(value)
     if isinstance(value, ModuleValue):
         return value.memory_bytes()
-    return sum(int(node.listpack_bytes()) for node in value.nodes.values()) + SMALL_OBJECT_BYTES * len(value)
+    return sum(int(node.listpack_bytes()) for node in value.nodes.values()) + ENTRY_INDEX_BYTES * len(value)
 
 
 def _elements_bytes(texts: Iterable[bytes], count: int, is_table: bool) -> int:

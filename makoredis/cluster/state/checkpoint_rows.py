@@ -1,15 +1,11 @@
-"""The parts of a checkpoint that work on rows: capturing keys, and deleting what a checkpoint has replaced."""
+"""Limits on the rows that a checkpoint captures, and the deletion of what it has replaced."""
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
-from makoredis.base.ids import Index, Slot
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.state.budget import UNLIMITED, Budget
 from makoredis.cluster.state.pace import Pace
-from makoredis.data.encoding import encode_apart, weight
-from makoredis.data.keyspace import Keyspace
-from makoredis.data.slots import slot_of
 from makoredis.storage.engine import Ops, Reader, ops_size
 from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
 from makoredis.storage.store import Store
@@ -37,30 +33,6 @@ def captured_bytes(batches: Iterable[Ops], writer: CheckpointWriter) -> int:
     rows = writer.open_batch()
     full = sum(CHECKPOINT_BATCH_BYTES + ROW_OVERHEAD_BYTES * len(ops) for ops in batches)
     return full + ops_size(rows) + ROW_OVERHEAD_BYTES * len(rows) + writer.own_tombstone_bytes()
-
-
-def capture_keys(
-    keys: Iterable[tuple[int, bytes]],
-    writer: CheckpointWriter,
-    space: Keyspace,
-    index_of: Callable[[int, bytes], Index],
-) -> Iterator[None]:
-    """Writes the row of key after key as it is then. A long value takes many steps, and is that of the first.
-
-    Args:
-        keys: with their databases.
-        index_of: what the row of a key goes up to, which is asked when it is written.
-    """
-    for db, key in keys:
-        database, slot, index = space.by_id[db], Slot(slot_of(key)), index_of(db, key)
-        value = database.get(key)
-        if value is None:
-            writer.delete(db, slot, key, index)
-        else:
-            space.begins_long(weight(value))
-            letter, encoded = encode_apart(value)
-            yield from writer.put_in_steps((db, slot, key, index, database.expires.get(key), letter, encoded))
-        yield
 
 
 class Cleaner:

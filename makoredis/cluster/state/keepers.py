@@ -71,8 +71,8 @@ class Keepers:
         self.set_budget(self._budget)
 
     def is_clean(self) -> bool:
-        """Whether the deletions of everything that checkpoints have replaced are handed to the disk."""
-        return all(checkpointer.cleaner.is_clean() for checkpointer in self.checkpointers())
+        """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
+        return all(checkpointer.is_clean() for checkpointer in self.checkpointers())
 
     def request(self) -> None:
         """Asks for a checkpoint of every group (SAVE, BGSAVE)."""

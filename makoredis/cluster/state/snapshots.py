@@ -39,7 +39,8 @@ INSTALL_SECONDS_PER_TICK = 0.03
 """How long one tick may build on a received state. Its node has little else to do, but must answer heartbeats."""
 INSTALL_QUEUE_BYTES_MAX = 32 * 1024 * 1024
 """With so much waiting for the disk, building pauses."""
-ROWS_BETWEEN_LOOKS = 256
+ROWS_BETWEEN_LOOKS = 8
+"""Few, because a part of a large collection takes milliseconds."""
 
 RECEIVING_FILE = "snapshot.receiving"
 """For one of several shards, with its number behind."""
