@@ -1,9 +1,7 @@
 """Exactly-once: which requests have been executed, and what they were answered.
 
 A request is named by where it came from: `(incarnation of the node, session, sequence)`. Its answer is recorded by the
-same transaction that carries its effects, so it is replicated, undone and part of checkpoints together with them. With
-it go the answers of the client's requests right before it that changed nothing: asked again, they would see what came
-after them (`makoredis.txn.dedup.table`).
+same transaction that carries its effects, so it is replicated, undone and part of checkpoints together with them.
 """
 
 from makoredis.base.record import Wire, field
@@ -21,11 +19,11 @@ class RequestRecord(Wire):
     acknowledged: int
     reply: bytes
     earlier: list[tuple[int, bytes]] = field(default_factory=list)
-    """Sequences and answers of requests before this one that the client may not have and no other record has."""
+    """This and `acknowledged` are ignored; only logs of format 2 have several answers for a session."""
 
     def answered(self, reply: bytes) -> "RequestRecord":
         """The same with its answer."""
-        return RequestRecord(self.incarnation, self.session, self.sequence, self.acknowledged, reply, self.earlier)
+        return RequestRecord(self.incarnation, self.session, self.sequence, self.acknowledged, reply)
 
 
 class JointAnswers(Wire):

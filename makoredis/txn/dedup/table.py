@@ -1,7 +1,7 @@
 """The answers that are kept so that no request is executed twice.
 
-An answer is dropped once the client has it, or is gone (`sessions`); the number of sessions is bounded, oldest out
-first, whichever node's they are.
+A session has one request in flight, so only its last answer is kept, until the session is gone (`sessions`). The number
+of sessions is bounded, oldest out first, whichever node's they are.
 """
 
 from collections.abc import Collection, Iterable
@@ -14,8 +14,8 @@ SESSIONS_MAX = 100_000
 
 
 class LatestAnswers:
-    """The last answers of one process's sessions, where the client has had all before. Numbers and bytes are apart, so
-    that those of many clients are recorded by two operations."""
+    """The last answers of one process's sessions. Numbers and bytes are apart, so that those of many clients are
+    recorded by two operations."""
 
     __slots__ = ("replies", "sequences")
 
@@ -23,36 +23,32 @@ class LatestAnswers:
         self.sequences: dict[int, int] = {}
         """By session, the number of its last request."""
         self.replies: dict[int, bytes] = {}
+        """Without those that were rolled back."""
 
 
 class RequestTable:
     """Answers by origin and sequence."""
 
-    __slots__ = ("acknowledged", "gone", "latest", "order", "sessions")
+    __slots__ = ("gone", "latest", "sessions")
 
     def __init__(self) -> None:
-        self.order: dict[Origin, None] = {}
-        """All sessions, oldest first. Each is in `latest` or in `sessions`."""
+        self.sessions: dict[Origin, None] = {}
+        """All sessions, oldest first."""
         self.latest: dict[int, LatestAnswers] = {}
         """By incarnation."""
-        self.sessions: dict[Origin, dict[int, bytes]] = {}
-        """Those that may ask for several answers, or for none."""
-        self.acknowledged: dict[Origin, int] = {}
-        """By session, up to where its client has had the answers."""
         self.gone = GoneSessions()
         """Sessions whose answers nobody will ask for."""
 
     def __len__(self) -> int:
         """How many sessions are remembered."""
-        return len(self.order)
+        return len(self.sessions)
 
     def find(self, incarnation: int, session: int, sequence: int) -> bytes | None:
         """The answer that was given, None if the request was not executed."""
         latest = self.latest.get(incarnation)
-        if latest is not None and latest.sequences.get(session) == sequence:
-            return latest.replies[session]
-        answers = self.sessions.get((incarnation, session))
-        return None if answers is None else answers.get(sequence)
+        if latest is None or latest.sequences.get(session) != sequence:
+            return None
+        return latest.replies.get(session)
 
     def is_past(self, incarnation: int, session: int, sequence: int) -> bool:
         """Whether a request without an answer here is a late copy: the client has the answer and has gone on, or is
@@ -60,11 +56,10 @@ class RequestTable:
         latest = self.latest.get(incarnation)
         if latest is not None and session in latest.sequences:
             return sequence < latest.sequences[session]
-        origin = (incarnation, session)
-        return sequence <= self.acknowledged.get(origin, -1) or origin in self.gone
+        return (incarnation, session) in self.gone
 
     def add(self, request: RequestRecord) -> "ForgetRequest":
-        """Records an answer, and drops those that the client has. Returns what takes the record back."""
+        """Records an answer in place of the session's last one. Returns what takes the record back."""
         return ForgetRequest(self, request, self.record(request))
 
     def add_all(self, answers: JointAnswers) -> "ForgetAnswers":
@@ -73,20 +68,7 @@ class RequestTable:
 
     def record(self, request: RequestRecord) -> bool:
         """The same for an answer that will not be taken back. Returns whether it is the client's first."""
-        if request.acknowledged >= request.sequence - 1 and not request.earlier:
-            return self._record_latest(request.incarnation, request.session, request.sequence, request.reply)
-        origin = (request.incarnation, request.session)
-        is_new = origin not in self.order
-        if is_new and not self._begin(origin):
-            return False
-        self._move(origin)
-        answers = self.sessions.setdefault(origin, {})
-        _drop(answers, request.acknowledged)
-        self.acknowledged[origin] = request.acknowledged
-        if request.earlier:
-            answers.update(request.earlier)
-        answers[request.sequence] = request.reply
-        return is_new
+        return self._record(request.incarnation, request.session, request.sequence, request.reply)
 
     def record_all(self, answers: JointAnswers) -> list[bool]:
         """The same for several clients' answers."""
@@ -97,22 +79,17 @@ class RequestTable:
             latest.replies.update(zip(sessions, answers.replies))
             return [False] * len(sessions)
         return [
-            self._record_latest(incarnation, session, sequence, reply)
+            self._record(incarnation, session, sequence, reply)
             for session, sequence, reply in zip(sessions, answers.sequences, answers.replies)
         ]
 
-    def _record_latest(self, incarnation: int, session: int, sequence: int, reply: bytes) -> bool:
-        """Records the answer of a client that has had all before. Returns whether it is its first."""
+    def _record(self, incarnation: int, session: int, sequence: int, reply: bytes) -> bool:
         latest = self.latest.get(incarnation)
         is_new = False
         if latest is None or session not in latest.sequences:
-            origin = (incarnation, session)
-            is_new = origin not in self.order
-            if is_new and not self._begin(origin):
+            if not self._begin((incarnation, session)):
                 return False
-            self.sessions.pop(origin, None)
-            self.acknowledged.pop(origin, None)
-            latest = self.latest.setdefault(incarnation, LatestAnswers())
+            latest, is_new = self.latest.setdefault(incarnation, LatestAnswers()), True
         latest.sequences[session] = sequence
         latest.replies[session] = reply
         return is_new
@@ -121,41 +98,29 @@ class RequestTable:
         """Makes room for a session that had no answer yet. Returns whether it is to be remembered."""
         if origin in self.gone:
             return False
-        self.order[origin] = None
-        if len(self.order) > SESSIONS_MAX:
-            self.close(next(iter(self.order)))
+        self.sessions[origin] = None
+        if len(self.sessions) > SESSIONS_MAX:
+            self.close(next(iter(self.sessions)))
         return True
 
-    def _move(self, origin: Origin) -> None:
-        """A session that had one answer may have several from now on."""
-        incarnation, session = origin
+    def forget(self, incarnation: int, session: int, sequence: int, is_first: bool) -> None:
+        """Rolls back `record`. The answer that it replaced is not needed again: the client has gone on."""
         latest = self.latest.get(incarnation)
-        if latest is not None and session in latest.sequences:
-            sequence = latest.sequences.pop(session)
-            self.sessions[origin] = {sequence: latest.replies.pop(session)}
-            self.acknowledged[origin] = sequence - 1
-
-    def forget(self, request: RequestRecord, is_first: bool) -> None:
-        """Takes back what `record` did, and returned. Answers that the client has acknowledged are not needed again."""
-        origin = (request.incarnation, request.session)
-        self._move(origin)
-        answers = self.sessions.get(origin)
-        if answers is not None:
-            answers.pop(request.sequence, None)
-            for sequence, _ in request.earlier:
-                answers.pop(sequence, None)
-            if is_first:
-                self.close(origin)
+        if is_first:
+            self.close((incarnation, session))
+        elif latest is not None and latest.sequences.get(session) == sequence:
+            latest.replies.pop(session, None)
 
     def close(self, origin: Origin) -> None:
         """Forgets a session that is gone."""
-        self._move(origin)
-        self.order.pop(origin, None)
-        self.sessions.pop(origin, None)
-        self.acknowledged.pop(origin, None)
-        latest = self.latest.get(origin[0])
-        if latest is not None and not latest.sequences:
-            del self.latest[origin[0]]
+        if origin not in self.sessions:
+            return
+        incarnation, session = origin
+        latest = self.latest[incarnation]
+        del self.sessions[origin], latest.sequences[session]
+        latest.replies.pop(session, None)
+        if not latest.sequences:
+            del self.latest[incarnation]
 
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions of a node: they are gone, and what still comes of them is a late copy."""
@@ -168,34 +133,27 @@ class RequestTable:
         return bool(self._within(incarnation, first, last))
 
     def _within(self, incarnation: int, first: int, last: int) -> list[Origin]:
-        return origins_within(self.order, incarnation, first, last)
+        return origins_within(self.sessions, incarnation, first, last)
 
     def dump(self) -> list[tuple[int, int, dict[int, bytes]]]:
         """All answers, for a checkpoint."""
-        rows = []
-        for origin in self.order:
-            incarnation, session = origin
-            answers = self.sessions.get(origin)
-            if answers is None:
-                latest = self.latest[incarnation]
-                answers = {latest.sequences[session]: latest.replies[session]}
-            rows.append((incarnation, session, dict(answers)))
+        rows: list[tuple[int, int, dict[int, bytes]]] = []
+        for incarnation, session in self.sessions:
+            latest = self.latest[incarnation]
+            reply = latest.replies.get(session)
+            rows.append((incarnation, session, {} if reply is None else {latest.sequences[session]: reply}))
         return rows
 
     def load(self, rows: list[tuple[int, int, dict[int, bytes]]], gone: Iterable[SessionRange] = ()) -> None:
         """Takes over what `dump` gave, and `gone.dump`."""
         self.gone = GoneSessions(gone)
-        self.latest, self.sessions, self.acknowledged = {}, {}, {}
-        self.order = {(incarnation, session): None for incarnation, session, _ in rows}
+        self.latest, self.sessions = {}, {}
         for incarnation, session, answers in rows:
-            if len(answers) == 1:
-                [(sequence, reply)] = answers.items()
-                latest = self.latest.setdefault(incarnation, LatestAnswers())
-                latest.sequences[session], latest.replies[session] = sequence, reply
-            else:
-                self.sessions[incarnation, session] = answers
-                if answers:
-                    self.acknowledged[incarnation, session] = min(answers) - 1
+            self.sessions[incarnation, session] = None
+            latest = self.latest.setdefault(incarnation, LatestAnswers())
+            latest.sequences[session] = sequence = max(answers, default=0)
+            if answers:
+                latest.replies[session] = answers[sequence]
 
 
 def origins_within(origins: Collection[Origin], incarnation: int, first: int, last: int) -> list[Origin]:
@@ -211,17 +169,6 @@ def numbers_within(numbers: Collection[int], first: int, last: int) -> list[int]
     if last - first < len(numbers):
         return [number for number in range(first, last + 1) if number in numbers]
     return [number for number in numbers if first <= number <= last]
-
-
-def _drop(answers: dict[int, bytes], acknowledged: int) -> None:
-    """Drops what the client has: the front, because answers are recorded in order."""
-    stale = []
-    for sequence in answers:
-        if sequence > acknowledged:
-            break
-        stale.append(sequence)
-    for sequence in stale:
-        del answers[sequence]
 
 
 class AskedLast:
@@ -280,7 +227,8 @@ class ForgetRequest:
         self.is_first = is_first
 
     def apply(self, space: object) -> None:
-        self.table.forget(self.request, self.is_first)
+        request = self.request
+        self.table.forget(request.incarnation, request.session, request.sequence, self.is_first)
 
 
 class ForgetAnswers:
@@ -294,4 +242,4 @@ class ForgetAnswers:
     def apply(self, space: object) -> None:
         answers = self.answers
         for session, sequence, is_first in zip(answers.sessions, answers.sequences, self.are_first):
-            self.table.forget(RequestRecord(answers.incarnation, session, sequence, sequence - 1, b""), is_first)
+            self.table.forget(answers.incarnation, session, sequence, is_first)

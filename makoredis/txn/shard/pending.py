@@ -309,10 +309,7 @@ class PendingList:
 
 
 def _is_named(request: RequestRecord, name: tuple[int, int, int]) -> bool:
-    """Whether a record has the answer to a request of this name, or to a later one of its session too."""
-    if (request.incarnation, request.session) != name[:2]:
-        return False
-    return request.sequence == name[2] or any(sequence == name[2] for sequence, _ in request.earlier)
+    return (request.incarnation, request.session, request.sequence) == name
 
 
 def _position(item: PendingTransaction) -> int:

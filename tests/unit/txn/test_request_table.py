@@ -43,7 +43,7 @@ def test_single_and_joint_answers_are_one_table(seed: int) -> None:
         if rng.random() < 0.5:
             session = rng.choice(SESSIONS)
             newest[session] += 1
-            acknowledged = rng.randint(model.acknowledged[session], newest[session] - 1)
+            acknowledged = newest[session] - 1
             table.record(RequestRecord(7, session, newest[session], acknowledged, b"%d" % step))
             model.record(session, newest[session], acknowledged, b"%d" % step)
         else:
@@ -95,7 +95,7 @@ def test_the_oldest_sessions_are_forgotten_beyond_the_limit(monkeypatch: pytest.
 
 
 def test_who_has_just_come_is_never_the_oldest(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whichever node it is a client of, and whether the others may ask for one answer or for several."""
+    """Whichever node it is a client of."""
     monkeypatch.setattr(request_table, "SESSIONS_MAX", 3)
     table = RequestTable()
     table.record(RequestRecord(7, 1, 1, 0, b"a"))
@@ -110,12 +110,21 @@ def test_who_has_just_come_is_never_the_oldest(monkeypatch: pytest.MonkeyPatch) 
 def test_a_checkpoint_has_all_answers() -> None:
     table, loaded = RequestTable(), RequestTable()
     table.record_all(JointAnswers(7, [1, 2], [4, 9], [b"a", b"b"]))
-    for sequence in (1, 2, 3):
-        table.record(RequestRecord(8, 1, sequence, 0, b"%d" % sequence))
+    table.record(RequestRecord(8, 1, 2, 1, b"2"))
+    table.record(RequestRecord(8, 2, 1, 0, b"1"))
+    table.add(RequestRecord(8, 2, 2, 1, b"undone")).apply(None)
     loaded.load(table.dump(), table.gone.dump())
     assert loaded.dump() == table.dump()
     assert loaded.find(7, 2, 9) == b"b" and loaded.find(8, 1, 2) == b"2"
     assert loaded.is_past(7, 2, 8) and not loaded.is_past(7, 2, 10) and not loaded.is_past(8, 1, 4)
+    for each in (table, loaded):
+        assert each.find(8, 2, 2) is None and not each.is_past(8, 2, 2)
+
+
+def test_the_last_of_several_answers_in_an_old_checkpoint_is_kept() -> None:
+    table = RequestTable()
+    table.load([(7, 1, {1: b"a", 2: b"b"})])
+    assert table.find(7, 1, 2) == b"b" and table.is_past(7, 1, 1)
 
 
 def test_no_attempt_is_taken_up_behind_a_later_one() -> None:

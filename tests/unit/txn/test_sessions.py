@@ -73,7 +73,7 @@ def test_what_is_applied_after_its_session_was_closed_leaves_nothing() -> None:
     table.close_range(7, 1, 1)
     table.add(request(1)).apply(None)
     table.record(request(1))
-    assert not len(table) and not table.acknowledged and table.is_past(7, 1, 1)
+    assert not len(table) and not table.latest and table.is_past(7, 1, 1)
 
 
 def test_all_sessions_of_a_process_are_closed_in_one() -> None:
