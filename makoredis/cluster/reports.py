@@ -6,7 +6,7 @@
 * This node votes in all groups, after it did not: a node that was added or repaired counts from then on, and another
   one may fail. Until then the others have to do without it.
 * This node was removed, and may be stopped; or it was started, and is no member of the cluster that it knows.
-* Where there are several shards: that after its start it has caught up with the others, in all of them.
+* That after its start it has caught up with the others, in all shards.
 """
 
 from collections.abc import Collection, Iterable, Mapping

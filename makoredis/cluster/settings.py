@@ -68,7 +68,7 @@ class NodeSettings:
     """After so long without use a group falls silent; 0: never."""
     election_rule: ElectionRule = ElectionRule.RAFT
     is_synchronous: bool = False
-    """Whether transactions hold their locks until they are durable, where there are several shards."""
+    """Whether transactions hold their locks until they are durable."""
     lease_reads: bool = True
     """Whether a leader's lease is enough to answer; else a quorum is asked first, once for all that came meanwhile."""
     shards: int = 1

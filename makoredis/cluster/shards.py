@@ -159,7 +159,7 @@ class Shards:
         """The same for what may wait a moment, to leave with something else."""
         self.peers: Callable[[], list[NodeId]] = list  # who else is connected
         self.write_logs: Callable[[], bool] = lambda: False
-        """Has written what the shards' logs have collected (`joint_disk`). Returns whether that has been reported."""
+        """Has written what the shards' logs have collected (`batched_disk`). Returns whether that has been reported."""
         self.flush_peers: Callable[[], None] = nothing  # before the turn's end
         self.time_us = 0
         """The wall clock as it would be had nobody set it since the start."""

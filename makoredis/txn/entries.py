@@ -64,16 +64,15 @@ class EntryPayload(Wire):
     closed_ts: int
     transactions: list[TransactionRecord]
     closed_sessions: list[tuple[int, int]] = field(default_factory=list)
-    """Incarnation and session of clients that are gone."""
+    """Only in format 2; ignored."""
     facts: list[ClosedEpochs] = field(default_factory=list)
     """What voids transactions of this log: known to the leader since this entry."""
     prepared: list[tuple[int, int]] = field(default_factory=list)
     """Synchronous execution: votes that are given when this entry is chosen. Whoever replays has no use for them."""
     requests: list[tuple[int, RequestRecord]] = field(default_factory=list)
-    """What was answered to clients whose requests came several at a time, in place of a record per transaction, each
-    with the number of transactions before it."""
+    """Only in format 2; ignored."""
     closed_ranges: list[SessionRange] = field(default_factory=list)
-    """The same as `closed_sessions` where there are several shards."""
+    """Sessions that are gone."""
 
 
 _COPIED_BYTES_MIN = 4096

@@ -12,17 +12,11 @@ class Waiter(Protocol):
 
 
 class Gate:
-    """One point of a shard's log that replies wait for.
+    """One point of a shard's log that replies wait for."""
 
-    `position` numbers the gates of one shard in log order. Where transactions depend on nothing but the log, a gate is
-    never open before one with a lower position, so whoever waits for several waits for the highest. Where they depend
-    on other shards it waits for all (`JointGate`).
-    """
+    __slots__ = ("is_open", "is_void", "waiters")
 
-    __slots__ = ("is_open", "is_void", "position", "waiters")
-
-    def __init__(self, position: int) -> None:
-        self.position = position
+    def __init__(self) -> None:
         self.is_open = False
         self.is_void = False
         """What it stands for was taken back: it never opens."""
@@ -42,7 +36,7 @@ class JointGate(Gate):
     __slots__ = ("parts",)
 
     def __init__(self, parts: Sequence[Gate]) -> None:
-        super().__init__(max(part.position for part in parts))
+        super().__init__()
         self.parts = parts
         for part in parts:
             part.waiters.append(self)

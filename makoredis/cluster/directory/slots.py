@@ -32,8 +32,6 @@ class SlotMap:
         self._seen: dict[ShardId, SlotTable] = {}
         self._forwarding: dict[int, SlotTable] = {}
         """The last tables of shards that are gone."""
-        self._agreed: dict[int, tuple[SlotTable, SlotTable | None, bool]] = {}
-        """By shard: the map's table and its own when they were compared last, and `is_right_about` then."""
 
     # -- learning
 
@@ -82,15 +80,6 @@ class SlotMap:
         """The shard that has all slots; 0 if they are divided."""
         shards = self.table.shards
         return shards[0] if len(shards) == 1 else 0
-
-    def is_right_about(self, shard: int, space: Keyspace) -> bool:
-        """Whether all keys that are sent to a shard belong to it, in this state of the shard."""
-        own = space.slot_table
-        known = self._agreed.get(shard)
-        if known is None or known[0] is not self.table or known[1] is not own:
-            is_right = own is None or all(own.owns(shard, first, last) for first, last, _ in self.table.runs_of(shard))
-            known = self._agreed[shard] = (self.table, own, is_right)
-        return known[2]
 
     def claims(self, shard: int, space: Keyspace, key: bytes) -> bool:
         """Whether a key belongs to a shard in this state of the shard."""

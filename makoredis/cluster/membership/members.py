@@ -7,7 +7,7 @@ A *goal* is the set of voters that a change asked for. It stays in the configura
 whoever leads drives it on: new nodes begin as learners, and when all of them have caught up, the goal becomes the
 voters, in one step or through one joint phase.
 
-Where there are several shards, commands change the group that keeps no keys, and each shard's group *follows* it: it
+Commands change the metadata group, and each shard's group *follows* it: it
 takes over goal, addresses and drained nodes, and the configuration's number. The group that is followed reaches its own
 goal last, once every shard has: so it says what was asked for until all of it is done, whoever dies meanwhile, and a
 node that is no member of it any more is a member nowhere.

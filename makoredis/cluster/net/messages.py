@@ -72,7 +72,7 @@ class HasDefinitions(Wire, tag=15):
 
 
 class Listeners(Wire, tag=11):
-    """How many of the sender's clients listen to what (`server.interests`)."""
+    """How many of the sender's clients listen to what (`server.notify.interests`)."""
 
     is_all: bool
     """Whether what was said before is void."""

@@ -91,5 +91,5 @@ def load_replica(
     """
     checkpoint = table.checkpoint
     loader = ShardLoader(table.shard, space, checkpoint.blob, checkpoint.index)
-    load_rows(reader, table, loader, progress)
+    load_rows(reader, table, loader.put, progress)
     return loader.replica(knowledge)

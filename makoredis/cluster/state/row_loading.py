@@ -2,9 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Protocol
 
-from makoredis.data.keyspace import Keyspace
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.state import Row, StateTable
 
@@ -15,21 +13,11 @@ KEYS_BETWEEN_LOOKS = 4096
 Progress = Callable[[str], None]
 
 
-class RowLoader(Protocol):
-    """Fills an empty keyspace with the rows of a checkpoint."""
-
-    space: Keyspace
-
-    def put(self, row: Row) -> None:
-        """Takes one row over."""
-        ...
-
-
-def load_rows(reader: Reader, table: StateTable, loader: RowLoader, progress: Progress) -> None:
+def load_rows(reader: Reader, table: StateTable, put: Callable[[Row], None], progress: Progress) -> None:
     """Reads all rows of a table, and says now and then how far it is."""
     next_report = time.monotonic() + PROGRESS_SECONDS
     for count, row in enumerate(table.rows(reader)):
-        loader.put(row)
+        put(row)
         if count % KEYS_BETWEEN_LOOKS == 0 and time.monotonic() > next_report:
             next_report = time.monotonic() + PROGRESS_SECONDS
             progress(f"loading the checkpoint: {count:,} keys")

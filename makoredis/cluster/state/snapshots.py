@@ -15,21 +15,20 @@ import errno
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, BinaryIO, Protocol
+from typing import BinaryIO
 
 from makoredis.base.errors import StorageError
-from makoredis.base.ids import Index, ShardId
-from makoredis.cluster.group.log_owner import Disk, Written, nothing
+from makoredis.base.ids import Index
+from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.pace import Pace
-from makoredis.cluster.state.row_loading import RowLoader
 from makoredis.cluster.state.snapshot_stream import StreamReader, StreamWriter
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
-from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.storage.engine import Engine, Ops, Snapshot
 from makoredis.storage.errors import Damaged
-from makoredis.storage.log import ShardLog
 from makoredis.storage.state import Row, StateTable
 from makoredis.storage.store import Store
 
@@ -43,36 +42,7 @@ ROWS_BETWEEN_LOOKS = 8
 """Few, because a part of a large collection takes milliseconds."""
 
 RECEIVING_FILE = "snapshot.receiving"
-"""For one of several shards, with its number behind."""
-
-
-class StateOwner(Protocol):
-    """Whose state it is: one replica of one shard."""
-
-    shard: ShardId
-    core: Raft
-    log: ShardLog
-    disk: Disk
-
-    def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> RowLoader:
-        """For a state that is received; its keyspace is empty."""
-        ...
-
-    def take_state(self, loader: Any, metadata: SnapshotMetadata) -> None:
-        """What that loader has filled takes the place of the state in memory."""
-        ...
-
-
-class Checkpoints(Protocol):
-    """What snapshots need of the checkpointer (`makoredis.cluster.state.checkpoint_rows`)."""
-
-    is_running: bool
-
-    def request(self) -> None: ...
-
-    def stop_for_snapshot(self) -> None: ...
-
-    def restart_after_snapshot(self) -> None: ...
+"""A shard's number follows; the metadata group has none."""
 
 
 class _Outgoing:
@@ -101,7 +71,7 @@ class _Outgoing:
 class SnapshotSender:
     """Answers the core's requests for bytes of a snapshot."""
 
-    def __init__(self, host: StateOwner, store: Store, checkpoints: Checkpoints) -> None:
+    def __init__(self, host: ShardReplica, store: Store, checkpoints: ShardCheckpointer) -> None:
         self.host = host
         self.store = store
         self.checkpoints = checkpoints
@@ -184,7 +154,7 @@ class SnapshotSender:
 class _Installation:
     """A received snapshot on its way into the state's place."""
 
-    def __init__(self, host: StateOwner, table: StateTable, file: BinaryIO, metadata: SnapshotMetadata) -> None:
+    def __init__(self, host: ShardReplica, table: StateTable, file: BinaryIO, metadata: SnapshotMetadata) -> None:
         """Raises: Damaged."""
         self.metadata = metadata
         self.file = file
@@ -213,7 +183,7 @@ class _Installation:
 class SnapshotReceiver:
     """Keeps aside what arrives, and puts it in the state's place when the core says so."""
 
-    def __init__(self, host: StateOwner, store: Store, table: StateTable, checkpoints: Checkpoints) -> None:
+    def __init__(self, host: ShardReplica, store: Store, table: StateTable, checkpoints: ShardCheckpointer) -> None:
         self.host = host
         self.store = store
         self.table = table

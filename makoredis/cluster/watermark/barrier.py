@@ -6,23 +6,20 @@ node's snapshot then has to pass every timestamp in those logs.
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from makoredis.base.errors import Retryable
 from makoredis.base.ids import Index, ShardId
 from makoredis.cluster.group.log_owner import LogOwner
+from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
-
-if TYPE_CHECKING:
-    from makoredis.cluster.node import Node
 
 
 class Barrier:
     """One barrier. Its owner calls `ask` before a turn's end and `is_reached` after it."""
 
-    def __init__(self, node: "Node", number: int) -> None:
+    def __init__(self, node: Node, number: int) -> None:
         """
         Args:
             number: counts this process's barriers from 1.

@@ -30,7 +30,6 @@ class User:
     """One user. `selectors[0]` is the user's own, the others are alternatives to it."""
 
     __slots__ = (
-        "_permissions",
         "is_enabled",
         "is_unrestricted",
         "name",
@@ -49,7 +48,6 @@ class User:
         self.sanitizes = True
         self.selectors = [Selector(allows_all_channels=allows_all_channels)]
         self.is_unrestricted = False
-        self._permissions: bytes | None = None
 
     def take_over(self, other: "User") -> None:
         """Becomes equal to another user, except for the name."""
@@ -58,7 +56,6 @@ class User:
         self.sanitizes = other.sanitizes
         self.selectors = [selector.copy() for selector in other.selectors]
         self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
-        self._permissions = None
 
     # -- rules
 
@@ -97,7 +94,6 @@ class User:
         else:
             self.selectors[0].apply(rule)
         self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
-        self._permissions = None
 
     def _change_password(self, rule: bytes) -> None:
         given = rule[1:]
@@ -167,12 +163,6 @@ class User:
         """The line of a file of rules."""
         words = [b"user", self.name, *self.flags(), *(b"#" + hashed for hashed in self.passwords)]
         return b" ".join((*words, *self._selector_rules()))
-
-    def permissions(self) -> bytes:
-        """Name and rules, without passwords: what another node has to know to check this user's commands."""
-        if self._permissions is None:
-            self._permissions = b" ".join((self.name, *self._selector_rules()))
-        return self._permissions
 
     def _selector_rules(self) -> Iterator[bytes]:
         yield self.selectors[0].describe()

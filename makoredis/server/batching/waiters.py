@@ -179,7 +179,7 @@ class Waiters:
     def _wake(self, waiter: Waiter) -> Gate:
         self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))
         if waiter.tried is None:
-            waiter.tried, waiter.woken_us = Gate(0), self.participant.now_us
+            waiter.tried, waiter.woken_us = Gate(), self.participant.now_us
             self._woken[waiter.origin] = waiter
         return waiter.tried
 

@@ -36,11 +36,6 @@ def timeout_error(*, may_have_effect: bool) -> Error:
     return UNKNOWN_OUTCOME if may_have_effect else NOT_EXECUTED
 
 
-def may_write(row: CommandRow) -> bool:
-    """Whether running a command twice can differ from running it once."""
-    return "readonly" not in row.flags and row.group != "connection"
-
-
 def blocking_seconds(row: CommandRow, argv: Sequence[bytes]) -> float | None:
     """The timeout of a blocking command; 0 if it waits for ever. None if it does not block, or the timeout is bad."""
     if "blocking" not in row.flags:

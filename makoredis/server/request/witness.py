@@ -1,8 +1,8 @@
 """What a log witness cannot do for its clients.
 
 It has the leaders answer, as any node does. But it does not see what is in the logs: neither messages, nor changes of
-keys, nor the function libraries and indexes that a client's own node has to know where there are several shards. Who
-would wait for these in vain is told so, and clients that look for nodes are not sent to it.
+keys, nor the function libraries and indexes that a client's own node needs when it coordinates. A client
+that would wait for these in vain gets an error, and clients that look for nodes are not sent to it.
 """
 
 from makoredis.base.errors import ClientError

@@ -73,7 +73,7 @@ class InPlace:
         if item.vector:
             return participant.gate_of_item(item)
         if self.entry_gate is None:
-            self.entry_gate = Gate(item.position)
+            self.entry_gate = Gate()
         item.gate = self.entry_gate
         return item.gate
 

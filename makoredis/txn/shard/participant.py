@@ -154,7 +154,7 @@ class Participant:
     def gate_of_item(item: PendingTransaction) -> Gate:
         """The gate that opens when a transaction is final."""
         if item.gate is None:
-            item.gate = Gate(item.position)
+            item.gate = Gate()
             if item.is_final:
                 item.gate.open()
         return item.gate

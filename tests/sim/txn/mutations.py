@@ -307,7 +307,7 @@ class ShowsInPlaceAtOnce(InPlace):
 
     def commit(self, names: Any, request: Any = None, others: Any = None) -> Any:
         super().commit(names, request, others)
-        gate = Gate(0)
+        gate = Gate()
         gate.open()
         return gate
 
