@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from makoredis.admin.web.reports import Report
 from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
 from makoredis.cluster.membership import members
 from makoredis.cluster.net import chunked_stream as lanes
@@ -47,7 +48,7 @@ STATE = [
     Definition,
 ]
 MESSAGES = [
-    *(messages.PeerMessage, consensus_messages.Message, txn_messages.Message),
+    *(messages.PeerMessage, consensus_messages.Message, txn_messages.Message, Report),
     *(txn_messages.Refusal, txn_messages.Fate),
     *(operations.Operation, operations.Ran, operations.Fetched, operations.Looked, operations.Surveyed),
     *(operations.Answered, *(question.found for _, question in sorted(QUESTIONS.items()))),
