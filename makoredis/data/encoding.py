@@ -98,6 +98,14 @@ def decode_value(encoded: bytes) -> Value:
     return value
 
 
+def decode_apart(letter: int, body: bytes) -> Value:
+    """The same for what `encode_apart` gives."""
+    if letter == _STRING:
+        return body
+    value: Value = _DECODERS[bytes((letter,))](body)
+    return value
+
+
 def _hash_with_deadlines(fields: dict[bytes, bytes], deadlines: dict[bytes, int]) -> Hash:
     value = Hash(fields)
     value.deadlines = Deadlines(deadlines)

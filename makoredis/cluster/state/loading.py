@@ -3,7 +3,7 @@
 from makoredis.base.errors import Fatal
 from makoredis.cluster.state.row_loading import Progress, load_rows
 from makoredis.data import parts
-from makoredis.data.encoding import decode_value
+from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.storage.engine import Reader
@@ -46,7 +46,7 @@ class ShardLoader:
             self._put_part(row)
         elif tag != TOMBSTONE:
             database = self.space.by_id[db]
-            database.put(key, decode_value(bytes((tag,)) + value))
+            database.put(key, decode_apart(tag, value))
             if deadline is not None:
                 database.set_deadline(key, deadline)
 

@@ -19,7 +19,7 @@ Entry = tuple[StreamId, tuple[bytes, ...]]
 Index = tuple[list[int], list[int], list[int]]
 """Milliseconds, sequence numbers and spans of some entries."""
 
-SEQUENCE_BITS = 64
+SEQUENCE_BITS: Final = 64
 SEQUENCE_MAX = 2**64 - 1
 
 _TRAILER_BYTES: Final = 2
@@ -91,20 +91,22 @@ class Node:
         """The entries at the places `start` ≤ place < `stop`."""
         if start >= stop:
             return []
-        names = self.names
-        template = list(names) * 2
-        template[::2] = names
+        count = len(self.names)
+        template = list(self.names) * 2
+        template[::2] = self.names
+        milliseconds: list[int] = self._milliseconds[start:stop].tolist()
+        sequences: list[int] = self._sequences[start:stop].tolist()
+        header = b"\xdd" + (stop - start).to_bytes(4, "big")  # of a MessagePack array
+        stored: list[tuple[bytes, ...]] = _unpack(header + self._packed(start, stop))
         entries: list[Entry] = []
-        at = start
-        stored: tuple[bytes, ...]
-        for stored in _unpack(b"\xdd" + (stop - start).to_bytes(4, "big") + self._packed(start, stop)):
-            if len(stored) == len(names):
-                template[1::2] = stored
-                stored = tuple(template)
-            elif len(stored) & 1:
-                stored = stored[:-1]
-            entries.append((self.id_at(at), stored))
-            at += 1
+        for at, fields in enumerate(stored):
+            if len(fields) == count:
+                for place in range(count):
+                    template[2 * place + 1] = fields[place]
+                fields = tuple(template)
+            elif len(fields) & 1:
+                fields = fields[:-1]
+            entries.append((milliseconds[at] << SEQUENCE_BITS | sequences[at], fields))
         return entries
 
     def _packed(self, start: int, stop: int) -> bytes:

@@ -1,12 +1,13 @@
 """Checkpoints of large collections: they cost what changed, and a start finds the state that the log leads to."""
 
+import sys
 from random import Random
 
 import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.state import checkpointer as shard_checkpointer
-from makoredis.data import parts
+from makoredis.data import disposal, parts
 from makoredis.data.effects import MoveValue, PutValue
 from makoredis.data.slot_table import SlotTable
 from makoredis.storage.engine import ops_size
@@ -197,6 +198,53 @@ def test_a_flush_under_a_checkpoint_ends_the_journals() -> None:
     world.do("FLUSHALL", "RPUSH list " + "e " * 21)
     world.release()
     crash_everywhere(world)
+
+
+def test_a_full_checkpoint_has_a_row_for_a_key_that_goes_before_its_turn() -> None:
+    world = Shard()
+    keys = [f"key{number}" for number in range(10)]
+    world.do(*(f"RPUSH {key} a b" for key in keys))
+    world.release()
+    world.checkpointer.request()
+    world.checkpointer.tick(1 << 60)
+    world.do(*(f"LPOP {key}" for key in keys * 2))
+    world.release()
+    crash_everywhere(world)
+
+
+@pytest.mark.usefixtures("all_are_large")
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_move_that_the_nodes_snapshot_does_not_show_yet(is_full: bool) -> None:
+    """Rows go back in time when a leader that was ahead of its snapshot becomes a follower."""
+    world = Shard()
+    world.do("RPUSH a 1 2 3 4 5 6")
+    world.batch_sizes()
+    world.lags = True
+    world.do("RENAME a b")
+    world.batch_sizes()
+    world.do("SET other 1")
+    world.release()
+    world.follow()
+    if is_full:
+        world.lead()
+        world.local.written.lose_changed()
+        world.release()
+    crash_everywhere(world)
+
+
+def test_ticks_free_a_deleted_value() -> None:
+    world = Shard()
+    world.do("RPUSH list " + "element " * disposal.LENGTH_MIN)
+    world.batch_sizes()
+    block = world.local.space.by_id[0].get(b"list").blocks[0]
+    references = sys.getrefcount(block)
+    world.do("UNLINK list")
+    world.release()
+    assert sys.getrefcount(block) == references and not world.checkpointer.is_clean()
+    while not world.checkpointer.is_clean():
+        world.checkpointer.tick(1 << 60)
+        world.write_disk()
+    assert sys.getrefcount(block) == references - 1
 
 
 def change(rng: Random, kind: str, key: str, size: int) -> str:
