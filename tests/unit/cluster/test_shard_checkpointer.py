@@ -70,6 +70,7 @@ class World:
             disk=self.disk,
             log_size=LogSize(),
             is_witness=lambda: False,
+            is_volatile=False,
             log=SimpleNamespace(
                 terms=SimpleNamespace(term_at=lambda index: Term(1)), truncate_prefix_ops=lambda index: iter(())
             ),
