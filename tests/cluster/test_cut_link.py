@@ -52,7 +52,7 @@ def test_it_takes_five_seconds_and_leaders_return(tmp_path: Path, shards: int, i
     with Cluster(tmp_path, shards=shards, **settings).start().wait_spread() as cluster:
         use_all(cluster)
         if is_quiesced:
-            groups = 1 if shards == 1 else shards + 1
+            groups = shards + 1
             wait_for(lambda: all(node.info("mako")["quiesced_groups"] == groups for node in cluster.nodes), "silence")
         third = cut_leader_from_a_follower(cluster)
         cut_at = time.monotonic()

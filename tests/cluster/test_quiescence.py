@@ -153,7 +153,7 @@ def test_keys_expire_on_all_nodes_though_nobody_asks(tmp_path: Path, shards: int
                 client.set(f"short {key}", "x", px=6000)
         sleep_tight(cluster)
         nodes = cluster.nodes
-        wait_for(lambda: sum(node.info("stats")["expired_keys"] for node in nodes) == len(KEYS), "they expire")
+        wait_for(lambda: all(node.info("stats")["expired_keys"] == len(KEYS) for node in nodes), "they expire")
         for node in nodes:
             wait_for(lambda node=node: len(node.contents()) == len(KEYS), "the rest is there")
 

@@ -92,12 +92,11 @@ def counters(server: Server) -> dict[str, tuple[int, int, int, int]]:
     }
 
 
-def contents(client: Client) -> list[bytes]:
+def contents(client: Client) -> tuple[list[bytes], bytes]:
     """Every key with what it holds and when it expires; of collections also the encoding that clients see."""
     names = sorted(client.server.node.spaces()[0].databases[0].keys())
-    return [
-        name + client.ask((b"DUMP", name), (b"PEXPIRETIME", name), (b"OBJECT", b"ENCODING", name)) for name in names
-    ]
+    looks = ((b"DUMP",), (b"PEXPIRETIME",), (b"OBJECT", b"ENCODING"))
+    return names, client.ask(*[(*look, name) for name in names for look in looks])
 
 
 @pytest.mark.parametrize("durability", ["sync", "replicated"])
@@ -179,6 +178,7 @@ def test_who_goes_on_before_the_first_request_has_run_keeps_its_order(make_serve
     server.reactor.turn()
     clients[0].send([(b"APPEND", b"a", b"2"), (b"GET", b"a")])
     server.node.main_group().gathering.seconds = 0
+    server.node.main_group().gathering.end()
     assert clients[0].receive() == b"+OK\r\n:2\r\n$2\r\n12\r\n"
 
 
@@ -247,7 +247,7 @@ def test_every_handler_of_a_series_is_compared() -> None:
 @pytest.mark.usefixtures("one_moment")
 @pytest.mark.parametrize("durability", ["memory", "interval", "replicated"])
 def test_together_as_one_by_one(make_server: MakeServer, durability: str) -> None:
-    together, apart = Client(make_server(durability)), Client(one_by_one(make_server(durability)))
+    together, apart = Client(make_server(durability)), Client(one_by_one(make_server()))
 
     @settings(max_examples=20, deadline=None)
     @given(st.lists(runs(), min_size=1, max_size=8))
@@ -280,7 +280,7 @@ def of_client(number: int, requests: Sequence[Request]) -> list[Request]:
 @pytest.mark.usefixtures("one_moment")
 @pytest.mark.parametrize("durability", ["memory", "interval", "replicated"])
 def test_pipelines_side_by_side_as_one_by_one(make_server: MakeServer, durability: str) -> None:
-    together, apart = make_server(durability), one_by_one(make_server(durability))
+    together, apart = make_server(durability), one_by_one(make_server())
     clients = [(Client(together), Client(apart)) for _ in range(6)]
 
     def ask_all(pipelines: list[list[Request]]) -> None:
