@@ -194,9 +194,10 @@ def test_a_transfer_moves_the_pin_of_the_only_shard(trio_of_nodes: Cluster) -> N
 
 def test_checkpoint_by_command(trio_of_nodes: Cluster) -> None:
     node = trio_of_nodes[3]
-    before = node.info("persistence")["rdb_saves"]
-    assert mako(node, "SNAPSHOT") == b"OK"
-    assert node.info("persistence")["rdb_saves"] > before
+    for _ in range(3):  # also when nothing has changed
+        before = node.info("persistence")["rdb_saves"]
+        assert mako(node, "SNAPSHOT") == b"OK"
+        assert node.info("persistence")["rdb_saves"] > before
 
 
 @pytest.mark.parametrize(

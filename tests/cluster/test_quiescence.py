@@ -32,7 +32,7 @@ def write(node: Node) -> None:
 
 
 def sleep_tight(cluster: Cluster, meanwhile: Callable[[], None] = lambda: None) -> None:
-    groups = 1 if cluster.settings["shards"] == 1 else cluster.settings["shards"] + 1
+    groups = cluster.settings["shards"] + 1
     nodes = cluster.running()
 
     def is_quiet() -> bool:
@@ -57,7 +57,7 @@ def test_nothing_is_written_and_next_to_nothing_done(tmp_path: Path, shards: int
             assert cpu_seconds(node) - before[node][0] < 0.2, "more than 1 % of a processor"
             assert node.info("raft")["raft_term"] == before[node][1]
             assert node.info("mako")["quiesced_groups_woken"] == 0
-            assert node.info("mako")["quiesced_groups"] == (1 if shards == 1 else 4)
+            assert node.info("mako")["quiesced_groups"] == shards + 1
         for node in reversed(cluster.nodes):  # whoever leads is woken by that
             assert node.contents() == {key.encode(): b"1" for key in KEYS}, "followers' reads are not refused as stale"
 

@@ -254,7 +254,9 @@ class ShardCheckpointer:
         index = local.checkpoint_index()
         has_flush = any(effect.key is None for effect in _executed_ahead(local))
         if index <= self.table.checkpoint.index:
-            self.is_requested = False  # all that is chosen is in the last one
+            if self.is_requested:  # the last one has all that is committed, and clients poll LASTSAVE
+                self.is_requested, self.last_success_at = False, time.time()
+                self.count += 1
             return
         if has_flush or not (local.is_whole or replica.is_witness()):
             return
