@@ -436,6 +436,7 @@ def _start(
     DataDirectory(Path(config.directory)).close()
     if address_file := os.environ.get(ADDRESS_FILE):
         tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
+    _tame_collector()  # loading makes no cycles either, and each full collection would go over all that is loaded
     server, web = start(config, settings, loaded)
     if address_file:
         host, port, has_tls = server.listeners.bound_address()

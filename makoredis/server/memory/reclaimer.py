@@ -32,6 +32,7 @@ SETTLING_LOOKS = 5
 """The data is measured for so many looks after a change: deleted values stay until every shard has passed them."""
 MEASURING_SHARE = 500
 """While the data changes, one part in so many of the time is spent on measuring it at most."""
+MAPPED_BYTES_MAX = 32 << 20
 FLUSHES_MAX = 8
 """Threads that flush the write buffer. Each may have to wait for a compaction of LevelDB's."""
 
@@ -57,7 +58,8 @@ class Reclaimer:
         self._is_requested = False
         self._flushes: list[Thread] = []
         self._release: Thread | None = None
-        self._mapped_least = mapped_bytes()
+        self._mapped_least = 0
+        """The start has read all tables, so their pages are released at the first tick."""
         self._memory = _Excess()
         self._disk = _Excess(0)
         self._data_bytes = 0
@@ -101,16 +103,21 @@ class Reclaimer:
             except StopIteration:
                 self._steps = None
         if self._server.eviction.limit:
-            self._limit_store(budget.buffer_bytes)
+            self._limit_buffer(budget.buffer_bytes)
+        self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
 
-    def _limit_store(self, bytes_max: int) -> None:
-        """Keeps the store's write buffer and its mapped pages small. LevelDB cannot change either while it is open."""
-        engine, mapped = self._server.node.store.engine, mapped_bytes()
+    def _limit_buffer(self, bytes_max: int) -> None:
+        """Keeps the store's write buffer small. LevelDB cannot change its size while it is open."""
+        engine = self._server.node.store.engine
         self._flushes = [flush for flush in self._flushes if flush.is_alive()]
         if engine.buffered_bytes() > bytes_max and len(self._flushes) < FLUSHES_MAX:
             self._flushes.append(_start(engine.flush, release_free_pages))
+
+    def _limit_mapped(self, bytes_max: int) -> None:
+        """The same for the mapped pages of its tables, which would otherwise grow to the size of the data on disk."""
         # A long compaction maps the most pages, and holds up the flushes: this must not wait for them.
         if self._release is None or not self._release.is_alive():
+            mapped = mapped_bytes()
             self._mapped_least = min(self._mapped_least, mapped)
             if mapped > self._mapped_least + bytes_max:
                 self._release = _start(self._release_tables)
