@@ -1,6 +1,7 @@
 """Copies of a replica's state: they bound its log.
 
-* writing: `checkpointer`, `checkpoint_rows`, at a `pace` and within a `budget`; `keepers` drives all of a node
+* writing: `checkpointer`, `row_capture`, `checkpoint_rows`, at a `pace` and within a `budget`; `keepers` drives all of
+  a node
 * reading: `loading`, `row_loading`
 * sending: `snapshots`, `snapshot_stream`, `backup`
 """
