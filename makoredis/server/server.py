@@ -220,8 +220,7 @@ class Server:
         self.feed.ask()
         self.node.shards.gather(self.node.now())
         self.router.end_turn()
-        if self.node.is_replicated:
-            self.feed.end_turn()
+        self.feed.end_turn()
         if self.tracking.sessions:
             self.tracking.end_turn()
         if self.waits.waiting:

@@ -65,7 +65,7 @@ class Feed:
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a request subscribes and has to wait for a barrier. If so, it is kept in the session's backlog."""
-        if not (route.name in _SUBSCRIBES or route.name == "EXEC") or not self.node.is_replicated:
+        if not (route.name in _SUBSCRIBES or route.name == "EXEC") or not self._may_lag():
             return False
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
@@ -75,6 +75,10 @@ class Feed:
         session.backlog.appendleft(argv)
         self._waiting[session] = self.node.now()
         return True
+
+    def _may_lag(self) -> bool:
+        """Whether a transaction can be acknowledged before it is delivered here: it waits for the other shards."""
+        return self.node.is_replicated or len(self.node.shards.replicas) > 1
 
     def _command(self, argv: list[bytes]) -> str:
         """The name of a request's command, which the configuration may have renamed; empty if it is not valid."""
@@ -169,6 +173,8 @@ class Feed:
     def end_turn(self) -> None:
         """After a turn's deliveries."""
         node = self.node
+        if not node.is_replicated and not self._waiting:
+            return
         self._check_gaps()
         if self._barrier is not None and self._barrier.is_reached() and node.has_replica():
             self._admit()

@@ -58,6 +58,18 @@ def test_a_client_does_not_hear_what_it_published_before_subscribing(world: Shar
         assert b"subscribe" in client.replies and b"old" not in client.replies
 
 
+def test_nor_does_one_of_a_standalone_node_with_several_shards() -> None:
+    """An undecided transaction keeps the watermark of another shard back, so the message waits for that."""
+    world = ShardsWorld(size=1)
+    process, two_phase = world.node(1), world.node(1).group(2).participant.two_phase
+    connect(world, process, "SUBSCRIBE other")
+    two_phase.closable_ts = lambda last_ts: 0
+    client = connect(world, process, "PUBLISH news old / SUBSCRIBE news")
+    del two_phase.closable_ts
+    world.run(500)
+    assert b"subscribe" in client.replies and b"old" not in client.replies
+
+
 def test_a_pipeline_of_subscriptions_waits_once(world: ShardsWorld) -> None:
     world.message_us = 20_000
     client = connect(world, world.member(leads=False), " / ".join(f"SUBSCRIBE c{n}" for n in range(50)), 200)
@@ -123,7 +135,7 @@ def test_reading_a_key_again_does_not_hide_its_change(world: ShardsWorld) -> Non
             assert b"invalidate" in cache.replies, key
 
 
-@pytest.mark.parametrize(("size", "shards"), [(1, 1), (3, 1), (3, 3)])
+@pytest.mark.parametrize(("size", "shards"), [(1, 1), (1, 3), (3, 1), (3, 3)])
 def test_listening_under_faults(size: int, shards: int) -> None:
     counts: Counter[str] = Counter()
     for seed in range(3):
