@@ -59,6 +59,8 @@ class ShardReplica(LogOwner):
         self.rng = rng
         self.clock_offset_us = clock_offset_us
         self.is_synchronous = False
+        self.logs_singly = False
+        """Whether each transaction gets an entry of its own, because several were too large for one lately."""
         self.is_volatile = False
         """Durability `memory`: transactions are final without an entry."""
         self.notice_ts = 0
@@ -266,7 +268,7 @@ class ShardReplica(LogOwner):
             return False
         try:
             if self._payload is None:
-                self._payload = participant.take_entry()
+                self._payload = participant.take_entry(self.logs_singly)
                 if self._payload is None:
                     return False
             index = self.core.propose(self._payload)

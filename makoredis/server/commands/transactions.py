@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.server.net.session import Session
+from makoredis.server.request.oversize import TOO_LARGE
 from makoredis.server.routes import NO_REPLY, session_command
 from resp.replies import OK, Reply
 
@@ -45,6 +46,10 @@ def exec_(server: "Server", session: Session) -> Reply:
         if refused is not None:
             session.leave_transaction()
             raise ClientError(f"EXECABORT Transaction discarded because of: {refused.text}")
+    writes = (argv for route, argv in queued if route.is_write)
+    if server.node.is_replicated and not server.conditions.oversize.may_send(writes):
+        session.leave_transaction()
+        raise TOO_LARGE
     server.router.transactions.execute(session, queued)
     return NO_REPLY
 

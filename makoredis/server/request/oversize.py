@@ -1,10 +1,12 @@
 """Transactions that write more than one entry of the log may have (3 GB).
 
 To measure each would cost all of them something. So it is noticed when the log refuses an entry. That leadership
-ends, which rolls the entry back. For a while each transaction is measured before it counts: the requests are retried,
-and the one that wrote too much gets an error. Transactions over several shards are always measured.
+ends, which rolls the entry back. For a while each transaction is measured before it counts and gets an entry of its
+own: the requests are retried, and one that wrote too much gets an error. Transactions over several shards are always
+measured.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
 from makoredis.base.errors import ClientError
@@ -39,6 +41,7 @@ class Oversize:
                 group.is_overfull = False
                 self._measured_until = self.node.now() + MEASURED_SECONDS
                 is_found = True
+            group.logs_singly = self.is_measured()
         return is_found
 
     def check(self, access: Access, reply: Any) -> None:
@@ -49,6 +52,10 @@ class Oversize:
         if access.effects and self.is_measured() and not self.fits(access, reply):
             access.rollback()
             raise TOO_LARGE
+
+    def may_send(self, writes: Iterable[list[bytes]]) -> bool:
+        """Whether a transaction's commands may go to a leader. It would refuse more, and no message could hold them."""
+        return sum([sum(map(len, argv)) for argv in writes]) <= self.node.metadata.core.entry_bytes_max
 
     def fits(self, access: Access, reply: Any) -> bool:
         """Whether the log takes a transaction."""

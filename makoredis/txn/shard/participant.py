@@ -173,8 +173,14 @@ class Participant:
             return True
         return self.is_serving and self._wanted_ts > self.closed_ts < self._closable_ts()
 
-    def take_entry(self) -> bytes | None:
-        """The payload to propose now, None if there is no need for one; `proposed` has to follow."""
+    def take_entry(self, is_single: bool = False) -> bytes | None:
+        """The payload to propose now, None if there is no need for one; `proposed` has to follow.
+
+        Args:
+            is_single: it gets only one transaction, unless those that wait share a gate.
+        """
+        if is_single and len(self.proposals.turn) > 1 and self.in_place.entry_gate is None:
+            return encode_payload(self.proposals.take_first(self.closed_ts))
         return encode_payload(self._close_entry()) if self.has_entry() else None
 
     def finalise_unlogged(self) -> None:

@@ -122,6 +122,13 @@ class Proposals:
         facts, closed_sessions = taken.facts, taken.closed_sessions
         return EntryPayload(self.epoch, closed_ts, records, [], facts, taken.prepared, [], closed_sessions)
 
+    def take_first(self, closed_ts: int) -> EntryPayload:
+        """The same with only the first transaction. All else waits for a later entry."""
+        self._proposing = [self.turn.pop(0)]
+        self.request_count -= self._proposing[0].request_count
+        self._taken = Proposed(0, closed_ts, [], [], [])
+        return EntryPayload(self.epoch, closed_ts, [self._proposing[0].record])
+
     def proposed(self, index: int) -> list[PendingTransaction]:
         """The entry just taken has its place in the log. Returns its transactions."""
         taken, self._taken = self._taken, None

@@ -41,17 +41,17 @@ def test_who_writes_too_much_hears_of_it_and_nobody_else(world: World, is_local:
     assert last.replies == b":0\r\n+OK\r\n"
 
 
-@pytest.mark.xfail(strict=True, reason="it is measured only at the leader")
 def test_what_is_too_much_is_not_sent_to_the_leader(world: World) -> None:
     """It may be many gigabytes, more than a message can have."""
     process = world.follower()
     world.cut((process.id, world.leader().id), is_noticed=False)
-    bad = Client(process, transaction(12))
-    world.run(100)
+    bad = Client(process)
+    for request in transaction(12):  # as large ones arrive
+        bad.say(request)
+        world.run(5)
     assert bad.replies.endswith(TOLD)
 
 
-@pytest.mark.xfail(strict=True, reason="they share an entry again")
 def test_several_that_are_too_much_together_take_place(world: World) -> None:
     process = world.leader()
     clients = [Client(process, transaction(4)) for _ in range(4)]
@@ -68,7 +68,7 @@ def test_the_same_with_several_shards(key: bytes) -> None:
     for client in good:
         client.say([b"INCR", b"{one}"])
     world.run(8000)
-    assert bad.replies.endswith(b"*12\r\n" + 12 * TOLD)
+    assert bad.replies.rpartition(b"+QUEUED\r\n")[2] in (TOLD, b"*12\r\n" + 12 * TOLD), "by its node, or a leader"
     assert sorted(client.replies for client in good) == [b":1\r\n", b":2\r\n", b":3\r\n"]
     bad.say([b"EXISTS", key + b":0"], [b"SET", key, b"v"])
     world.run(1000)
