@@ -122,6 +122,8 @@ class Execution:
             if kind == MULTI:
                 return self._multi(request, at, nanos)
             if kind == WATCH:  # the client's node takes the result's timestamp as the keys' version
+                for key in request.commands[at][1:]:
+                    self.access.peek(key)  # deletes one that has expired, which must not count as a change later
                 nanos.append(0)
                 return _OK
             if kind in (TIED, SCRIPT):

@@ -558,8 +558,9 @@ class Participant:
         return elsewhere(self.space, self.shard, locks)
 
     def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
-        """Whether none of these keys was written since."""
-        return all(self.written.is_unchanged(watch.db, watch.key, watch.as_of, self.space) for watch in watches)
+        """Whether none of these keys was written, or has expired, since."""
+        space, now_ms = self.space, self.wall_us // 1000
+        return all(self.written.is_unchanged(watch.db, watch.key, watch.as_of, space, now_ms) for watch in watches)
 
     def changes_since(self, db: int, key: bytes, ts: int) -> tuple[int, list[Change]] | None:
         """What leads from a key's state at some timestamp to the present one, for a node whose snapshot was at `ts`.

@@ -90,17 +90,25 @@ class WriteTimes:
             ts = max(ts or 0, self._handed_over(position_of(key)))
         return self.floor if ts is None or ts < self.floor else ts
 
-    def is_unchanged(self, db: int, key: bytes, ts: int, space: Keyspace) -> bool:
-        """Whether a key is certainly as it was at a timestamp. SWAPDB changes only the keys of its two databases."""
+    def is_unchanged(self, db: int, key: bytes, ts: int, space: Keyspace, now_ms: int) -> bool:
+        """Whether a key is certainly as it was at a timestamp. SWAPDB changes only the keys of its two databases.
+
+        A key that has expired and is not deleted yet counts as changed, unless SWAPDB has brought it in like that.
+        """
         if self.of(db, key) <= ts:
-            return True
+            return not space.by_id[db].is_expired(key, now_ms)
         if self._exchange is None:
             return False
         exchanged_ts, effect, before = self._exchange
+        swapped_ms = min(now_ms, exchanged_ts // 1000)
         both = (effect.first, effect.second) if db in (effect.first, effect.second) else ()
         for each in both or (db,):
             is_written = key in self._young.get(each, _NONE) or self.of(each, key) > exchanged_ts
-            if is_written or before.of(each, key) > ts or (both and space.by_id[each].get(key) is not None):
+            if is_written or before.of(each, key) > ts:
+                return False
+            database = space.by_id[each]
+            is_there = database.get(key) is not None and not (each == db and database.is_expired(key, swapped_ms))
+            if is_there if both else database.is_expired(key, now_ms):
                 return False
         return True
 

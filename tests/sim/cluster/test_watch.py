@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.cluster.world import Client, World
+from tests.sim.cluster.world import Client, World, replies
 
 GUARDED = [[b"MULTI"], [b"SET", b"k", b"guarded"], [b"EXEC"]]
 
@@ -24,7 +24,6 @@ def test_a_transaction_is_guarded_across_a_change_of_leaders() -> None:
 
 
 @pytest.mark.parametrize("stale", [[0], [1], [0, 1]])
-@pytest.mark.xfail(strict=True, reason="SWAPDB counts expired keys as changed")
 def test_a_key_past_its_deadline_is_none_in_an_exchange_of_databases(stale: list[int]) -> None:
     world = World()
     leader = world.leader()
@@ -35,6 +34,26 @@ def test_a_key_past_its_deadline_is_none_in_an_exchange_of_databases(stale: list
     client = Client(leader, [[b"WATCH", b"k"], [b"SWAPDB", b"0", b"1"], [b"MULTI"], [b"PING"], [b"EXEC"]])
     world.run(100)
     assert client.replies.endswith(b"+QUEUED\r\n*1\r\n+PONG\r\n")
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted", "not deleted yet"])
+@pytest.mark.parametrize(("lifetime_ms", "holds"), [(b"1", True), (b"150", False), (b"9000", True)])
+def test_a_watch_ends_if_its_key_expires_after_it(
+    lifetime_ms: bytes, holds: bool, is_deleted: bool, is_leader: bool
+) -> None:
+    world = World()
+    expiry = world.leader().server.expiry
+    expiry.is_on = False
+    client = Client(world.member(leads=is_leader), [[b"SET", b"k", b"old", b"PX", lifetime_ms]])
+    world.run(100)
+    client.say([b"WATCH", b"k"])
+    world.run(20)
+    expiry.is_on = is_deleted
+    world.run(200)
+    client.say(*GUARDED)
+    world.run(100)
+    assert replies(client)[-1] == (["OK"] if holds else None)
 
 
 @pytest.mark.parametrize("end", [[[b"DISCARD"]], [[b"NOSUCH"], [b"EXEC"]], [[b"RESET"]]])
