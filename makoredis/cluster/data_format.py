@@ -42,7 +42,7 @@ class DataFormat:
         Raises: StorageError.
         """
         number = FORMAT_VERSION if is_alone else notes_of(status.configuration).format
-        if number == self.number or status.configuration_index > status.commit_index:
+        if number == self.number or (not is_alone and status.configuration_index > status.commit_index):
             return
         self.number = number
         if number > self.store.identity.format_version:

@@ -250,3 +250,13 @@ def test_a_node_that_dies_while_it_deletes_rows_finishes_after_its_restart() -> 
     late.crash()
     late.start()
     world.finish()
+
+
+def test_a_standalone_node_that_has_grown_takes_module_types_after_a_restart() -> None:
+    """Its log ends with a configuration that it does not know to be committed when it loads."""
+    world = ResizingWorld(1, size=1, shards=1)
+    process = world.node(1)
+    change(world, process, b"ADDSHARD", b"2")
+    process.crash()
+    process.start()
+    assert world.ask(process, [b"JSON.SET", b"document", b"$", b"1"]) == OK
