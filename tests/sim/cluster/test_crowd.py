@@ -102,7 +102,7 @@ def _is_stale_before(execution: Execution, request: Any) -> bool:
 
 def _retry_under_a_new_id(requests: Any, outstanding: Any, sound: Any = Requests.send) -> None:
     if outstanding.request is not None and outstanding.attempt:
-        requests.server.reactor.defer(partial(requests.resolve, outstanding, Result(b"", 0, []), 0))
+        requests.clients.defer(partial(requests.resolve, outstanding, Result(b"", 0, []), 0))
     else:
         sound(requests, outstanding)
 
