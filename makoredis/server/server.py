@@ -9,7 +9,6 @@ import socket
 
 import trio
 
-from makoredis.base import console
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.backup import Backup
 from makoredis.server.acl.control import AccessControl
@@ -81,7 +80,7 @@ class Server:
         self._clients_checked_at = 0.0
         self._build_shared(config, node)
         self._build_request_path(config, node)
-        self._build_background(node)
+        self._build_background(config, node)
         self._configure(loaded_bytes)
 
     def _build_shared(self, config: Config, node: Node) -> None:
@@ -129,19 +128,20 @@ class Server:
         )
         self.listeners = Listeners(self.reactor.doors, config.table.integer("tcp-backlog"))
 
-    def _build_background(self, node: Node) -> None:
+    def _build_background(self, config: Config, node: Node) -> None:
+        clock, conditions = self.clock, self.conditions
         self.switches = Switches(node, self.pubsub)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock, self.stats)
-        self.saves = Saves(self)
-        self.eviction = Eviction(self)
-        self.reclaimer = Reclaimer(self)
+        self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
+        self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory)
+        self.reclaimer = Reclaimer(node, clock, self.eviction)
 
     def _configure(self, loaded_bytes: int) -> None:
         """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
         config = self.config
         install_hooks(config, self.node, self.listeners, self.acl)
-        Persistence(self).attach()
+        Persistence(self.node, config).attach()
         config.name_unused(config.stated)
         config.on_change = self.config_changed
         self.memory.leave_out_since(loaded_bytes)
@@ -180,28 +180,6 @@ class Server:
     def now_ms(self) -> int:
         """The time of the turn, Unix milliseconds."""
         return self.clock.now_ms
-
-    @property
-    def now(self) -> float:
-        return self.clock.now
-
-    @property
-    def wall_us(self) -> int:
-        return self.clock.wall_us
-
-    @property
-    def started(self) -> float:
-        return self.clock.started
-
-    def refresh_special(self) -> None:
-        self.conditions.is_out_of_memory = self.eviction.is_refusing
-        self.conditions.refresh()
-
-    def note_spike(self, event: str, milliseconds: int) -> None:
-        self.latency.note(event, milliseconds)
-
-    def log(self, level: str, text: str) -> None:
-        console.log(level, text)
 
     def begin_turn(self) -> None:
         """Fixes the time for everything in this turn, as long as nothing in it takes long (`Accounts.note_slow`)."""
@@ -347,5 +325,5 @@ class Server:
         self.listeners.close_unix()
         self.reactor.close_all()
         self.node.close(saves=self.saves_at_stop)
-        self.saves.close()
+        self.saves.close(may_save=self.saves_at_stop)
         self.reactor.epoll.close()  # the node's connections to its peers are in it until then

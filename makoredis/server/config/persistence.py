@@ -4,24 +4,22 @@
 for without it, so CONFIG SET never makes a server less durable than that.
 """
 
-from typing import TYPE_CHECKING
-
+from makoredis.base import console
+from makoredis.cluster.node import Node
+from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import BadValue
 from makoredis.storage.disk import Durability
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 
 class Persistence:
     """The hooks of one server."""
 
-    def __init__(self, server: "Server") -> None:
-        self._server = server
-        self._config = config = server.config
+    def __init__(self, node: Node, config: Config) -> None:
+        self._node = node
+        self._config = config
         is_always = config.table["appendonly"] == "yes" and config.table["appendfsync"] == "always"
-        is_derived = is_always and config.redis_directory is not None and server.node.durability is Durability.SYNC
-        self._relaxed = Durability.INTERVAL if is_derived else server.node.durability
+        is_derived = is_always and config.redis_directory is not None and node.durability is Durability.SYNC
+        self._relaxed = Durability.INTERVAL if is_derived else node.durability
         """The durability without `appendfsync always`."""
 
     def attach(self) -> None:
@@ -31,12 +29,12 @@ class Persistence:
         table.hooks["appendonly"] = self._set_append_only
         table.hooks["dir"] = self._set_directory
         table.hooks["dbfilename"] = self._set_dump_name
-        is_alone = not self._server.node.is_replicated
+        is_alone = not self._node.is_replicated
         if table["appendfsync"] == "always" and self._config.redis_directory is None and is_alone:
             self._set_fsync("always")  # among the parameters of a YAML file, where CONFIG REWRITE puts it
 
     def _set_fsync(self, value: str) -> None:
-        node, table = self._server.node, self._config.table
+        node, table = self._node, self._config.table
         wanted = Durability.SYNC if value == "always" and self._relaxed is not Durability.MEMORY else self._relaxed
         if wanted is not node.durability:
             if node.is_replicated:
@@ -53,7 +51,7 @@ class Persistence:
 
     def _report(self, name: str, value: str) -> None:
         if value != self._config.table[name]:
-            self._server.log("info", f"{name} {value}: the durability is {self._server.node.durability.value}")
+            console.log("info", f"{name} {value}: the durability is {self._node.durability.value}")
 
     def _set_directory(self, value: str) -> None:
         if value != self._config.table["dir"]:

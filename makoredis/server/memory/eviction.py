@@ -19,16 +19,19 @@ shards' logs, as any transaction does, and none that a transaction has locked.
 
 import time
 from collections import deque
-from typing import TYPE_CHECKING
 
+from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
+from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import Conditions
+from makoredis.server.config.config import Config
+from makoredis.server.info.latency import LatencyMonitor
+from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.victims import Deletion, ShardVictims, Victims, evictable_count, replaced_bytes
+from makoredis.server.timer import Timer
 from makoredis.storage.disk import copies_bytes_max
 from makoredis.txn.gate import Gate
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 MEASURING_SHARE = 50
 """Of the time, one in so many parts at most is spent on measuring."""
@@ -69,8 +72,23 @@ class Eviction:
         evicted_count, exceeded_seconds: statistics.
     """
 
-    def __init__(self, server: "Server") -> None:
-        self.server = server
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        clock: TurnClock,
+        timer: Timer,
+        conditions: Conditions,
+        latency: LatencyMonitor,
+        memory: MemoryMeter,
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.clock = clock
+        self.timer = timer
+        self.conditions = conditions
+        self.latency = latency
+        self.memory = memory
         self.limit = 0
         """Bytes; 0: none."""
         self.is_refusing = False
@@ -99,14 +117,13 @@ class Eviction:
 
     def configure(self) -> None:
         """Takes over what CONFIG SET has changed; what follows from it happens before the next turn."""
-        server = self.server
-        table = server.config.table
-        limit_before, self.limit = self.limit, server.config.maxmemory_bytes
+        table = self.config.table
+        limit_before, self.limit = self.limit, self.config.maxmemory_bytes
         self._policy = POLICIES[table["maxmemory-policy"]]
         self._samples = table.integer("maxmemory-samples")
         self._seconds_max = time_limit_seconds(table.integer("maxmemory-eviction-tenacity"))
         ranks = self.limit > 0 and self._policy is not None and self._policy.order in (Order.USE, Order.FREQUENCY)
-        for space in server.node.spaces():
+        for space in self.node.spaces():
             for database in space.by_id:
                 database.ranks_uses = ranks
         self._measuring_seconds = 0.0  # measure at once
@@ -118,11 +135,11 @@ class Eviction:
             return
         if self.limit != limit_before:
             self._usage = Usage(self._read())
-        server.timer.wake_at(server.now_ms)
+        self.timer.wake_at(self.clock.now_ms)
 
     def next_deadline_ms(self) -> int | None:
         """When there is more to be evicted, even if no client asks for anything; Unix milliseconds."""
-        return self.server.now_ms + GO_ON_MS if self._goes_on else None
+        return self.clock.now_ms + GO_ON_MS if self._goes_on else None
 
     def exceeding_seconds(self) -> float:
         """How long memory has been above the limit by now; 0 if it is not."""
@@ -141,7 +158,7 @@ class Eviction:
         changes, self._version_run = version - self._version_run, version
         if self._usage.estimate(version) > self.limit and self._can_evict():
             self._evict(now, self._seconds_max * max(changes, 1))
-            self.server.note_spike("eviction-cycle", int(1000 * (time.perf_counter() - now)))
+            self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
         self._refuse(not self._can_evict() and self._is_measured_above())
@@ -149,7 +166,7 @@ class Eviction:
     def _can_evict(self) -> bool:
         """Whether this node holds a key that the policy lets go, whoever leads its shard."""
         policy = self._policy
-        return policy is not None and any(evictable_count(space, policy) for space in self.server.node.spaces())
+        return policy is not None and any(evictable_count(space, policy) for space in self.node.spaces())
 
     def counted_bytes(self) -> int:
         """What counts against the limit. Without a limit this reads the allocator."""
@@ -157,7 +174,7 @@ class Eviction:
 
     def version(self) -> int:
         """How many transactions have changed the data here."""
-        node = self.server.node
+        node = self.node
         return node.shards.version()
 
     def _within_limit(self) -> None:
@@ -167,7 +184,8 @@ class Eviction:
     def _refuse(self, refuses: bool) -> None:
         if self.is_refusing is not refuses:
             self.is_refusing = refuses
-            self.server.refresh_special()
+            self.conditions.is_out_of_memory = refuses
+            self.conditions.refresh()
 
     def _is_measured_above(self) -> bool:
         """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next
@@ -184,11 +202,11 @@ class Eviction:
 
     def _read(self) -> Reading:
         """The heap without history, storage, and what is about to be freed."""
-        node = self.server.node
+        node = self.node
         # Other threads fill and free the storage's buffers meanwhile. The queue only gets shorter.
         copies = copies_bytes_max(node.disk.queued_bytes)
         before = node.memory_beside_data()
-        used = self.server.memory.used() - self._freeing_bytes()
+        used = self.memory.used() - self._freeing_bytes()
         least, most = sorted((before, node.memory_beside_data()))
         noise = NOISE_BYTES + node.keepers.history_bytes() // 2
         key_count = sum(database.size for space in node.spaces() for database in space.by_id)
@@ -200,7 +218,7 @@ class Eviction:
             self._not_final_bytes -= self._not_final.popleft()[1]
         while self._expected and self._expected[0][0] < time.monotonic():
             self._expected_bytes -= self._expected.popleft()[1]
-        shards = self.server.node.shards
+        shards = self.node.shards
         replaced = sum(map(replaced_bytes, shards.snapshot.local.values()))
         return replaced + self._not_final_bytes + self._expected_bytes
 
@@ -210,13 +228,13 @@ class Eviction:
         assert policy is not None
         if not self.exceeded_since:
             self.exceeded_since = time.monotonic()
-        if not self.server.expiry.may_delete():
+        if not self.conditions.may_delete():
             return
         groups = self._groups(policy)
         missing = self._usage.estimate(self.version()) - self.limit + self.limit // SLACK_SHARE
         is_late = False
         for victims, share in groups:
-            deletion = Deletion(victims, policy, self._samples, self.server.now_ms)
+            deletion = Deletion(victims, policy, self._samples, self.clock.now_ms)
             while deletion.freed < missing * share and not is_late and deletion.delete_one():
                 is_late = deletion.count % KEYS_BETWEEN_LOOKS == 0 and time.perf_counter() - started > seconds_max
             if deletion.count:
@@ -226,7 +244,7 @@ class Eviction:
 
     def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
         """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
-        node = self.server.node
+        node = self.node
         counts = {shard: evictable_count(local.space, policy) for shard, local in node.shards.snapshot.local.items()}
         total = sum(counts.values())
         groups: list[tuple[Victims, float]] = []

@@ -31,10 +31,6 @@ class ActiveExpiry:
         self.is_on = True
         """DEBUG SET-ACTIVE-EXPIRE."""
 
-    def may_delete(self) -> bool:
-        """While nothing can or may be written, a key past its deadline is hidden instead of deleted."""
-        return self.conditions.may_delete()
-
     def next_due_ms(self) -> int | None:
         """When there may be something to be deleted next by this node; None: nothing is scheduled."""
         node = self.node
@@ -46,7 +42,7 @@ class ActiveExpiry:
 
     def run(self) -> None:
         """Deletes what is due, a bounded number of keys at a time."""
-        if not self.is_on or not self.may_delete():
+        if not self.is_on or not self.conditions.may_delete():
             return
         started = perf_counter()
         self._expire_keys()

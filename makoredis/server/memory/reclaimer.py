@@ -13,15 +13,14 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from threading import Thread
-from typing import TYPE_CHECKING
 
 from makoredis.cluster.group.log_owner import Written
+from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
+from makoredis.server.clock import TurnClock
+from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.meter import mapped_bytes, release_free_pages, release_mapped_pages, resident_bytes
 from makoredis.storage.disk import Durability
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 LOOK_SECONDS = 1.0
 EXCESS_BYTES_MIN = 4 << 20
@@ -52,8 +51,10 @@ class _Excess:
 class Reclaimer:
     """Of one node. Blocking work runs in threads."""
 
-    def __init__(self, server: "Server") -> None:
-        self._server = server
+    def __init__(self, node: Node, clock: TurnClock, eviction: Eviction) -> None:
+        self.node = node
+        self.clock = clock
+        self.eviction = eviction
         self._steps: Iterator[None] | None = None
         self._is_requested = False
         self._flushes: list[Thread] = []
@@ -89,11 +90,11 @@ class Reclaimer:
                 raise
 
     def _tick(self) -> None:
-        node = self._server.node
+        node = self.node
         now = node.now()
         if now >= self._looked_at + LOOK_SECONDS:
             self._look(now)
-        budget = budget_for(self._server.eviction.limit, self._data_bytes, len(node.spaces()))
+        budget = budget_for(self.eviction.limit, self._data_bytes, len(node.spaces()))
         node.keepers.set_budget(budget)
         if not self._may_use_store():
             return
@@ -102,13 +103,13 @@ class Reclaimer:
                 next(self._steps)
             except StopIteration:
                 self._steps = None
-        if self._server.eviction.limit:
+        if self.eviction.limit:
             self._limit_buffer(budget.buffer_bytes)
         self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
 
     def _limit_buffer(self, bytes_max: int) -> None:
         """Keeps the store's write buffer small. LevelDB cannot change its size while it is open."""
-        engine = self._server.node.store.engine
+        engine = self.node.store.engine
         self._flushes = [flush for flush in self._flushes if flush.is_alive()]
         if engine.buffered_bytes() > bytes_max and len(self._flushes) < FLUSHES_MAX:
             self._flushes.append(_start(engine.flush, release_free_pages))
@@ -123,21 +124,21 @@ class Reclaimer:
                 self._release = _start(self._release_tables)
 
     def _release_tables(self) -> None:
-        release_mapped_pages(self._server.node.store.directory.database_path)
+        release_mapped_pages(self.node.store.directory.database_path)
         self._mapped_least = mapped_bytes()
 
     def _may_use_store(self) -> bool:
         """Checkpoints and compactions need space before they free any."""
-        node = self._server.node
+        node = self.node
         return node.store.is_open and node.full_disk.refusal is None
 
     def _look(self, now: float) -> None:
-        server, node = self._server, self._server.node
-        written, version = node.disk.submitted_bytes, server.eviction.version()
+        node = self.node
+        written, version = node.disk.submitted_bytes, self.eviction.version()
         self._rates.append((written - self._written_bytes) / (now - self._looked_at))
         self._quiet_looks = self._quiet_looks + 1 if version == self._version else 0
         self._looked_at, self._written_bytes, self._version = now, written, version
-        node.keepers.expire_history(server.wall_us)
+        node.keepers.expire_history(self.clock.wall_us)
         if self._steps is not None or not self._may_use_store():
             return
         if 0 < self._quiet_looks <= SETTLING_LOOKS or (not self._quiet_looks and now >= self._measure_due):
@@ -153,12 +154,12 @@ class Reclaimer:
 
     def _measure(self, now: float) -> None:
         started = time.thread_time()
-        self._data_bytes = max(0, self._server.eviction.counted_bytes())
+        self._data_bytes = max(0, self.eviction.counted_bytes())
         self._measure_due = now + MEASURING_SHARE * (time.thread_time() - started)
 
     def _reclaim(self, *, compacts: bool) -> Iterator[None]:
         """One step for each tick."""
-        node = self._server.node
+        node = self.node
         keepers = node.keepers
         if node.durability is not Durability.MEMORY:  # that one writes only when it is told to
             keepers.request()
@@ -167,7 +168,7 @@ class Reclaimer:
         keepers.release_history(self._data_bytes)
         for space in node.spaces():
             for database in space.by_id:
-                database.shrink(self._server.now_ms)
+                database.shrink(self.clock.now_ms)
             yield
         yield from _run(release_free_pages, node.store.engine.flush)
         if compacts:
@@ -182,7 +183,7 @@ class Reclaimer:
             self._disk = _Excess(node.store.disk_bytes()[0] - data_bytes)
 
     def _compact(self) -> Iterator[None]:
-        node = self._server.node
+        node = self.node
         while node.store.engine.has_views():  # they keep the old tables
             yield
         # LevelDB rewrites a table of its last level only if a newer one overlaps it. Every write has the batch number.

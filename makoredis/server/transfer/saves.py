@@ -14,20 +14,23 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
+from makoredis.base import console
 from makoredis.base.files import sync_directory
+from makoredis.cluster.node import Node
 from makoredis.data.rdb.encode import type_of
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.types import HASH_DEADLINES
 from makoredis.data.values import Hash, Value
 from makoredis.search.rdb.encode import sections
+from makoredis.server.clock import TurnClock
+from makoredis.server.conditions import Conditions
+from makoredis.server.config.config import Config
+from makoredis.server.routes import Routes
 from makoredis.server.transfer.redis_files import RedisFiles, fingerprint, is_known, read_known, write_known
 from makoredis.version import VERSION
 from resp.replies import OK, Error, Reply
-
-if TYPE_CHECKING:
-    from makoredis.server.server import Server
 
 RETRY_SECONDS = 5.0
 """After a failed dump, `save` points wait so long, as in Redis."""
@@ -40,30 +43,36 @@ _BROKEN = 255
 class Saves:
     """Of one server."""
 
-    def __init__(self, server: "Server") -> None:
-        self._server = server
+    def __init__(
+        self, node: Node, config: Config, clock: TurnClock, routes: Routes, conditions: Conditions, keys_loaded: int
+    ) -> None:
+        self.node = node
+        self.config = config
+        self.clock = clock
+        self.routes = routes
+        self.conditions = conditions
         self._is_requested = False
         self._writer = 0
         """The process that writes a dump; 0: none."""
         self._error = ""
         """Why the last dump failed; empty if it did not."""
         self._began_at = self._checked_at = 0.0
-        self._saved_at = server.started
+        self._saved_at = self.clock.started
         self._seconds = -1
         self._count = 0
         self._calls = 0
-        self._changes = min(1, server.keys_loaded)
+        self._changes = min(1, keys_loaded)
         """Write commands since the last save began. What a restart has recovered may be in no dump, and counts as 1."""
         self._changes_saving = 0
 
     def request(self) -> None:
         """Asks for a save of everything that has been written by now."""
-        self._server.node.keepers.request()
+        self.node.keepers.request()
         self._is_requested = True
 
     def is_busy(self) -> bool:
         """Whether a save was requested and has not ended."""
-        return self._is_requested or bool(self._writer) or self._server.node.keepers.is_busy()
+        return self._is_requested or bool(self._writer) or self.node.keepers.is_busy()
 
     def outcome(self) -> Reply:
         """SAVE's reply, when it is no longer busy."""
@@ -73,7 +82,7 @@ class Saves:
         """LASTSAVE's reply."""
         if self._dump() is not None:
             return int(self._saved_at)
-        return int(self._server.node.keepers.finished_at() or self._server.started)
+        return int(self.node.keepers.finished_at() or self.clock.started)
 
     def info(self) -> dict[str, int | str]:
         """Fields of INFO. Where there is a dump, they describe it instead of checkpoints."""
@@ -91,47 +100,45 @@ class Saves:
 
     def tick(self) -> None:
         """Ends the save under way if it is done, and begins one that is due."""
-        server = self._server
         if self._writer:
             self._collect(os.WNOHANG)
         if not self.is_busy() and self._is_point_due():
             self.request()
-        if self._is_requested and not (self._writer or server.node.keepers.is_busy() or server.scripting.is_busy):
+        if self._is_requested and not (self._writer or self.node.keepers.is_busy() or self.conditions.is_busy):
             self._begin()
 
-    def close(self) -> None:
+    def close(self, *, may_save: bool) -> None:
         """At the stop: writes a last dump if one was requested, or if there are `save` points and changes."""
-        server = self._server
         is_wanted = self._is_requested or bool(self._writer)
         if self._writer:
             os.kill(self._writer, signal.SIGKILL)
             os.waitpid(self._writer, 0)
             self._discard()
-        is_wanted = is_wanted or bool(server.config.table["save"] and self._count_changes())
-        if is_wanted and server.saves_at_stop:
+        is_wanted = is_wanted or bool(self.config.table["save"] and self._count_changes())
+        if is_wanted and may_save:
             self._begin()
             if self._writer:
                 self._collect(0)
 
     def _dump(self) -> Path | None:
-        config = self._server.config
+        config = self.config
         return None if config.redis_directory is None else RedisFiles(config.redis_directory, config.table).dump
 
     def _temporary(self) -> Path:
-        directory = self._server.config.redis_directory
+        directory = self.config.redis_directory
         assert directory is not None
         return directory / f"temp-{os.getpid()}.rdb"
 
     def _count_changes(self) -> int:
-        calls = sum(route.calls for route in self._server.routes.by_name.values() if route.is_write)
+        calls = sum(route.calls for route in self.routes.by_name.values() if route.is_write)
         self._changes += calls - self._calls if calls >= self._calls else calls + 1  # CONFIG RESETSTAT came between
         self._calls = calls
         return self._changes
 
     def _is_point_due(self) -> bool:
-        server, now = self._server, self._server.now
-        words = server.config.table["save"].split()
-        if not words or abs(now - self._checked_at) < _POINTS_SECONDS or server.node.full_disk.refusal is not None:
+        now = self.clock.now
+        words = self.config.table["save"].split()
+        if not words or abs(now - self._checked_at) < _POINTS_SECONDS or self.node.full_disk.refusal is not None:
             return False
         self._checked_at = now
         if self._error and now - self._began_at < RETRY_SECONDS:
@@ -153,7 +160,7 @@ class Saves:
             self._fail(f"cannot fork: {error.strerror}")
             return
         if not self._writer:
-            _write_and_exit(self._server, temporary, server_pid)
+            _write_and_exit(self.node, self.config, temporary, server_pid)
 
     def _collect(self, options: int) -> None:
         pid, status = os.waitpid(self._writer, options)
@@ -177,7 +184,7 @@ class Saves:
 
     def _install(self) -> None:
         """Gives the new dump its name. Both dumps are known meanwhile, so a crash may leave either. Raises: OSError."""
-        dump, new, data = self._dump(), self._temporary(), Path(self._server.config.directory)
+        dump, new, data = self._dump(), self._temporary(), Path(self.config.directory)
         assert dump is not None
         fingerprints = [fingerprint(new)]
         if dump.exists():
@@ -187,7 +194,7 @@ class Saves:
             else:
                 aside = dump.with_name(f"{dump.name}.not-loaded-{time.time_ns() // 1_000_000}")
                 dump.rename(aside)
-                self._server.log("warning", f"{dump} was never loaded here, so it is kept as {aside}")
+                console.log("warning", f"{dump} was never loaded here, so it is kept as {aside}")
         write_known(data, {**read_known(data), dump.name: fingerprints})
         new.replace(dump)
         sync_directory(dump.parent)
@@ -200,10 +207,10 @@ class Saves:
 
     def _fail(self, reason: str) -> None:
         self._error = f"{self._dump()} cannot be written: {reason}"
-        self._server.log("error", self._error)
+        console.log("error", self._error)
 
 
-def _write_and_exit(server: "Server", path: Path, server_pid: int) -> NoReturn:
+def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int) -> NoReturn:
     """The forked process. It uses nothing but the keyspaces, and its exit status is an errno."""
     status = _BROKEN
     try:
@@ -213,7 +220,7 @@ def _write_and_exit(server: "Server", path: Path, server_pid: int) -> NoReturn:
             signal.signal(number, signal.SIG_DFL)
         os.closerange(0, os.sysconf("SC_OPEN_MAX"))  # it must not keep ports, clients or the directory's lock
         path.unlink(missing_ok=True)
-        _write(server, path, server_pid)
+        _write(node, config, path, server_pid)
         status = 0
     except OSError as error:
         status = error.errno or _BROKEN
@@ -222,20 +229,20 @@ def _write_and_exit(server: "Server", path: Path, server_pid: int) -> NoReturn:
         os._exit(status)
 
 
-def _write(server: "Server", path: Path, server_pid: int) -> None:
+def _write(node: Node, config: Config, path: Path, server_pid: int) -> None:
     """Raises: OSError, also when the server has exited."""
-    config, definitions = server.config.data, server.node.definitions()
-    hashes = (value for _, _, value, _ in _entries(server) if isinstance(value, Hash))
+    data, definitions = config.data, node.definitions()
+    hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
     with path.open("xb") as file:
-        writer = FileWriter(file, config, any(type_of(value, config) == HASH_DEADLINES for value in hashes))
-        writer.aux(b"redis-ver", server.config.redis_version.encode())
+        writer = FileWriter(file, data, any(type_of(value, data) == HASH_DEADLINES for value in hashes))
+        writer.aux(b"redis-ver", config.redis_version.encode())
         writer.aux(b"makoredis-ver", VERSION.encode())
         writer.aux(b"ctime", b"%d" % time.time())
         for section in sections(definitions.catalog):
             writer.section(section.name, section.version, section.write)
         for source in definitions.libraries.values():
             writer.library(source)
-        for entry in _entries(server):
+        for entry in _entries(node):
             writer.put(*entry)
             if os.getppid() != server_pid:
                 raise OSError(errno.ESRCH, "the server has exited")
@@ -244,9 +251,9 @@ def _write(server: "Server", path: Path, server_pid: int) -> None:
         os.fsync(file.fileno())
 
 
-def _entries(server: "Server") -> Iterator[tuple[int, bytes, Value, int]]:
+def _entries(node: Node) -> Iterator[tuple[int, bytes, Value, int]]:
     """Database number, key, value and deadline (0: none)."""
-    for space in server.node.spaces():
+    for space in node.spaces():
         for number, database in enumerate(space.databases):
             for key in database.keys() if database.size else ():
                 value = database.get(key)
