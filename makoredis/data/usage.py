@@ -29,7 +29,7 @@ class Reading:
     noise: int
     """How far both may be off."""
     version: int
-    """How many transactions have changed the data."""
+    """How many requests have changed the data."""
     key_count: int
 
 
@@ -62,10 +62,10 @@ class Usage:
         growth = changes * max(self._change_bytes, CHANGE_BYTES_DEFAULT)
         return self._has_evicted or (changes > 0 and ROOM_SHARE * growth > limit - self.bytes)
 
-    def note_eviction(self, freed_bytes: int, transactions: int) -> None:
-        """Takes off what evicted keys took. The transactions that deleted them add nothing."""
+    def note_eviction(self, freed_bytes: int, changes: int) -> None:
+        """Takes off what evicted keys took. The changes of the version that deleted them add nothing."""
         self.bytes -= freed_bytes
-        self._version += transactions
+        self._version += changes
         self._has_evicted = True
 
     def follow(self, reading: Reading) -> None:

@@ -5,13 +5,13 @@ transaction, by the leader; replicas learn of it from the log. What a turn adds 
 
 Reading the allocator is slow: glibc counts its free pieces, which takes 50 ms in a heap with 100,000 of them. So it is
 read in a fiftieth of the time at most, and `Usage` estimates what happens in between. Keys are evicted on that
-estimate; writes are refused only on a reading. What was evicted is not free before the deletion is final, because it
-could still be undone: until then it counts as free, or far too much would go.
+estimate; writes are refused only on a reading. What was deleted stays in memory for as long as the deletion
+could be undone: until then it counts as free, or far too much would go.
 
 The log and what storage needs have limits of their own and do not count (`mem_not_counted_for_evict`), as Redis's
 buffers of its log and for its replicas do not.
 
-With several shards every node holds keys of shards that others lead. Of what is to be freed, its leaders free the part
+In a cluster every node holds keys of shards that others lead. Of what is to be freed, its leaders free the part
 that their keys are of all that it holds and that may go; for the rest it waits, because the others, with as much data
 and the same limit, do likewise. What is still too much after a while is shared out anew. Leaders delete keys in their
 shards' logs, as any transaction does, and none that a transaction has locked.
@@ -23,6 +23,7 @@ from collections import deque
 from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
+<<<<<<< HEAD
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
@@ -32,6 +33,10 @@ from makoredis.server.memory.victims import Deletion, ShardVictims, Victims, evi
 from makoredis.server.timer import Timer
 from makoredis.storage.disk import copies_bytes_max
 from makoredis.txn.gate import Gate
+=======
+from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
+from makoredis.storage.disk import Durability, copies_bytes_max
+>>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
 
 MEASURING_SHARE = 50
 """Of the time, one in so many parts at most is spent on measuring."""
@@ -41,8 +46,6 @@ NOISE_BYTES = 256 << 10
 """A reading may be off by this, for the objects of requests under way, and by half of the estimate of history."""
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
-KEYS_BETWEEN_LOOKS = 8
-"""Keys evicted between two looks at the clock."""
 EXPECTED_SECONDS = 0.2
 """So long other leaders are waited for: deleting, having it chosen, and showing it here."""
 GO_ON_MS = 1
@@ -99,7 +102,7 @@ class Eviction:
         self._policy: Policy | None = None
         self._samples = 5
         self._seconds_max = 0.0
-        self._of_shards: dict[int, ShardVictims] = {}
+        self._of_shards: dict[int, Victims] = {}
         """Of those that were led here when keys were evicted last."""
         self._expected: deque[tuple[float, int]] = deque()
         """What other leaders are to free, and until when; monotonic seconds, bytes."""
@@ -111,8 +114,6 @@ class Eviction:
         self._measuring_seconds = 0.0
         """What measuring took the last time."""
         self._saved_seconds = MEASURING_SAVED_SECONDS
-        self._not_final: deque[tuple[Gate, int]] = deque()
-        self._not_final_bytes = 0
         self._goes_on = False
 
     def configure(self) -> None:
@@ -157,8 +158,13 @@ class Eviction:
         version = self.version()
         changes, self._version_run = version - self._version_run, version
         if self._usage.estimate(version) > self.limit and self._can_evict():
+<<<<<<< HEAD
             self._evict(now, self._seconds_max * max(changes, 1))
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
+=======
+            self._evict(now + self._seconds_max * max(changes, 1))
+            self.server.note_spike("eviction-cycle", int(1000 * (time.perf_counter() - now)))
+>>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
         self._refuse(not self._can_evict() and self._is_measured_above())
@@ -173,9 +179,14 @@ class Eviction:
         return max(0, self._usage.bytes if self.limit else self._read().low)
 
     def version(self) -> int:
+<<<<<<< HEAD
         """How many transactions have changed the data here."""
         node = self.node
         return node.shards.version()
+=======
+        """How many requests have changed the data here."""
+        return self.server.node.shards.version()
+>>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
 
     def _within_limit(self) -> None:
         self.exceeded_seconds += self.exceeding_seconds()
@@ -214,15 +225,13 @@ class Eviction:
 
     def _freeing_bytes(self) -> int:
         """What is deleted and still in memory, and what other leaders are expected to delete."""
-        while self._not_final and (self._not_final[0][0].is_open or self._not_final[0][0].is_void):
-            self._not_final_bytes -= self._not_final.popleft()[1]
         while self._expected and self._expected[0][0] < time.monotonic():
             self._expected_bytes -= self._expected.popleft()[1]
         shards = self.node.shards
         replaced = sum(map(replaced_bytes, shards.snapshot.local.values()))
-        return replaced + self._not_final_bytes + self._expected_bytes
+        return replaced + self._expected_bytes
 
-    def _evict(self, started: float, seconds_max: float) -> None:
+    def _evict(self, until: float) -> None:
         """Deletes keys until enough is free, nothing is left that may go, or the time is over."""
         policy = self._policy
         assert policy is not None
@@ -231,16 +240,34 @@ class Eviction:
         if not self.conditions.may_delete():
             return
         groups = self._groups(policy)
-        missing = self._usage.estimate(self.version()) - self.limit + self.limit // SLACK_SHARE
-        is_late = False
+        version, count_before = self.version(), self.evicted_count
+        missing = self._usage.estimate(version) - self.limit + self.limit // SLACK_SHARE
         for victims, share in groups:
+<<<<<<< HEAD
             deletion = Deletion(victims, policy, self._samples, self.clock.now_ms)
             while deletion.freed < missing * share and not is_late and deletion.delete_one():
                 is_late = deletion.count % KEYS_BETWEEN_LOOKS == 0 and time.perf_counter() - started > seconds_max
             if deletion.count:
                 self._note(deletion, victims.commit())
+=======
+            count, freed = victims.evict(policy, self._samples, self.server.now_ms, missing * share, until)
+            if count:
+                self.evicted_count += count
+                self._usage.note_eviction(freed, self.version() - version)
+                version = self.version()
+>>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
         self._leave_to_others(int(missing * (1 - sum(share for _, share in groups))))
-        self._goes_on = bool(groups) and self._usage.estimate(self.version()) > self.limit
+        self._goes_on = bool(groups) and self._usage.estimate(version) > self.limit
+        if self.evicted_count > count_before:
+            self._announce()
+
+    def _announce(self) -> None:
+        """Without a log, listeners hear of an eviction ahead of this turn's replies, as in Redis. With a log, that
+        would take a write of its own."""
+        server = self.server
+        is_heard = server.tracking.sessions or server.pubsub.channels or server.pubsub.patterns
+        if is_heard and server.node.durability is Durability.MEMORY:
+            server.end_turn()
 
     def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
         """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
@@ -254,7 +281,7 @@ class Eviction:
             if participant is not None and is_led and counts[shard]:
                 victims = self._of_shards.get(shard)
                 if victims is None or victims.participant is not participant:
-                    victims = self._of_shards[shard] = ShardVictims(participant)
+                    victims = self._of_shards[shard] = Victims(participant)
                 groups.append((victims, counts[shard] / total))
         return groups
 
@@ -264,10 +291,3 @@ class Eviction:
             self._expected.append((time.monotonic() + EXPECTED_SECONDS, expected))
             self._expected_bytes += expected
             self._usage.note_eviction(expected, 0)
-
-    def _note(self, deletion: Deletion, gate: Gate | None) -> None:
-        self.evicted_count += deletion.count
-        self._usage.note_eviction(deletion.freed, 1)
-        if gate is not None:
-            self._not_final.append((gate, deletion.freed))
-            self._not_final_bytes += deletion.freed

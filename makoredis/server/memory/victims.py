@@ -1,101 +1,69 @@
 """Where keys are evicted from: what this node may delete without asking anybody (`eviction` says when and how much)."""
 
-from typing import TYPE_CHECKING, Protocol
+from time import perf_counter
 
 from makoredis.data import events
-from makoredis.data.access import Access
 from makoredis.data.effects import Delete, PutValue, SetString
 from makoredis.data.effects.base import PutBack
 from makoredis.data.eviction import Chooser, Policy, footprint
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Value
-from makoredis.txn.gate import Gate
+from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
 from makoredis.txn.state.replica import Replica
 
-if TYPE_CHECKING:
-    pass
-
 LOCKED_MAX = 8
 """So often in a row a key may be chosen that is locked; then what is left has to wait."""
+KEYS_BETWEEN_LOOKS = 8
+"""Keys evicted between two looks at the clock."""
 KEY_TABLES_BYTES = 200
 """What a key takes in its slot and in the record of last uses. A deadline takes as much again."""
 
 
-class Victims(Protocol):
-    """The keys of one keyspace that is led here."""
-
-    chooser: Chooser
-    access: Access
-
-    def may_go(self, id: int, key: bytes) -> bool:
-        """Whether a key of a database may be deleted now."""
-        ...
-
-    def commit(self) -> Gate | None:
-        """Makes one transaction of what was deleted. Returns the gate that opens when it is final; None: it is."""
-        ...
-
-
-class ShardVictims:
-    """Where there are several, those of one that is led here. What a transaction has locked may not go."""
+class Victims:
+    """The keys of one shard that is led here. What a transaction has locked may not go."""
 
     def __init__(self, participant: Participant) -> None:
         self.participant = participant
-        self.access = participant.in_place.access
-        self.chooser = Chooser(participant.space, participant.rng)
-        self._names: list[tuple[int, bytes]] = []
+        self._chooser = Chooser(participant.space, participant.rng)
 
-    def may_go(self, id: int, key: bytes) -> bool:
-        name = (id, key)
-        if not self.participant.in_place.is_free([name], is_exclusive=True):
-            return False
-        self._names.append(name)
-        return True
+    def evict(self, policy: Policy, samples: int, now_ms: int, wanted_bytes: float, until: float) -> tuple[int, int]:
+        """Deletes keys in one transaction, in the policy's order. Returns how many, and the bytes that they took.
 
-    def commit(self) -> Gate | None:
-        names, self._names = self._names, []
-        return self.participant.in_place.commit(names)
-
-
-class Deletion:
-    """Deletes keys of one keyspace, in the order that a policy says.
-
-    Attributes:
-        freed, count: bytes and keys.
-    """
-
-    def __init__(self, victims: Victims, policy: Policy, samples: int, now_ms: int) -> None:
-        self.victims = victims
-        self.policy = policy
-        self.samples = samples
-        self.now_ms = now_ms
-        self.freed = self.count = 0
-        access = victims.access
+        Args:
+            until: the time by `perf_counter` after which no more go.
+        """
+        in_place = self.participant.in_place
+        access = in_place.access
         access.now_ms, access.origin, access.is_replica = now_ms, 0, False
-        self._numbers = access.space.numbers()
+        numbers = access.space.numbers()
+        names: list[Name] = []
+        freed = 0
+        while freed < wanted_bytes and (name := self._choose(policy, samples, now_ms)) is not None:
+            id, key = name
+            database = access.space.by_id[id]
+            value = database.get(key)
+            assert value is not None
+            freed += footprint(key, value) + KEY_TABLES_BYTES * (2 if key in database.expires else 1)
+            access.select(numbers[id])
+            access.apply(Delete(id, key))
+            access.notify(events.EVICTED, b"evicted", key)
+            database.forget_use(key)
+            names.append(name)
+            if len(names) % KEYS_BETWEEN_LOOKS == 0 and perf_counter() > until:
+                break
+        if names:
+            in_place.commit(names)
+        return len(names), freed
 
-    def delete_one(self) -> bool:
-        """Deletes the next key. False: there is none that may go now."""
-        victims, access = self.victims, self.victims.access
+    def _choose(self, policy: Policy, samples: int, now_ms: int) -> Name | None:
+        """The next key; None if there is none that may go now."""
         for _ in range(LOCKED_MAX):
-            chosen = victims.chooser.choose(self.policy, self.samples, self.now_ms)
-            if chosen is None:
-                return False
-            id, key = chosen
-            if victims.may_go(id, key):
-                database = access.space.by_id[id]
-                value = database.get(key)
-                assert value is not None
-                self.freed += footprint(key, value) + KEY_TABLES_BYTES * (2 if key in database.expires else 1)
-                access.select(self._numbers[id])
-                access.apply(Delete(id, key))
-                access.notify(events.EVICTED, b"evicted", key)
-                database.forget_use(key)
-                self.count += 1
-                return True
-        return False
+            name = self._chooser.choose(policy, samples, now_ms)
+            if name is None or self.participant.in_place.is_free([name], is_exclusive=True):
+                return name
+        return None
 
 
 def evictable_count(space: Keyspace, policy: Policy) -> int:
@@ -109,7 +77,7 @@ def replaced_bytes(local: Local) -> int:
     A leader keeps them to roll back to. A follower has not applied the changes yet.
     """
     if isinstance(local, Participant):
-        undos = (undo for item in local.pending.items if item.is_final for undo in item.undo)
+        undos = (undo for item in local.pending.items for undo in item.undo)
         return sum(footprint(undo.key, undo.value) for undo in undos if isinstance(undo, PutBack))
     assert isinstance(local, Replica)
     effects = (effect for transaction in local.undecided for effect in transaction.record.effects)
