@@ -23,20 +23,14 @@ from collections import deque
 from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
-<<<<<<< HEAD
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.info.latency import LatencyMonitor
 from makoredis.server.memory.meter import MemoryMeter
-from makoredis.server.memory.victims import Deletion, ShardVictims, Victims, evictable_count, replaced_bytes
+from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
 from makoredis.server.timer import Timer
 from makoredis.storage.disk import copies_bytes_max
-from makoredis.txn.gate import Gate
-=======
-from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
-from makoredis.storage.disk import Durability, copies_bytes_max
->>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
 
 MEASURING_SHARE = 50
 """Of the time, one in so many parts at most is spent on measuring."""
@@ -158,13 +152,8 @@ class Eviction:
         version = self.version()
         changes, self._version_run = version - self._version_run, version
         if self._usage.estimate(version) > self.limit and self._can_evict():
-<<<<<<< HEAD
-            self._evict(now, self._seconds_max * max(changes, 1))
-            self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
-=======
             self._evict(now + self._seconds_max * max(changes, 1))
-            self.server.note_spike("eviction-cycle", int(1000 * (time.perf_counter() - now)))
->>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
+            self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
         self._refuse(not self._can_evict() and self._is_measured_above())
@@ -179,14 +168,8 @@ class Eviction:
         return max(0, self._usage.bytes if self.limit else self._read().low)
 
     def version(self) -> int:
-<<<<<<< HEAD
-        """How many transactions have changed the data here."""
-        node = self.node
-        return node.shards.version()
-=======
         """How many requests have changed the data here."""
-        return self.server.node.shards.version()
->>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
+        return self.node.shards.version()
 
     def _within_limit(self) -> None:
         self.exceeded_seconds += self.exceeding_seconds()
@@ -240,34 +223,16 @@ class Eviction:
         if not self.conditions.may_delete():
             return
         groups = self._groups(policy)
-        version, count_before = self.version(), self.evicted_count
+        version = self.version()
         missing = self._usage.estimate(version) - self.limit + self.limit // SLACK_SHARE
         for victims, share in groups:
-<<<<<<< HEAD
-            deletion = Deletion(victims, policy, self._samples, self.clock.now_ms)
-            while deletion.freed < missing * share and not is_late and deletion.delete_one():
-                is_late = deletion.count % KEYS_BETWEEN_LOOKS == 0 and time.perf_counter() - started > seconds_max
-            if deletion.count:
-                self._note(deletion, victims.commit())
-=======
-            count, freed = victims.evict(policy, self._samples, self.server.now_ms, missing * share, until)
+            count, freed = victims.evict(policy, self._samples, self.clock.now_ms, missing * share, until)
             if count:
                 self.evicted_count += count
                 self._usage.note_eviction(freed, self.version() - version)
                 version = self.version()
->>>>>>> 6d3a0d3 (eviction: announce before the replies, and keep no list of gates)
         self._leave_to_others(int(missing * (1 - sum(share for _, share in groups))))
         self._goes_on = bool(groups) and self._usage.estimate(version) > self.limit
-        if self.evicted_count > count_before:
-            self._announce()
-
-    def _announce(self) -> None:
-        """Without a log, listeners hear of an eviction ahead of this turn's replies, as in Redis. With a log, that
-        would take a write of its own."""
-        server = self.server
-        is_heard = server.tracking.sessions or server.pubsub.channels or server.pubsub.patterns
-        if is_heard and server.node.durability is Durability.MEMORY:
-            server.end_turn()
 
     def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
         """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
