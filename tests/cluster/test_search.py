@@ -71,6 +71,16 @@ def test_the_sum_of_all_accounts(tmp_path: Path, shards: int) -> None:
                 except RedisError:
                     time.sleep(0.05)
 
+        def wait_for_work(nodes: list[Node]) -> None:
+            since_moved, since_sums = len(moved), len(sums)
+
+            def has_worked(node: Node) -> bool:
+                added_up = [each for each, _ in sums[since_sums:]]
+                return min(moved[since_moved:].count(node), added_up.count(node)) >= 20
+
+            began = time.monotonic()
+            wait_for(lambda: time.monotonic() > began + 1.5 and all(map(has_worked, nodes)), "clients go on")
+
         threads = [threading.Thread(target=transfer, args=(node,)) for node in cluster.nodes]
         threads += [
             threading.Thread(target=add_up, args=(node,), kwargs={"reads_here": node.id != 1}) for node in cluster.nodes
@@ -78,9 +88,9 @@ def test_the_sum_of_all_accounts(tmp_path: Path, shards: int) -> None:
         for thread in threads:
             thread.start()
         try:
-            time.sleep(1.5)
+            wait_for_work(cluster.nodes)
             cluster[2].kill()
-            time.sleep(1.5)
+            wait_for_work(cluster.running())
             cluster.start(cluster[2])
             seen = len(sums)
             wait_for(lambda: any(node is cluster[2] for node, _ in sums[seen:]), "it answers again")

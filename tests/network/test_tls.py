@@ -128,11 +128,17 @@ def test_with_port_0_there_is_tls_alone(new_server: ServerFactory, authority: Au
         server.client().ping()
 
 
+def is_busy(server: ServerProcess) -> bool:
+    with server.connect() as connection:
+        connection.sendall(b"GET key\r\n")
+        return connection.recv(1000).startswith(b"-BUSY")
+
+
 def test_a_script_that_never_ends_is_ended_over_tls(new_server: ServerFactory, authority: Authority) -> None:
     server, port = tls_server(new_server, authority, **{"busy-reply-threshold": 50})
     with server.connect() as busy:
         busy.sendall(b"EVAL 'while true do end' 0\r\n")
-        time.sleep(0.5)
+        wait_for(lambda: is_busy(server), "the script has not begun")
         client = client_at(port, authority.client_options())
         with pytest.raises(redis.ResponseError, match="BUSY"):
             client.get("key")
