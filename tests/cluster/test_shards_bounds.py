@@ -148,7 +148,9 @@ def test_answers_of_clients_that_are_gone_are_dropped_everywhere(cluster: Cluste
 
 def test_info_speaks_of_the_checkpoints_of_all_shards(cluster: Cluster) -> None:
     client = cluster[1].client(single_connection_client=True)
+    client.save()
     before = client.info("persistence")
+    client.script_load("return 1")  # a group with nothing new writes no checkpoint
     client.mset({"a": 1, "b": 2, "c": 3})
     wait_for(lambda: client.info("persistence")["rdb_changes_since_last_save"] > 0, "changes in shards count")
     wait_for(lambda: client.save() and not client.info("persistence")["rdb_changes_since_last_save"], "all is saved")
