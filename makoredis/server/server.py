@@ -52,6 +52,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.timer import IDLE_TICK_SECONDS, Timer
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
+from makoredis.storage.disk import Durability
 
 
 class Server:
@@ -135,7 +136,7 @@ class Server:
         self.indexing = Indexing(node, self.clock, self.stats)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
         self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory)
-        self.reclaimer = Reclaimer(node, clock, self.eviction)
+        self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
 
     def _configure(self, loaded_bytes: int) -> None:
         """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
@@ -187,8 +188,13 @@ class Server:
         self.stats.turns += 1
         self.node.account_time()
         self.node.shards.set_time(self.clock.wall_us, self.node.now())
-        if self.eviction.limit:
-            self.eviction.run()
+        if self.eviction.limit and self.eviction.run() and self.node.durability is Durability.MEMORY:
+            self._announce_evictions()
+
+    def _announce_evictions(self) -> None:
+        """Listeners hear of them ahead of this turn's replies, as in Redis. With a log it would cost another write."""
+        if self.tracking.sessions or self.pubsub.channels or self.pubsub.patterns:
+            self.end_turn()
 
     def end_turn(self) -> None:
         """Proposes what was executed, and tells the world what has become final."""

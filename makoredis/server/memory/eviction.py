@@ -140,9 +140,13 @@ class Eviction:
         """How long memory has been above the limit by now; 0 if it is not."""
         return time.monotonic() - self.exceeded_since if self.exceeded_since else 0.0
 
-    def run(self) -> None:
-        """Before each turn, while there is a limit: measures if it is time, and evicts what has to go."""
+    def run(self) -> bool:
+        """Before each turn, while there is a limit: measures if it is time, and evicts what has to go.
+
+        Returns: whether a key was evicted.
+        """
         self._goes_on = False
+        count_before = self.evicted_count
         now = time.perf_counter()
         saved_max = max(MEASURING_SAVED_SECONDS, self._measuring_seconds)
         self._saved_seconds = min(self._saved_seconds + (now - self._looked_at) / MEASURING_SHARE, saved_max)
@@ -157,6 +161,7 @@ class Eviction:
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
         self._refuse(not self._can_evict() and self._is_measured_above())
+        return self.evicted_count > count_before
 
     def _can_evict(self) -> bool:
         """Whether this node holds a key that the policy lets go, whoever leads its shard."""

@@ -6,6 +6,9 @@ compaction of the store, and the release of in-memory history and free heap page
 
 "Enough" is half of the data, so the cost of a reclaim is proportional to what it frees. It is also what the present
 load writes in `HORIZON_SECONDS`: a busy node would fill the space again at once.
+
+Clients come first. While they keep the node busy, a reclaim neither begins nor goes on to its next stage, until it has
+been due for `HORIZON_SECONDS`.
 """
 
 import errno
@@ -18,6 +21,7 @@ from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
 from makoredis.server.clock import TurnClock
+from makoredis.server.info.rates import Rates
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.meter import mapped_bytes, release_free_pages, release_mapped_pages, resident_bytes
 from makoredis.storage.disk import Durability
@@ -25,6 +29,8 @@ from makoredis.storage.disk import Durability
 LOOK_SECONDS = 1.0
 EXCESS_BYTES_MIN = 4 << 20
 HORIZON_SECONDS = 30
+BUSY_COMMANDS = 1000
+"""Per second."""
 RATE_LOOKS = 3
 """The present load is the highest rate of so many looks."""
 SETTLING_LOOKS = 5
@@ -51,10 +57,11 @@ class _Excess:
 class Reclaimer:
     """Of one node. Blocking work runs in threads."""
 
-    def __init__(self, node: Node, clock: TurnClock, eviction: Eviction) -> None:
+    def __init__(self, node: Node, clock: TurnClock, eviction: Eviction, rates: Rates) -> None:
         self.node = node
         self.clock = clock
         self.eviction = eviction
+        self.rates = rates
         self._steps: Iterator[None] | None = None
         self._is_requested = False
         self._flushes: list[Thread] = []
@@ -71,6 +78,8 @@ class Reclaimer:
         self._version = -1
         self._quiet_looks = 0
         self._measure_due = 0.0
+        self._yields_until: float | None = None
+        """Of the reclaim that is due or under way."""
 
     @property
     def is_running(self) -> bool:
@@ -98,14 +107,22 @@ class Reclaimer:
         node.keepers.set_budget(budget)
         if not self._may_use_store():
             return
-        if self._steps is not None:
+        if self._steps is not None and not self._yields(now):
             try:
                 next(self._steps)
             except StopIteration:
-                self._steps = None
+                self._steps = self._yields_until = None
         if self.eviction.limit:
             self._limit_buffer(budget.buffer_bytes)
         self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
+
+    def _yields(self, now: float) -> bool:
+        """Whether clients come first."""
+        if self._is_requested:
+            self._yields_until = now
+        elif self._yields_until is None:
+            self._yields_until = now + HORIZON_SECONDS
+        return now < self._yields_until and self.rates.per_second()[0] > BUSY_COMMANDS
 
     def _limit_buffer(self, bytes_max: int) -> None:
         """Keeps the store's write buffer small. LevelDB cannot change its size while it is open."""
@@ -139,16 +156,20 @@ class Reclaimer:
         self._quiet_looks = self._quiet_looks + 1 if version == self._version else 0
         self._looked_at, self._written_bytes, self._version = now, written, version
         node.keepers.expire_history(self.clock.wall_us)
-        if self._steps is not None or not self._may_use_store():
+        if not self._may_use_store():
             return
         if 0 < self._quiet_looks <= SETTLING_LOOKS or (not self._quiet_looks and now >= self._measure_due):
             self._measure(now)
         elif not self._quiet_looks and not self._is_requested:
             return  # the sizes would be compared with data of another time
+        if self._steps is not None:
+            return
         enough = max(EXCESS_BYTES_MIN, self._data_bytes // 2, HORIZON_SECONDS * max(self._rates))
         is_memory_due = self._memory.growth(resident_bytes(), self._data_bytes) > enough
         is_disk_due = self._disk.growth(node.store.disk_bytes()[0], self._data_bytes) > enough
-        if is_memory_due or is_disk_due or self._is_requested:
+        if not (is_memory_due or is_disk_due or self._is_requested):
+            self._yields_until = None
+        elif not self._yields(now):
             self._steps = self._reclaim(compacts=is_disk_due)
             self._is_requested = False
 
@@ -160,7 +181,7 @@ class Reclaimer:
     def _reclaim(self, *, compacts: bool) -> Iterator[None]:
         """One step for each tick."""
         node = self.node
-        keepers = node.keepers
+        keepers, before = node.keepers, self._data_bytes
         if node.durability is not Durability.MEMORY:  # that one writes only when it is told to
             keepers.request()
         while keepers.is_busy() or not keepers.is_clean():
@@ -175,7 +196,6 @@ class Reclaimer:
             yield from self._compact()
         yield from _run(release_free_pages, self._release_tables)
         # What was deleted meanwhile may not be freed yet: compare with the larger amount, so that it counts as excess.
-        before = self._data_bytes
         self._measure(node.now())
         data_bytes = max(before, self._data_bytes)
         self._memory = _Excess(resident_bytes() - data_bytes)

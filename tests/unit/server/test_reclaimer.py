@@ -1,0 +1,73 @@
+"""When a reclaim runs, on a stand-in for a node whose store holds 100 MB of deleted data."""
+
+from unittest.mock import MagicMock
+
+import pytest
+
+from makoredis.server.memory.reclaimer import BUSY_COMMANDS, HORIZON_SECONDS, Reclaimer
+
+
+class Wasteful:
+    def __init__(self, folder):
+        self.now = 0.0
+        self.commands = 2 * BUSY_COMMANDS
+        server = MagicMock()
+        server.rates.per_second = lambda: (self.commands, 0, 0)
+        server.eviction.limit = 0
+        server.eviction.version.return_value = server.eviction.counted_bytes.return_value = 0
+        node = server.node
+        node.now = lambda: self.now
+        node.store.directory.database_path = folder
+        node.full_disk.refusal = None
+        node.disk.submitted_bytes = 0
+        node.store.disk_bytes.return_value = (100 << 20, 0)
+        self.keepers = node.keepers
+        self.keepers.is_busy.return_value = True  # a checkpoint that does not end
+        self.reclaimer = Reclaimer(node, server.clock, server.eviction, server.rates)
+
+    def run(self, seconds):
+        for _ in range(10 * seconds):
+            self.now += 0.1
+            self.reclaimer.tick()
+
+    def has_begun(self):
+        return self.keepers.request.called
+
+
+@pytest.fixture
+def node(tmp_path):
+    """Its clients have kept it busy, and the reclaim has waited."""
+    node = Wasteful(tmp_path)
+    node.run(HORIZON_SECONDS // 2)
+    assert not node.has_begun()
+    return node
+
+
+def test_it_begins_when_the_clients_pause(node):
+    node.commands = BUSY_COMMANDS // 2
+    node.run(2)
+    assert node.has_begun()
+
+
+def test_it_does_not_wait_for_ever(node):
+    node.run(HORIZON_SECONDS)
+    assert node.has_begun()
+
+
+def test_a_purge_does_not_wait(node):
+    node.reclaimer.request()
+    node.run(2)
+    assert node.has_begun()
+
+
+def test_the_next_stage_waits_when_the_clients_return(node):
+    node.commands = 0
+    node.run(2)
+    node.commands = 2 * BUSY_COMMANDS
+    node.keepers.is_busy.return_value = False
+    node.run(5)
+    assert node.has_begun() and not node.keepers.release_history.called
+    node.keepers.release_history.side_effect = InterruptedError  # the stages after it need a store
+    node.commands = 0
+    with pytest.raises(InterruptedError):
+        node.run(1)
