@@ -18,7 +18,7 @@ from setuptools.command.build_ext import build_ext
 from setuptools.errors import BaseError, CCompilerError
 
 HOT = {
-    "resp": "replies numbers encode parser columns",
+    "resp": "replies numbers encode parser",
     "makoredis/base": "clock",
     "makoredis/data": "access keyspace config deadlines listpack hyperloglog_sparse slots slot_table murmur "
     "json_text",
@@ -26,8 +26,7 @@ HOT = {
     "makoredis/data/rdb": "lzf listpack reader writer module decode_stream encode_stream",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen",
-    "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch alone "
-    "support",
+    "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "table geohash streams streams_read streams_groups stream_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",

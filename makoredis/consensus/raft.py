@@ -24,7 +24,6 @@ from random import Random
 from makoredis.base.errors import Busy, NotLeader
 from makoredis.base.ids import Index, NodeId, Term
 from makoredis.consensus import (
-    alone,
     change,
     dispatch,
     election,
@@ -319,20 +318,7 @@ class Raft:
         state.clear_handed()
         return ready
 
-    def take_alone(self) -> Entry | None:
-        """May be asked before `take_ready`, if what the last entry says is in the driver's state already: that entry,
-        where this replica is a quorum by itself and nothing else is to be written or applied; otherwise None.
-
-        Once it is synced, call `written_alone`; or `persisted`, then a `Ready` has it among those that are committed.
-        """
-        return alone.take_entry(self.state)
-
     # ----- reports on what was taken -----
-
-    def written_alone(self, index: Index) -> None:
-        """The entry of `take_alone` is synced, and with that committed and applied."""
-        alone.written(self.state, index)
-        self._applied()
 
     def persisted(self, index: Index, term: Term) -> None:
         """The entries of a Ready are synced; `index` and `term` are those of its last entry."""

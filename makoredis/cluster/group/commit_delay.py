@@ -25,7 +25,7 @@ class Gathering:
 
     __slots__ = (
         "_came", "_is_new", "_latest", "_next_pause", "_pause", "_until",
-        "goal", "is_on", "keeps_clients", "seconds", "unrun",
+        "goal", "is_on", "keeps_clients", "seconds",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -34,8 +34,6 @@ class Gathering:
         self.is_on = False
         self.goal = 0
         """Transactions for which the next entry waits."""
-        self.unrun = 0
-        """Requests that were read for this entry, and wait with it for the others before they run."""
         self.keeps_clients = True
         """Whether who is answered comes back to this shard. Otherwise half of them are waited for: some go to other
         shards, and to lack a single one costs all of the wait."""
@@ -60,8 +58,7 @@ class Gathering:
         self.goal = waiting + count
 
     def look(self, waiting: int, now: float) -> None:
-        """Ends the wait if it has been long enough, or all are there, those included that are still to run."""
-        waiting += self.unrun
+        """Ends the wait if it has been long enough, or all are there."""
         if self._is_new:
             self._is_new = False
             self._latest = now + PAUSES_MAX * self.seconds

@@ -61,17 +61,6 @@ def test_waits_ever_less_often_for_clients_that_do_not_come_back() -> None:
     assert _entries_before_the_next_wait(wait) == 0, "they have come back"
 
 
-def test_counts_requests_that_wait_with_the_entry() -> None:
-    wait = gathering()
-    wait.answered(4, 0)
-    wait.unrun = 3
-    wait.look(0, 10.0)
-    assert wait.is_on
-    wait.unrun = 1
-    wait.look(3, 10.0)
-    assert not wait.is_on
-
-
 def test_one_client_is_not_waited_for() -> None:
     wait = gathering()
     wait.answered(1, 0)

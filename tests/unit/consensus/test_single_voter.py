@@ -81,52 +81,6 @@ def test_several_writes_in_flight_commit_in_order() -> None:
     assert [entry.payload for entry in core.take_ready().committed] == [b"c"]
 
 
-def test_an_entry_alone_takes_no_ready() -> None:
-    core = single()
-    core.tick()
-    drain(core)
-    index = core.propose(b"x")
-    entry = core.take_alone()
-    assert entry is not None and (entry.index, entry.payload) == (index, b"x")
-    assert not core.has_ready() and core.status().commit_index == index - 1, "it is not on the disk yet"
-    core.written_alone(index)
-    status = core.status()
-    assert status.commit_index == status.applied_index == status.persisted_index == index
-    assert not core.has_ready() and core.take_alone() is None
-
-
-def test_an_entry_taken_alone_may_be_written_later() -> None:
-    core = single()
-    core.tick()
-    drain(core)
-    core.propose(b"a")
-    first = core.take_alone()
-    second = core.propose(b"b")
-    assert first is not None and core.take_alone() is None, "the one before is not on the disk"
-    ready = core.take_ready()
-    assert [entry.index for entry in ready.entries] == [second]
-    core.persisted(first.index, first.term)
-    assert [entry.payload for entry in core.take_ready().committed] == [b"a"]
-
-
-def test_nothing_is_taken_alone_beside_other_work() -> None:
-    core = single()
-    assert core.take_alone() is None
-    core.tick()
-    assert core.take_alone() is None, "the role and the term go before the first entry"
-    drain(core)
-    core.propose(b"a")
-    core.propose(b"b")
-    assert core.take_alone() is None
-    drain(core)
-    core.propose_configuration(Configuration(voters=(ONE,), learners=(NodeId(2),)))
-    core.propose(b"c")
-    assert core.take_alone() is None
-    drain(core)
-    core.propose(b"d")
-    assert core.take_alone() is None, "the learner is to have it"
-
-
 def test_lease_is_valid_once_an_entry_of_the_term_is_committed() -> None:
     core = single()
     core.tick()
