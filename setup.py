@@ -37,10 +37,10 @@ HOT = {
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",
     "makoredis/cluster": "node shards directory/leaders directory/slot_migration directory/slots group/batched_disk "
     "group/commit_delay group/log_owner group/log_size group/replica net/inbound net/inbox net/outbox net/transport "
-    "watermark/announcer",
+    "net/long_values state/definitions watermark/announcer",
     "makoredis/server": "clock conditions routes server timer info/latencies info/stats net/clients net/reactor "
     "net/session request/accounts request/dispatch request/handlers request/in_flight request/keys request/oversize "
-    "request/router scripts/bounds scripts/scripting",
+    "request/recovery request/router scripts/bounds scripts/scripting",
     "makoredis/server/batching": "batcher execute leader multi_shard request waiters waiting",
     "makoredis/server/jobs": "job jobs performing pipelines snapshot_reads transactions",
     "makoredis/server/crossshard": "combining delta_fetch group_commit parts solo workspace",

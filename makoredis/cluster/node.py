@@ -35,6 +35,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.start_checks import check_members, check_volatile, moved_address
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.definitions import CommittedDefinitions
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.row_loading import PROGRESS_SECONDS, Progress
 from makoredis.consensus.raft import Raft
@@ -105,6 +106,7 @@ class Node:
         self._databases = databases
         self._records_databases: ShardCheckpointer | None = None
         self._config = config
+        self._definitions = CommittedDefinitions(self._make_space())
         self.shards: Shards
         self.metadata: ShardReplica
         self.membership: Membership
@@ -308,8 +310,8 @@ class Node:
         }
 
     def definitions(self) -> Keyspace:
-        """The function libraries and index definitions, in a keyspace without keys. A snapshot replaces it."""
-        return self.shards.definitions.local[METADATA].space
+        """The committed function libraries and index definitions, in a keyspace without keys. Only to be read."""
+        return self._definitions.of(self.shards.definitions)
 
     def main_group(self) -> ShardReplica:
         """The group that INFO and MAKO STATUS mean where they speak of one: the only shard, else the metadata group."""

@@ -186,6 +186,10 @@ class Routes:
             raise wrong_arity(route.name)
         return route
 
+    def find_admitted(self, argv: Sequence[bytes]) -> Route:
+        """The same at a leader, where EVALSHA arrives as EVAL, even if clients may not use that name."""
+        return self.by_name[argv[0].decode()] if argv[0] in (b"EVAL", b"EVAL_RO") else self.find(argv)
+
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:
         """The same without looking at the number of arguments."""
         route = self.direct.get(argv[0])

@@ -8,7 +8,13 @@ import redis
 from tests.cluster.processes import Cluster, wait_for
 from tests.cluster.test_backup import LIBRARY
 
-REQUESTS = [("FCALL", "twice", 0, 21), ("FT._LIST",), ("FT.SEARCH", "index", "*", "NOCONTENT"), ("FUNCTION", "LIST")]
+REQUESTS = [
+    ("FCALL", "twice", 0, 21),
+    ("FCALL", "twice", 1, "key", 21),
+    ("FT._LIST",),
+    ("FT.SEARCH", "index", "*", "NOCONTENT"),
+    ("FUNCTION", "LIST"),
+]
 
 
 def test_commands_wait_until_the_node_has_caught_up(tmp_path: Path) -> None:
@@ -30,4 +36,4 @@ def test_commands_wait_until_the_node_has_caught_up(tmp_path: Path) -> None:
             connection.send_command(*words)
         cluster.start(cluster[2], cluster[3])
         *replies, libraries = [connection.read_response() for connection in connections]
-        assert replies == [42, [b"index"], [1, b"user"]] and len(libraries) == 1
+        assert replies == [42, 42, [b"index"], [1, b"user"]] and len(libraries) == 1

@@ -2,6 +2,6 @@
 
 * writing: `checkpointer`, `row_capture`, `checkpoint_rows`, at a `pace` and within a `budget`; `keepers` drives all of
   a node
-* reading: `loading`, `row_loading`
+* reading: `loading`, `row_loading`; `definitions` is what clients see of the metadata group
 * sending: `snapshots`, `snapshot_stream`, `backup`
 """

@@ -198,8 +198,8 @@ class Waiting:
         if waiter.is_woken:
             self.woken.append(waiter)
         self.requests.flush_late(session)
-        if session.has_ended:
-            self.clients.resume(session)  # to be closed: it may never see what it waits for
+        if session.has_ended or session.is_ahead:
+            self.clients.resume(session)  # to be closed if it is gone: it may never see what it waits for
 
     def _register(self, waiter: BlockedClient, *, is_renewal: bool) -> None:
         """Has the leaders of a client's keys wake it. A renewal leaves out those that know of it."""

@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import AwaitDefinitions, HasDefinitions
 from makoredis.cluster.node import Node
+from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
-from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect, PutDefinition, PutLibrary
+from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect
 from makoredis.data.keyspace import Keyspace
 
 PATIENCE_SECONDS = 1.0
@@ -20,12 +21,11 @@ PATIENCE_SECONDS = 1.0
 WAIT_SECONDS_MAX = 5.0
 """How long a reply waits for this node's own replica."""
 
-_CHANGES = (PutLibrary, DeleteLibrary, PutDefinition, DeleteDefinition)
 
 
 def is_change(effect: object) -> bool:
     """Whether an effect, or an inverse, is on a library or an index definition."""
-    return isinstance(effect, _CHANGES)
+    return isinstance(effect, CHANGES)
 
 
 @contextmanager

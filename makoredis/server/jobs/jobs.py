@@ -48,7 +48,7 @@ from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.keys import MESSAGE_KEY, Name, divide, lock_on_all, locks_on, names_of, wants_names
 from makoredis.server.request.reach import Reach
 from makoredis.server.routes import Route
-from makoredis.server.scripts.bounds import needs_caller, with_texts
+from makoredis.server.scripts.bounds import library_digests, needs_caller, with_texts
 from makoredis.txn.commit.messages import Part
 
 RUNS_MAX = 32
@@ -178,7 +178,9 @@ class Jobs:
     def _run_on_all(self, job: Job) -> None:
         shard, session = self.slots.sole_shard(), job.session
         caller = (self.shards.incarnation, session.id) if needs_caller(self.scripting, session) else None
-        operation = wire_encode(RunOnAll(with_texts(self.scripting, job.run), shard, caller))
+        has_calls = any(self.scripting.routes.find(argv).name.startswith("FCALL") for _, argv in job.run.commands)
+        libraries = library_digests(self.node) if has_calls and self.node.has_replica() else None
+        operation = wire_encode(RunOnAll(with_texts(self.scripting, job.run), shard, caller, libraries))
         locks = lock_on_all(is_exclusive=not job.run.is_read_only)
         part = Part(operation, locks, job.watched(list(job.watches)), session.seen_ts)
         again = partial(self.again, job)

@@ -55,6 +55,8 @@ class RunOnAll(Wire, tag=20):
     shard: int
     caller: tuple[int, int] | None
     """Incarnation and session, if scripts need their client: only its own node can run them then."""
+    libraries: list[bytes] | None = None
+    """As in `SubmitBatch`."""
 
 
 class RunOnDefinitions(Wire, tag=21):

@@ -59,7 +59,7 @@ from makoredis.server.request import constants
 from makoredis.server.request.constants import INTERNAL_ERROR
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import MESSAGE_KEY, Name, names_of
-from makoredis.server.scripts.bounds import Bounds
+from makoredis.server.scripts.bounds import Bounds, library_digests
 from makoredis.server.scripts.libraries import SameLibraries
 from makoredis.server.scripts.scripting import ServerStops
 from makoredis.txn.shard.slot_migration import moved
@@ -194,6 +194,8 @@ class Performer:
         table, caller = access.space.slot_table, self.scripting.nobody
         if table is not None and not table.owns(operation.shard, 0, POSITION_MAX):
             return moved(table.runs())
+        if operation.libraries is not None and operation.libraries != library_digests(self.node):
+            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
         if operation.caller is not None:
             incarnation, session = operation.caller
             if incarnation != self.node.incarnation or session not in self.clients.by_id:
@@ -214,7 +216,8 @@ class Performer:
         ran = run(self.handlers, access, operation, refusal)
         if access.unnamed:
             for number, words in operation.commands:
-                access.unnamed.difference_update((number, key) for key in self.routes.find(words).row.keys(words))
+                keys = self.routes.find_admitted(words).row.keys(words)
+                access.unnamed.difference_update((number, key) for key in keys)
             missing = access.unnamed.difference(operation.others)
             if missing:
                 access.rollback()
@@ -234,7 +237,7 @@ class Performer:
         """Runs commands among which are scripts, unless these use what is not to be had here."""
         participant, names = self.node.shards.leader_on(access.space), set[Name]()
         for number, words in operation.commands:
-            names.update(names_of(self.routes.find(words), words, number, len(access.space.databases)))
+            names.update(names_of(self.routes.find_admitted(words), words, number, len(access.space.databases)))
         locked = next(iter(names))
         if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
             bounds = Bounds(self.scripting, participant, access, names, is_shared=False)
@@ -299,7 +302,7 @@ def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None,
             break
         access.select(number)
         protocol = access.protocol = operation.protocols.get(len(replies), operation.protocol)
-        route = handlers.routes.find(words)
+        route = handlers.routes.find_admitted(words)
         reply: Any
         if refusal is not None and route.is_write:
             reply, is_refused = handlers.stats.error_reply(ClientError(refusal)), True
@@ -376,7 +379,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     access.is_replica = True
     access.select(operation.database)
     words = operation.words
-    route = handlers.routes.find(words)
+    route = handlers.routes.find_admitted(words)
     if route.name in SELECTIONS:
         return _select(access, route.name, words[1:])
     reply: Any = handlers.invoke(access, route, words)

@@ -26,15 +26,19 @@ class ClientTable:
     def resume(self, session: Session) -> None:
         """Continues with a session's backlog in this turn or the next."""
         self.resumed.append(session)
+        self._wake()
 
     def release(self, session: Session) -> None:
         """Ends a session's wait and resumes it."""
         session.unblock()
-        self.resumed.append(session)
+        self.resume(session)
 
     def defer(self, work: Callable[[], None]) -> None:
         """Runs something in the next turn, so that other clients are served in between."""
         self.deferred.append(work)
+        self._wake()
+
+    def _wake(self) -> None:
         if self.sleep is not None:  # this is a turn of the timer, and no event may follow
             self.sleep.cancel()
 

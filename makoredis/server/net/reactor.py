@@ -27,7 +27,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.info.stats import Stats
 from makoredis.server.net.acceptor import Doors
 from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import INTERNAL, Session, Work
+from makoredis.server.net.session import INTERNAL, Session, Wait, Work
 from makoredis.server.request.constants import INTERNAL_ERROR
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.long_requests import LongRequests
@@ -51,6 +51,8 @@ REQUESTS_PER_LOOK: Final = 64
 OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
 """While more than this waits to be sent to a client, its requests wait too. Lower would be a trap for clients that send
 all of a long pipeline before they read; a limit in `client-output-buffer-limit` closes them earlier."""
+BACKLOG_COMMANDS_MAX: Final = 1024
+"""While more of a client's commands wait behind its request, the rest stays in its socket."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
 
@@ -264,12 +266,16 @@ class Reactor:
     def _read(self, session: Session, work: list[Work]) -> None:
         sock = session.sock
         assert sock is not None
+        if session.blocked is Wait.REPLY and len(session.backlog) > BACKLOG_COMMANDS_MAX and not session.is_ahead:
+            session.is_ahead = True
+            self._update_events(session)
+            return
         try:
             data = sock.recv(READ_BYTES)
         except BlockingIOError:
             return
         except OSError as error:
-            self.close(session, error.strerror or "error")
+            self._lose(session, error.strerror or "error")
             return
         if not data:
             self._input_ended(session)
@@ -337,6 +343,16 @@ class Reactor:
         session.want_flush()
         self._update_events(session)
 
+    def _lose(self, session: Session, reason: str) -> None:
+        """The connection is gone. A client that has sent a pipeline and closed expects all of it to run."""
+        if session.close_after_reply or not session.has_more():
+            self.close(session, reason)
+        elif not session.is_lost:
+            session.is_lost = session.has_ended = True
+            session.is_full = False
+            self.epoll.unregister(session.fd)
+            self.clients.resume(session)
+
     def _run_parsed(self, session: Session, requests: list[list[bytes]]) -> None:
         if session.backlog or session.blocked is not None:
             session.backlog.extend(requests)
@@ -399,6 +415,9 @@ class Reactor:
                     self._broken(session)
 
     def _run_backlog(self, session: Session) -> None:
+        if session.is_ahead:
+            session.is_ahead = False
+            self._update_events(session)
         if session.backlog and session.blocked is None:
             requests = list(session.backlog)
             session.backlog.clear()
@@ -438,10 +457,14 @@ class Reactor:
 
     def _send(self, session: Session, bytes_free: int) -> None:
         """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
+        if session.is_lost:
+            session.out.clear()
+            session.unsent.clear()
+            session.unsent_bytes = 0
         try:
             done = session.flush(bytes_free)
         except OSError as error:
-            self.close(session, error.strerror or "error")
+            self._lose(session, error.strerror or "error")
             return
         if done and session.close_after_reply:
             self.close(session, None)
@@ -492,9 +515,10 @@ class Reactor:
 
     def _update_events(self, session: Session) -> None:
         """Tells the inner epoll what this session waits for."""
-        if session.closed_reason is not None:
+        if session.closed_reason is not None or session.is_lost:
             return  # its descriptor may be another connection's by now
-        reading = 0 if session.close_after_reply or session.is_full or session.has_ended else select.EPOLLIN
+        is_paused = session.close_after_reply or session.is_full or session.has_ended or session.is_ahead
+        reading = 0 if is_paused else select.EPOLLIN
         self.epoll.modify(session.fd, reading | (select.EPOLLOUT if session.writable_wanted else 0))
 
     # -- connections

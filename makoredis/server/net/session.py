@@ -74,8 +74,10 @@ class Session:
         "has_ended",
         "id",
         "in_exec",
+        "is_ahead",
         "is_cluster_client",
         "is_full",
+        "is_lost",
         "is_monitor",
         "is_silent",
         "is_special",
@@ -195,6 +197,10 @@ class Session:
         """How many of its next commands do not wait for a missing leader (`makoredis.server.request.outage`)."""
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
+        self.is_ahead = False
+        """Whether so many commands wait behind its request that its socket is not read."""
+        self.is_lost = False
+        """Whether the connection is gone. The commands that were read still run."""
         self.close_after_reply = False
         self.has_ended = False
         """Whether the client has shut down its side while there was more to do for it; it is closed behind that."""

@@ -83,7 +83,8 @@ class Dispatcher:
         at = 0
         while at < len(commands):
             count = 0
-            if not self.conditions.is_special and not (session.is_special and session.is_occupied()):
+            is_checked = self.conditions.is_special or self.recovery.is_on()
+            if not is_checked and not (session.is_special and session.is_occupied()):
                 if at >= len(permitted):
                     permitted = self.router.pipelines.permitted(session, commands, at)
                 count = self.batcher.begin(session, permitted, at) if at < len(permitted) else 0

@@ -26,6 +26,10 @@ class Recovery:
         self._parked: list[tuple[Session, float]] = []
         """Each with when it began to wait; monotonic seconds."""
 
+    def is_on(self) -> bool:
+        """Whether commands have to be checked one by one."""
+        return not self._is_over and self._lasts()
+
     def holds(self, session: Session, route: Route) -> bool:
         """Whether a command has to wait."""
         if self._is_over:

@@ -60,3 +60,15 @@ def test_a_node_that_hangs_is_waited_for_once(world: SpreadWorld) -> None:
     world.run(3000)
     milliseconds_for(world, leader, "FUNCTION FLUSH")
     assert defined(world, other) == ({}, {})
+
+
+def test_a_change_is_not_shown_before_it_is_committed(world: SpreadWorld) -> None:
+    leader = world.leader(0)
+    number = leader.node.settings.id
+    world.isolate(leader)
+    loading = world.send(number, ["FUNCTION", "LOAD", LIBRARY % 1])
+    world.run(50)
+    assert leader.node.metadata.participant.space.libraries and not replies(loading)
+    listing = world.send(number, "FUNCTION LIST")
+    world.run(10)
+    assert replies(listing) == [[]]

@@ -1,0 +1,31 @@
+"""The function libraries and index definitions that a node's clients see."""
+
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.data.effects import DeleteDefinition, DeleteLibrary, PutDefinition, PutLibrary
+from makoredis.data.keyspace import Keyspace
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.follower import Local, Snapshot
+
+CHANGES = (PutLibrary, DeleteLibrary, PutDefinition, DeleteDefinition)
+"""The effects on them, which are each other's inverses."""
+
+
+class CommittedDefinitions:
+    """A copy of the metadata group's state without what its leader has executed and may still roll back."""
+
+    def __init__(self, space: Keyspace) -> None:
+        self._space = space
+        self._source: Local | None = None
+        self._ts = 0
+
+    def of(self, snapshot: Snapshot) -> Keyspace:
+        """The state at the timestamp of that group's snapshot."""
+        local, space = snapshot.local[METADATA], self._space
+        if local is not self._source or snapshot.ts != self._ts:
+            self._source, self._ts = local, snapshot.ts
+            space.libraries, space.catalog = dict(local.space.libraries), dict(local.space.catalog)
+            for item in reversed(local.pending.items) if isinstance(local, Participant) else ():
+                for undo in reversed(item.undo):
+                    if isinstance(undo, CHANGES):
+                        undo.apply(space)
+        return space
