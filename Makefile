@@ -61,7 +61,7 @@ lane-servers:
 	$(RUN) -m pytest $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
 	$(THROUGH_SHARDS) $(RUN) -m pytest tests/compat
 lane-simulations:
-	nice -n 5 $(RUN) -m pytest $(SIMULATIONS)
+	nice -n 8 $(RUN) -m pytest -n 2 --dist loadfile $(SIMULATIONS)
 
 test-quick: $(VENV)/.packages ## Runs the unit tests and a few of every other kind, in under three minutes; no build
 	$(RUN) -m pytest -n 2 $(QUICK) $(ARGS)

@@ -60,12 +60,16 @@ def test_metrics_name_the_shard_whose_watermark_stands_still(tmp_path: Path) -> 
         found = re.findall(pattern, _get(port, "/metrics")[1], re.MULTILINE)
         return {shard: float(lag) for shard, lag in found}
 
+    def is_settled() -> bool:
+        shards = [cluster[1].info("mako")[f"shard{number}"] for number in (1, 2, 3)]
+        return [each["leader"] for each in shards] == [1, 2, 3] and len({each["watermark"] for each in shards}) == 1
+
     with Cluster(tmp_path, shards=3) as cluster:
         for node in cluster.nodes:
             node.start(*(("--http-port", str(port)) if node.id == 1 else ()))
         with cluster[1].client() as client:
             wait_for(lambda: client.mset({"b": 1, "c": 1, "a": 1}), "the shards have leaders")
-            wait_for(lambda: cluster[1].info("mako")["shard1"]["leader"] == 1, "node 1 leads the first shard")
+            wait_for(is_settled, "each node leads its shard, and no idle shard has a watermark to follow")
             wait_for(lambda: lags() == {"1": 0, "2": 0, "3": 0}, "everything is final")
             for node in (cluster[2], cluster[3]):
                 node.pause()

@@ -268,9 +268,10 @@ class Execution:
         self._select(first)
         replies: Sequence[Any] | None = None
         answers: list[bytes] = []
+        bytes_max = limits.LOGGED_BYTES_MAX if self.is_write else limits.REPLY_BYTES_MAX
         try:
             replies = handler(access, *list(zip(*commands))[1:])
-            if replies is not None:
+            if replies is not None and _string_bytes(replies) <= bytes_max:
                 answers = encode_runs(replies, [len(request.commands) for request in requests], first.protocol)
         except ClientError:  # one command's
             pass
@@ -278,7 +279,6 @@ class Execution:
             raise
         except Exception:  # noqa: BLE001 - they run one by one then
             _log_failure(first.kinds[0].route.name)
-        bytes_max = limits.LOGGED_BYTES_MAX if self.is_write else limits.REPLY_BYTES_MAX
         if replies is None or not answers or sum(map(len, answers)) > bytes_max:
             access.rollback()
             return None
@@ -297,6 +297,15 @@ class Execution:
         config = self.access.space.config
         is_observed = config.notify_events or config.counts_uses or (self.is_write and self.participant.awaited.names)
         return not is_observed
+
+
+def _string_bytes(replies: Sequence[Any]) -> int:
+    """The length of the replies that are strings, which is known before they are encoded."""
+    size = 0
+    for reply in replies:
+        if isinstance(reply, (bytes, bytearray)):
+            size += len(reply)
+    return size
 
 
 def _equal_commands(requests: Sequence[Request]) -> list[list[bytes]] | None:

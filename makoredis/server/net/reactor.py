@@ -344,12 +344,12 @@ class Reactor:
         self._update_events(session)
 
     def _lose(self, session: Session, reason: str) -> None:
-        """The connection is gone. A client that has sent a pipeline and closed expects all of it to run."""
-        if session.close_after_reply or not session.has_more():
+        """The connection is gone. A client that has sent a pipeline and closed expects all of it to run,
+        unless it has let so many replies pile up that its socket was full."""
+        if session.close_after_reply or session.unsent or not session.has_more():
             self.close(session, reason)
         elif not session.is_lost:
             session.is_lost = session.has_ended = True
-            session.is_full = False
             self.epoll.unregister(session.fd)
             self.clients.resume(session)
 
@@ -370,7 +370,7 @@ class Reactor:
             if session.blocked is not None or session.close_after_reply or session.closed_reason is not None:
                 session.backlog.extend(requests[at:])
                 return
-            if at and session.pending_bytes() > OUTPUT_BYTES_PAUSE:
+            if session.pending_bytes() > OUTPUT_BYTES_PAUSE:
                 session.backlog.extend(requests[at:])
                 self._hold_up(session)
                 return
@@ -459,8 +459,6 @@ class Reactor:
         """Sends what is final, as far as the socket takes it, and enforces the limits on the rest."""
         if session.is_lost:
             session.out.clear()
-            session.unsent.clear()
-            session.unsent_bytes = 0
         try:
             done = session.flush(bytes_free)
         except OSError as error:
