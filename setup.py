@@ -28,7 +28,8 @@ HOT = {
     "cuckoo_buckets centroids stream_node frozen",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
-    "table geohash streams streams_read streams_groups stream_arguments",
+    "deadlines sorted_set_arguments sorted_set_ranges table geohash streams "
+    "streams_read streams_groups stream_arguments",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store",

@@ -166,7 +166,8 @@ class Shards:
         self.wall_us = 0
         self.resolve_after_us = RESOLVE_AFTER_US
         """For the participants of this node."""
-        self._now = 0.0
+        self.turn_began = 0.0
+        """Monotonic seconds."""
         self._started_us = 0
         """What the wall clock showed when the monotonic one showed 0."""
         self._results: list[Reply | Finished | Logged] = []
@@ -236,7 +237,7 @@ class Shards:
         if not self.time_us:
             self._started_us = wall_us - int(now * 1e6)
         self.wall_us = wall_us
-        self._now = now
+        self.turn_began = now
         self.leaders.set_time(now)
         self.time_us = self.coordinator.now_us = time_us = self._started_us + int(now * 1e6)
         ahead_us = wall_us - time_us
@@ -264,7 +265,7 @@ class Shards:
         self._is_stirred = True
         for replica in self._everyone:
             replica.tick(elapsed)
-        self.announcer.tick(self._now)  # leaves with the heartbeats
+        self.announcer.tick(self.turn_began)  # leaves with the heartbeats
 
     def tick(self) -> None:
         """One heartbeat has passed."""
@@ -280,10 +281,10 @@ class Shards:
         self.coordinator.suspect(self.leaders.silent())
         self.coordinator.tick(self.time_us)
         self.coordinator.forget_authors(self.snapshot.ts - AUTHORS_KEEP_US)
-        self.freshness.tick(self._now)
+        self.freshness.tick(self.turn_began)
         self.mover.tick()
         self.replicated.tick()
-        self.sessions.tick(self._now)
+        self.sessions.tick(self.turn_began)
         self.knowledge.forget()
         self.definitions.knowledge.forget()
 
@@ -453,7 +454,7 @@ class Shards:
 
         It has to be false whenever a machine wants something. Should it ever not be, the next tick makes up for it.
         """
-        if self._is_stirred or self._now >= self.announcer.due or self._results or self._turned or self._voided:
+        if self._is_stirred or self.turn_began >= self.announcer.due or self._results or self._turned or self._voided:
             return False
         for replica in self._everyone:
             if not replica.is_at_rest():
@@ -467,7 +468,7 @@ class Shards:
         self._perform_all()
         if self._tell_commits():
             self._perform_all()
-        self.announcer.end_turn(self._now)
+        self.announcer.end_turn(self.turn_began)
         self._is_stirred = self.snapshot.is_behind or self.definitions.is_behind
 
     def _perform_all(self) -> None:
@@ -578,7 +579,7 @@ class Shards:
                 self._reply(replica, reply.ticket, reply)
         if output.watermark is not None:
             self.announcer.note(replica.shard, output.watermark)
-            self.leaders.note(replica.shard, self._now)
+            self.leaders.note(replica.shard, self.turn_began)
         return bool(output.to_nodes or output.to_shards)
 
     def _reply(self, replica: ShardReplica, ticket: Ticket, reply: Reply | Turned) -> None:

@@ -27,7 +27,7 @@ from makoredis.commands.table import COMPARISONS
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import Delete, SetDeadline, SetString
-from makoredis.data.effects.string_values import KEEP_DEADLINE
+from makoredis.data.effects.string_values import KEEP_DEADLINE, put_string
 from makoredis.data.encoding import weight
 from resp.numbers import LongDouble
 from resp.replies import OK, Reply
@@ -101,7 +101,7 @@ def _put_all(access: Access, keys: Sequence[bytes], values: Sequence[bytes]) -> 
     access.use_all(latest)
     number = database.id
     effects = [SetString(number, key, value) for key, value in latest.items()]
-    access.undo += [effect.apply(space) for effect in effects]
+    access.undo += [put_string(database, key, value, 0) for key, value in latest.items()]
     access.effects += effects
 
 
@@ -313,11 +313,12 @@ def _add(access: Access, key: bytes, amount: int) -> int:
         raise WRONG_TYPE
     if not INT64_MIN <= total <= INT64_MAX:
         raise OVERFLOW
-    effect = SetString(access.database.id, key, b"%d" % total, KEEP_DEADLINE)
+    text = b"%d" % total
+    effect = SetString(access.database.id, key, text, KEEP_DEADLINE)
     if access.notes_new:
         access.apply(effect)
     else:
-        access.undo.append(effect.apply(access.space))  # access.apply, without the call
+        access.undo.append(put_string(access.database, key, text, KEEP_DEADLINE))  # access.apply, without the calls
         access.effects.append(effect)
     if access.space.config.notify_events:
         access.notify(events.STRING, b"incrby", key)

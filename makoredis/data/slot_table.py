@@ -13,6 +13,7 @@ A table never changes; changing it makes another one.
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
 from zlib import crc32
 
 from makoredis.base.ids import SLOT_COUNT
@@ -24,7 +25,7 @@ HASH_BITS = 32
 HASH_MAX = (1 << HASH_BITS) - 1
 POSITION_MAX = (SLOT_COUNT << HASH_BITS) - 1
 
-SLOT_TABLE_DB = 0xFFFF
+SLOT_TABLE_DB: Final = 0xFFFF
 """The table is changed by effects on a key of its own, in a database that no client can name."""
 SLOT_TABLE_KEY = b"slots"
 
@@ -40,7 +41,7 @@ def position_of(key: bytes) -> int:
 class SlotTable:
     """Runs of positions to shards, and what is to be moved."""
 
-    __slots__ = ("_by_slot", "goals", "shards", "starts")
+    __slots__ = ("_by_slot", "goals", "shards", "sole_shard", "starts")
 
     def __init__(self, starts: Sequence[int], shards: Sequence[int], goals: Iterable[Goal] = ()) -> None:
         """
@@ -54,6 +55,8 @@ class SlotTable:
             if not self.shards or self.shards[-1] != shard:
                 self.starts.append(start)
                 self.shards.append(shard)
+        self.sole_shard = self.shards[0] if len(self.shards) == 1 else 0
+        """The shard that has all slots; 0 if they are divided."""
         self.goals = tuple(goals)
         self._by_slot: list[int] | None = None
 
@@ -71,8 +74,8 @@ class SlotTable:
 
     def shard_of(self, key: bytes) -> int:
         """The shard of a key."""
-        if len(self.shards) == 1:
-            return self.shards[0]
+        if self.sole_shard:
+            return self.sole_shard
         by_slot = self._by_slot
         if by_slot is None:
             if len(self.shards) == 1:

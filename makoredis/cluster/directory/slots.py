@@ -78,8 +78,7 @@ class SlotMap:
 
     def sole_shard(self) -> int:
         """The shard that has all slots; 0 if they are divided."""
-        shards = self.table.shards
-        return shards[0] if len(shards) == 1 else 0
+        return self.table.sole_shard
 
     def claims(self, shard: int, space: Keyspace, key: bytes) -> bool:
         """Whether a key belongs to a shard in this state of the shard."""

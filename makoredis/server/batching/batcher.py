@@ -77,27 +77,37 @@ class Batcher:
     def begin(self, session: Session, commands: Sequence[list[bytes]], at: int) -> int:
         """Begins commands that nothing refuses. Returns how many; 0: the first is for the dispatcher."""
         shards: list[int] = []
+        request = Request(session.id, session.database, session.protocol)
         step_count, caution = 0, self._caution_of(session) if self._cautions else 0
+        redirects = self.conditions.redirects(session)
         if self._declined and session.id in self._declined:
             self._declined.remove(session.id)
         elif not (session.is_special and session.has_modes()):
-            step_count = self._measure(session, commands, at, caution, shards)
-        redirects = self.conditions.redirects(session)
-        is_apart = redirects or caution == Stop.SPLIT or self.conditions.monitors.sessions
-        if at + max(len(shards), 1) < len(commands) and not is_apart:
-            count = self.pipelines.begin(session, commands, at, step_count)
+            step_count = self._measure(session, commands, at, caution, request, shards)
+        if at + max(len(shards), 1) < len(commands):
+            is_apart = redirects or caution == Stop.SPLIT or self.conditions.monitors.sessions
+            count = 0 if is_apart else self.pipelines.begin(session, commands, at, step_count)
             if count:
                 return count
         if not shards or (redirects and self.shards.leaders.of(ShardId(shards[0]))[0] != self.shards.node):
             return 0
-        request = self._request_of(session, commands[at : at + len(shards)])
-        if shards.count(shards[0]) < len(shards):
-            request.shards = shards
+        if len(request.commands) > len(shards):
+            request = self._request_of(session, commands[at : at + len(shards)])
+        for shard in shards:
+            if shard != shards[0]:
+                request.shards = shards
+                break
         self.add(session, request, shards[0] if request.shards is None else SEVERAL, self._on_result)
         return len(shards)
 
     def _measure(
-        self, session: Session, commands: Sequence[list[bytes]], at: int, caution: int, shards: list[int]
+        self,
+        session: Session,
+        commands: Sequence[list[bytes]],
+        at: int,
+        caution: int,
+        request: Request,
+        shards: list[int],
     ) -> int:
         """Finds the steps from a command on that can be one request. Returns how many they are.
 
@@ -105,13 +115,14 @@ class Batcher:
         only, since its keys' version is that of the whole request.
 
         Args:
-            shards: gets the shard of each command.
+            request: gets their commands, and those of an incomplete step behind them.
+            shards: gets the shard of each of their commands.
         """
         table = self.shards.slots.table
-        # The notifications of one transaction over several shards would be announced shard by shard.
-        may_spread = not (caution == Stop.SPLIT or self.conditions.redirects(session) or self.config.data.notify_events)
+        may_spread = not table.sole_shard and self._may_spread(session, caution)
         is_spread = is_in_multi = is_watch = False
         shard = size = step_count = whole = 0
+        bytes_max: int = limits.REQUEST_BYTES_MAX
         for place in range(at, min(at + limits.COMMANDS_MAX, len(commands))):
             argv = commands[place]
             each = self.batchable.get(argv[0])
@@ -119,7 +130,7 @@ class Batcher:
                 break
             for word in argv:
                 size += len(word)
-            if step_count and size > limits.REQUEST_BYTES_MAX:
+            if step_count and size > bytes_max:
                 break
             kind, own = each.kind, shard
             if kind == MESSAGE:
@@ -140,12 +151,18 @@ class Batcher:
             is_spread = is_spread or 0 < shard != own
             shard = own
             shards.append(own)
+            self._append(session, request, each, argv)
             if not is_in_multi and kind != KEYLESS:
                 step_count, whole = step_count + 1, len(shards)
-        del shards[whole:]
+        if whole < len(shards):
+            del shards[whole:]
         if shards and not shards[0]:  # MULTI came first
             shards[:] = [shards[-1]] * whole
         return step_count
+
+    def _may_spread(self, session: Session, caution: int) -> bool:
+        """The notifications of one transaction over several shards would be announced shard by shard."""
+        return not (caution == Stop.SPLIT or self.conditions.redirects(session) or self.config.data.notify_events)
 
     def _may_follow(
         self, session: Session, each: Batchable, argv: list[bytes], place: int, is_in_multi: bool, caution: int
@@ -153,7 +170,8 @@ class Batcher:
         """Whether a command that is not plain may stand at a place of a request."""
         kind = each.kind
         if kind == SCRIPT:
-            is_job = caution == Stop.DECLINED or session.is_restricted() or self.conditions.monitors.sessions
+            is_declined = caution != 0 and caution == Stop.DECLINED
+            is_job = is_declined or session.is_restricted() or self.conditions.monitors.sessions
             return not is_job and not is_unknown(self.scripting, each.route, argv)
         if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
             return place > 0
@@ -176,15 +194,17 @@ class Batcher:
     def _request_of(self, session: Session, commands: Sequence[list[bytes]]) -> Request:
         request = Request(session.id, session.database, session.protocol)
         for argv in commands:
-            each = self.batchable[argv[0]]
-            request.add(each, argv, each.keys(argv))
-            if each.kind == SCRIPT:
-                text = text_of(self.scripting, each.route, argv)
-                if text is not None and argv[1] not in request.scripts:
-                    request.scripts = {**request.scripts, argv[1]: text}
-            elif each.kind == EXEC and session.watch_marks and not request.watches:
-                request.watch([WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()])
+            self._append(session, request, self.batchable[argv[0]], argv)
         return request
+
+    def _append(self, session: Session, request: Request, each: Batchable, argv: list[bytes]) -> None:
+        request.add(each, argv)
+        if each.kind == SCRIPT:
+            text = text_of(self.scripting, each.route, argv)
+            if text is not None and argv[1] not in request.scripts:
+                request.scripts = {**request.scripts, argv[1]: text}
+        elif each.kind == EXEC and session.watch_marks and not request.watches:
+            request.watch([WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()])
 
     def shard_of(self, argv: list[bytes]) -> int:
         """The shard of a plain or blocking command's keys; 0 if it is another command, or they are in several."""
@@ -282,9 +302,10 @@ class Batcher:
                 self._declined.add(session.id)
             if result.stop != Stop.NONE:
                 self._cautions[session.id] = (result.stop, self.node.now() + CAUTION_SECONDS)
+        replies = result.replies
         if count:
-            session.judge_answers(len(result.replies), count)
-        self.requests.reply(session, result.replies)
+            session.judge_answers(len(replies), count)
+        self.requests.reply(session, replies)
 
     def session_closed(self, session: Session) -> None:
         self._declined.discard(session.id)

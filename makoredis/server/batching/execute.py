@@ -17,7 +17,7 @@ from makoredis.cluster.net.batch_messages import Blocked, Result, Stop
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.server.batching import request as limits
-from makoredis.server.batching.request import BLOCKING, EXEC, MULTI, SCRIPT, TIED, WATCH, Batchable, Request
+from makoredis.server.batching.request import BLOCKING, EXEC, MULTI, NO_STOP, SCRIPT, TIED, WATCH, Batchable, Request
 from makoredis.server.batching.waiters import Waiter, Waiters
 from makoredis.server.request.constants import ARGUMENTS_MANY
 from makoredis.server.request.handlers import Handlers
@@ -61,6 +61,8 @@ class Execution:
         self.tries: list[Gate] = []
         """Open when the clients that the last request has woken have tried their commands."""
         self.reply_bytes = 0
+        self._bytes_max: int = limits.LOGGED_BYTES_MAX if is_write else limits.REPLY_BYTES_MAX
+        """Of one request's replies."""
         self._bounds: Bounds | None = None
         self._bounded_count = 0
         """How many of `names` the bounds know."""
@@ -86,10 +88,9 @@ class Execution:
             self.tries = []
         replies: list[bytes] = []
         nanos: list[int] = []
-        bytes_max = limits.LOGGED_BYTES_MAX if self.is_write else limits.REPLY_BYTES_MAX
         at = size = 0
-        stop = Stop.NONE if len(kinds) == len(request.commands) else Stop.DECLINED
-        while at < len(kinds) and stop is Stop.NONE:
+        stop = NO_STOP if len(kinds) == len(request.commands) else Stop.DECLINED
+        while at < len(kinds) and stop is NO_STOP:
             effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
             reply = self._step(request, at, nanos)
             if reply is None:
@@ -106,7 +107,7 @@ class Execution:
             at = len(nanos)
             if self.participant.awaited.names and not self._serve_behind(request, at):
                 break
-            if size > bytes_max or self._clock > self._deadline:
+            if size > self._bytes_max or self._clock > self._deadline:
                 break
         self.reply_bytes += size
         return Result(replies[0] if len(replies) == 1 else b"".join(replies), at, nanos, stop)
@@ -268,10 +269,9 @@ class Execution:
         self._select(first)
         replies: Sequence[Any] | None = None
         answers: list[bytes] = []
-        bytes_max = limits.LOGGED_BYTES_MAX if self.is_write else limits.REPLY_BYTES_MAX
         try:
             replies = handler(access, *list(zip(*commands))[1:])
-            if replies is not None and _string_bytes(replies) <= bytes_max:
+            if replies is not None and _string_bytes(replies) <= self._bytes_max:
                 answers = encode_runs(replies, [len(request.commands) for request in requests], first.protocol)
         except ClientError:  # one command's
             pass
@@ -279,7 +279,7 @@ class Execution:
             raise
         except Exception:  # noqa: BLE001 - they run one by one then
             _log_failure(first.kinds[0].route.name)
-        if replies is None or not answers or sum(map(len, answers)) > bytes_max:
+        if replies is None or not answers or sum(map(len, answers)) > self._bytes_max:
             access.rollback()
             return None
         each = (perf_counter_ns() - self._clock) // len(commands)

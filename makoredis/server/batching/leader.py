@@ -172,15 +172,23 @@ class Leader:
         settled: list[Request] = []
         groups: dict[tuple[bool, frozenset[int]], list[Request]] = {}
         alone: list[Request] = []
+        reads: list[Request] = []
+        writes: list[Request] = []
         for request in batch.requests:
             if not in_place.is_free(request.names, is_exclusive=request.is_write):
                 alone.append(request)
-            elif not request.is_write and not (len(pending) and pending.seen_on(request.names)):
+            elif not request.is_write and not pending.shows_on(request.names):
                 settled.append(request)
+            elif pending.has_bound and (awaited := in_place.awaited_shards(request.names)):
+                groups.setdefault((request.is_write, NO_SHARDS.union(*awaited.values())), []).append(request)
+            elif request.is_write:
+                writes.append(request)
             else:
-                awaited = in_place.awaited_shards(request.names) if pending.has_bound else None
-                shards = NO_SHARDS.union(*awaited.values()) if awaited else NO_SHARDS
-                groups.setdefault((request.is_write, shards), []).append(request)
+                reads.append(request)
+        if reads:
+            groups[False, NO_SHARDS] = reads
+        if writes:
+            groups[True, NO_SHARDS] = writes
         if settled:
             self._run_group(participant, batch, settled, alone, is_write=False)
         for is_write, shards in sorted(groups, key=_order):
@@ -249,11 +257,14 @@ class Leader:
         self, participant: Participant, batch: Batch, requests: list[Request], alone: list[Request]
     ) -> list[Request]:
         """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""
+        is_local = batch.node == self.shards.node  # only the network makes a copy late
+        if is_local and not participant.is_synchronous:
+            return requests
         admitted: list[Request] = []
         for request in requests:
             if participant.is_synchronous and participant.in_place.locked(request.names, is_exclusive=request.is_write):
                 alone.append(request)
-            elif participant.in_place.admit(batch.incarnation, request.session, request.sequence):
+            elif is_local or participant.in_place.admit(batch.incarnation, request.session, request.sequence):
                 admitted.append(request)
         return admitted
 
@@ -290,8 +301,10 @@ class Leader:
             may_retry = execution.is_write and (self.node.is_replicated or participant.pending.has_bound)
             gate = in_place.commit(names, None, _logged(batch, requests, results) if may_retry else None, len(requests))
             ts = participant.clock.last
-        else:
+        elif participant.pending.shows_on(names):
             gate, ts = in_place.gate_of(names), in_place.ts_of(names)
+        else:
+            gate, ts = None, participant.ts_behind([])
         for at, gates in tries.items():
             closed = [each for each in (gate, *gates) if each is not None and not each.is_open]
             held = JointGate(closed) if closed else None

@@ -10,7 +10,7 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.cluster.net.batch_messages import BatchedRequest, Result
+from makoredis.cluster.net.batch_messages import BatchedRequest, Result, Stop
 from makoredis.server.request.keys import MESSAGE_KEY, OTHER_DATABASES, Name
 from makoredis.server.request.reach import Reach
 from makoredis.server.routes import Route, Routes
@@ -42,6 +42,10 @@ MULTI: Final = 5
 EXEC: Final = 6
 WATCH: Final = 7
 MESSAGE: Final = 8
+
+NO_STOP: Final = Stop.NONE
+PARKED: Final = Stop.PARKED
+"""Looked up for every request; a constant costs a tenth of an enum's member."""
 
 _OWN_KINDS: Final = {"PING": KEYLESS, "ECHO": KEYLESS, "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH}
 _NO_WATCHES: Final[list[WatchedKey]] = []
@@ -124,7 +128,7 @@ class Request:
             kind = batchable.get(argv[0])
             if kind is None:
                 break
-            request.add(kind, argv, kind.keys(argv))
+            request.add(kind, argv)
         request.commands = sent.commands
         request.watch(sent.watches)
         return request
@@ -132,12 +136,15 @@ class Request:
     def to_message(self) -> BatchedRequest:
         return BatchedRequest(self.session, self.sequence, self.database, self.protocol, self.commands, self.watches)
 
-    def add(self, kind: Batchable, argv: list[bytes], keys: list[bytes]) -> None:
+    def add(self, kind: Batchable, argv: list[bytes]) -> None:
         """Appends a command."""
         self.commands.append(argv)
         self.kinds.append(kind)
-        for key in keys:
-            self.names.append((self.database, key))
+        if kind.only_key and kind.kind != MESSAGE:
+            self.names.append((self.database, argv[kind.only_key]))
+        else:
+            for key in kind.keys(argv):
+                self.names.append((self.database, key))
         if kind.is_write:
             self.is_write = True
             if kind.kind == MESSAGE and not self.names:

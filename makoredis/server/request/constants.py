@@ -1,8 +1,10 @@
 """Constants that all stages of a request share."""
 
+from typing import Final
+
 from resp.replies import Error
 
-ARGUMENTS_MANY = 1000
+ARGUMENTS_MANY: Final = 1000
 """With more a request may take long, whatever it is about (`Keyspace.begins_long`)."""
 INTERNAL_ERROR = Error(b"ERR internal error, see the server's log")
 """To a request that ran into a fault of ours."""

@@ -14,12 +14,12 @@ from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.net.batch_messages import BatchAnswered, Result, Stop
+from makoredis.cluster.net.batch_messages import BatchAnswered, Result
 from makoredis.cluster.net.messages import Submit
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
 from makoredis.server.batching.leader import part_of
-from makoredis.server.batching.request import Request
+from makoredis.server.batching.request import PARKED, Request
 from makoredis.server.config.config import Config
 from makoredis.server.info.latencies import no_latencies, record_latency
 from makoredis.server.net.clients import ClientTable
@@ -120,6 +120,8 @@ class Requests:
         self._expected: dict[int, list[bytes]] = {}
         """By session, if what it waits for has several answers: see `expect`."""
         self._later: list[tuple[Session, Again]] = []
+        self._answered_at = 0.0
+        """While a batch's results are handed out: the time, which is read once for all of them."""
         self.forwarded_count = 0
         self.configure()
 
@@ -168,7 +170,7 @@ class Requests:
 
     def _enter(self, session: Session) -> Outstanding:
         session.sequence += 1
-        outstanding = self.waiting[session.id] = Outstanding(session, self.node.now())
+        outstanding = self.waiting[session.id] = Outstanding(session, self.shards.turn_began)
         self._block(session, outstanding.since)
         return outstanding
 
@@ -249,10 +251,13 @@ class Requests:
 
     def batch_answered(self, message: BatchAnswered) -> None:
         """A leader has the results of first attempts."""
-        for session, sequence, result in zip(message.sessions, message.sequences, message.results):
-            outstanding = self._find(message.incarnation, session, sequence, 1)
+        incarnation, ts, sequences, results = message.incarnation, message.ts, message.sequences, message.results
+        self._answered_at = self.node.now()
+        for at, session in enumerate(message.sessions):
+            outstanding = self._find(incarnation, session, sequences[at], 1)
             if outstanding is not None:
-                self.resolve(outstanding, result, message.ts)
+                self.resolve(outstanding, results[at], ts)
+        self._answered_at = 0.0
 
     def _logged(self, found: Logged) -> None:
         """This node's replica has results before their leader knows that they are final."""
@@ -265,7 +270,7 @@ class Requests:
         session, on_result = outstanding.session, outstanding.on_result
         if self.waiting.get(session.id) is not outstanding:
             return
-        outstanding.is_parked = result.stop == Stop.PARKED
+        outstanding.is_parked = result.stop == PARKED
         if not outstanding.is_parked:
             del self.waiting[session.id]
         self.note_ts(session, ts)
@@ -371,7 +376,7 @@ class Requests:
         """Ends a client's wait with replies, and goes on with what it has sent meanwhile."""
         is_silent = _is_silent(session)
         if session.blocked is Wait.REPLY and data:
-            record_latency(self.latencies, self.node.now() - session.waits_since)
+            record_latency(self.latencies, (self._answered_at or self.node.now()) - session.waits_since)
         session.unblock()
         if self._expected:
             self._expected.pop(session.id, None)

@@ -40,12 +40,12 @@ class InPlace:
         """Whether a transaction that touches these may run now: they are here, and not `locked`."""
         participant = self.participant
         table = participant.space.slot_table
-        if table is not None:
-            shard, shard_of = participant.shard, table.shard_of
+        shard = participant.shard
+        if table is not None and table.sole_shard != shard:
             for _, key in names:
-                if shard_of(key) != shard:
+                if table.shard_of(key) != shard:
                     return False
-        return not self.locked(names, is_exclusive=is_exclusive)
+        return participant.locks.is_empty() or not self.locked(names, is_exclusive=is_exclusive)
 
     def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
         """Those of them that somebody holds; with synchronous execution also those that somebody waits for."""
@@ -67,7 +67,8 @@ class InPlace:
             count: how many requests it was, if the record does not say it.
         """
         participant = self.participant
-        item = participant.execute(self.access, participant.pending.seen_on(names), request, others, count)
+        seen = participant.pending.seen_on(names) if participant.pending.has_bound else []
+        item = participant.execute(self.access, seen, request, others, count)
         if participant.is_synchronous:
             self._lock(item, names)
         if item.vector:

@@ -96,6 +96,9 @@ class LockTable:
     def __len__(self) -> int:
         return len(self._held) + len(self._waiting)
 
+    def is_empty(self) -> bool:
+        return len(self._held) == 0 and len(self._waiting) == 0
+
     def __contains__(self, owner: Hashable) -> bool:
         """Whether somebody holds locks."""
         return owner in self._held

@@ -13,7 +13,7 @@ from collections.abc import Hashable, Iterable, Sequence
 
 from makoredis.data.effects import AssignSlots, Undo
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.slot_table import position_of
+from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 from makoredis.txn.commit.messages import KeyLock
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.table import RequestTable
@@ -108,11 +108,13 @@ class PendingList:
 
     def _note(self, transaction: PendingTransaction) -> None:
         for effect in transaction.record.effects:
-            if effect.key is None:
+            key = effect.key
+            if key is None:
                 self.barrier = transaction
             else:
-                self.writers[effect.db, effect.key] = transaction
-                if type(effect) is AssignSlots:
+                db = effect.db
+                self.writers[db, key] = transaction
+                if db == SLOT_TABLE_DB and type(effect) is AssignSlots:
                     self.handovers.append(transaction)
 
     def seen_by(self, locks: Sequence[KeyLock]) -> list[PendingTransaction]:
@@ -149,6 +151,17 @@ class PendingList:
             return list(seen.values())
         plain = max((position for position, item in seen.items() if not item.vector), default=0)
         return [item for position, item in sorted(seen.items()) if item.vector or position == plain]
+
+    def shows_on(self, names: list[tuple[int, bytes]]) -> bool:
+        """Whether `seen_on` would find anything."""
+        if self.barrier is not None or self.handovers:
+            return bool(self.seen_on(names))
+        writers = self.writers
+        if len(writers) > 0:
+            for name in names:
+                if name in writers:
+                    return True
+        return False
 
     def awaited_shards(self, names: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes], frozenset[int]]:
         """Of those keys on which something shows that depends on other shards, on which."""
@@ -200,10 +213,14 @@ class PendingList:
                 (done if is_final else open_ones).append(item)
             self._bound = open_ones
             done.sort(key=_position)
+        is_all = not plain and not self._bound
         for item in done:
             item.is_final = True
             self.request_count -= item.request_count
-            self._forget(item)
+            if not is_all:
+                self._forget(item)
+        if is_all and done:
+            self._clear_writers()
         self._trim()
         return done
 
@@ -231,8 +248,11 @@ class PendingList:
         if item in self.handovers:
             self.handovers.remove(item)
         for effect in item.record.effects:
-            if effect.key is not None and self.writers.get((effect.db, effect.key)) is item:
-                del self.writers[effect.db, effect.key]
+            key = effect.key
+            if key is not None:
+                name = (effect.db, key)
+                if self.writers.get(name) is item:
+                    del self.writers[name]
 
     def chosen_above_snapshot(self, chosen_index: int) -> list[tuple[int, TransactionRecord]]:
         """What a checkpoint has to say beside the rows: with the index of each one's entry."""
@@ -299,10 +319,13 @@ class PendingList:
             undo.append(self.requests.add_all(others))
         return undo
 
-    def _rebuild_writers(self) -> None:
+    def _clear_writers(self) -> None:
         self.writers.clear()
         self.barrier = None
         self.handovers.clear()
+
+    def _rebuild_writers(self) -> None:
+        self._clear_writers()
         for item in self.items:
             if not item.is_final:
                 self._note(item)
