@@ -75,7 +75,7 @@ def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0) -> None
     if access.notes_new:
         access.apply(effect)
     else:
-        access.undo.append(effect.apply(access.space))  # access.apply, without the call
+        access.undo.append(put_string(database, key, value, deadline_ms))  # access.apply, without the calls
         access.effects.append(effect)
     if access.space.config.notify_events:
         access.notify(events.STRING, b"set", key)

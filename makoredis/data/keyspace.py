@@ -167,9 +167,12 @@ class Database:
 
     def put(self, key: bytes, value: Value) -> Value | None:
         """Stores a value, leaving the deadline as it is. Returns the value that was there."""
+        return self.put_in(slot_of(key), key, value)
+
+    def put_in(self, number: int, key: bytes, value: Value) -> Value | None:
+        """The same where the key's slot is known."""
         if self._is_blank:
             self.make_room()
-        number = slot_of(key)
         slot = self.slots[number]
         if slot is _NO_KEYS:
             slot = self.slots[number] = {}

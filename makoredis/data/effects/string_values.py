@@ -12,10 +12,11 @@ KEEP_DEADLINE: Final = -1
 def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -> Undo:
     """What `SetString` does."""
     deadline = database.expires.get(key, 0) if database.expires else 0
-    slot = database.slots[slot_of(key)]
+    number = slot_of(key)
+    slot = database.slots[number]
     old = slot.get(key)
     if type(old) is not bytes:
-        database.put(key, value)
+        database.put_in(number, key, value)
     else:
         slot[key] = value  # what `put` would do with a string, without the call
     if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:

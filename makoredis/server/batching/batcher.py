@@ -7,6 +7,7 @@ router as a job.
 
 from collections.abc import Callable, Sequence
 from math import inf
+from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.batch_messages import Result, Stop
@@ -39,6 +40,8 @@ from makoredis.txn.commit.messages import WatchedKey
 CAUTION_SECONDS = 1.0
 """For this long after a step was declined, the client's scripts are jobs; after a pipeline was split, its requests keep
 to one shard. The next ones would most likely fare the same."""
+
+_NO_KEYS: Final[list[bytes]] = []
 
 
 class Batcher:
@@ -132,11 +135,14 @@ class Batcher:
                 size += len(word)
             if step_count and size > bytes_max:
                 break
-            kind, own = each.kind, shard
+            kind, own, keys = each.kind, shard, _NO_KEYS
             if kind == MESSAGE:
                 own = shard or table.shard_of(MESSAGE_KEY)
+            elif each.only_key:
+                own = table.shard_of(argv[each.only_key])
             elif kind not in (KEYLESS, MULTI, EXEC):
-                own = table.shard_of(argv[each.only_key]) if each.only_key else table.shard_of_all(each.keys(argv))
+                keys = each.keys(argv)
+                own = table.shard_of_all(keys)
             if kind not in (PLAIN, KEYLESS):
                 if is_spread or not self._may_follow(session, each, argv, place - at, is_in_multi, caution):
                     break
@@ -151,7 +157,7 @@ class Batcher:
             is_spread = is_spread or 0 < shard != own
             shard = own
             shards.append(own)
-            self._append(session, request, each, argv)
+            self._append(session, request, each, argv, keys)
             if not is_in_multi and kind != KEYLESS:
                 step_count, whole = step_count + 1, len(shards)
         if whole < len(shards):
@@ -194,11 +200,14 @@ class Batcher:
     def _request_of(self, session: Session, commands: Sequence[list[bytes]]) -> Request:
         request = Request(session.id, session.database, session.protocol)
         for argv in commands:
-            self._append(session, request, self.batchable[argv[0]], argv)
+            each = self.batchable[argv[0]]
+            self._append(session, request, each, argv, each.keys(argv))
         return request
 
-    def _append(self, session: Session, request: Request, each: Batchable, argv: list[bytes]) -> None:
-        request.add(each, argv)
+    def _append(
+        self, session: Session, request: Request, each: Batchable, argv: list[bytes], keys: list[bytes]
+    ) -> None:
+        request.add(each, argv, keys)
         if each.kind == SCRIPT:
             text = text_of(self.scripting, each.route, argv)
             if text is not None and argv[1] not in request.scripts:

@@ -48,6 +48,7 @@ PARKED: Final = Stop.PARKED
 """Looked up for every request; a constant costs a tenth of an enum's member."""
 
 _OWN_KINDS: Final = {"PING": KEYLESS, "ECHO": KEYLESS, "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH}
+_NO_KEYS: Final[list[bytes]] = []
 _NO_WATCHES: Final[list[WatchedKey]] = []
 _NO_SCRIPTS: Final[dict[bytes, bytes]] = {}
 
@@ -60,7 +61,7 @@ class Batchable:
         self.route = route
         self.kind = kind
         self.is_write = route.is_write or kind == MESSAGE or (kind == SCRIPT and "readonly" not in row.flags)
-        self.only_key = row.first_key if row.first_key == row.last_key else 0
+        self.only_key = row.first_key if row.first_key == row.last_key and kind != MESSAGE else 0
         """The position of its key if it always has exactly one; else 0."""
         self._arity = row.arity
 
@@ -128,7 +129,7 @@ class Request:
             kind = batchable.get(argv[0])
             if kind is None:
                 break
-            request.add(kind, argv)
+            request.add(kind, argv, _NO_KEYS if kind.only_key else kind.keys(argv))
         request.commands = sent.commands
         request.watch(sent.watches)
         return request
@@ -136,14 +137,14 @@ class Request:
     def to_message(self) -> BatchedRequest:
         return BatchedRequest(self.session, self.sequence, self.database, self.protocol, self.commands, self.watches)
 
-    def add(self, kind: Batchable, argv: list[bytes]) -> None:
-        """Appends a command."""
+    def add(self, kind: Batchable, argv: list[bytes], keys: list[bytes]) -> None:
+        """Appends a command. `keys` are needed unless it has an `only_key`."""
         self.commands.append(argv)
         self.kinds.append(kind)
-        if kind.only_key and kind.kind != MESSAGE:
+        if kind.only_key:
             self.names.append((self.database, argv[kind.only_key]))
         else:
-            for key in kind.keys(argv):
+            for key in keys:
                 self.names.append((self.database, key))
         if kind.is_write:
             self.is_write = True

@@ -10,7 +10,6 @@ It is first tried in a batch (`makoredis.server.batching`), within narrower boun
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha1
 from typing import Final
@@ -156,8 +155,10 @@ def text_of(scripting: Scripting, route: Route, argv: list[bytes]) -> bytes | No
     by its SHA1, if any. One that it brings is known here from now on, as if it had run here."""
     scripts = scripting.engine.scripts
     if route.name in ("EVAL", "EVAL_RO"):
-        with suppress(ClientError):  # whoever runs it says so
+        try:
             scripts.evaluated(argv[1])
+        except ClientError:  # whoever runs it says so
+            return None
     script = scripts.find(argv[1]) if route.name in _BY_SHA1 else None
     return None if script is None else script.body
 
