@@ -15,8 +15,17 @@ WAITING_MAX = 16
 """With more values in the queue the oldest is let go, so that memory is freed as fast as it is abandoned."""
 STEP_ITEMS = 1024
 _LAST_REFERENCE = 2
-"""What `getrefcount` says of an object that only a local variable holds."""
+"""What `getrefcount` says of an object that only a container holds."""
 _LEAVES = frozenset({bytes, int, float, str, bool, type(None)})
+
+
+def _count_of_a_local() -> int:
+    """The same for a local variable, which Python 3.14 passes without a reference of its own."""
+    piece: list[object] = []
+    return getrefcount(piece)
+
+
+_ONLY_LOCAL = _count_of_a_local()
 
 
 class Disposal:
@@ -41,7 +50,7 @@ class Disposal:
         if not self.has_work():
             return False
         piece = self._pieces.pop()
-        if getrefcount(piece) > _LAST_REFERENCE:
+        if getrefcount(piece) > _ONLY_LOCAL:
             return True
         if type(piece) is list:
             items = piece[-STEP_ITEMS:]
@@ -57,7 +66,7 @@ class Disposal:
 
     def _take_unused(self) -> bool:
         for at in range(len(self._waiting)):
-            if getrefcount(self._waiting[at]) == _LAST_REFERENCE:  # the queue's, in place of a variable's
+            if getrefcount(self._waiting[at]) == _LAST_REFERENCE:
                 self._pieces.append(self._waiting[at])
                 del self._waiting[at]
                 return True

@@ -51,7 +51,7 @@ local function check(...)
     end
 end
 for _, key in ipairs(doomed) do check('DEL', key) end
-if KEYS[first_put] then check('SET', KEYS[first_put], '') end
+for i = first_put, #KEYS do check('SET', KEYS[i], '') end
 
 -- Puts go first, so that `maxmemory` refuses the whole transaction.
 local is_put = {}

@@ -255,6 +255,19 @@ def test_a_commit_that_acl_refuses_writes_nothing(embedded, rules):
     assert keys_of(embedded.scan()) == [b"b"]
 
 
+def test_a_commit_is_refused_whole_if_a_selector_forbids_a_later_put(embedded):
+    embedded.redis().flushall()
+    rules = ("~*", "+@all", "-set", "(+set ~a*)")
+    embedded.redis().execute_command("ACL", "SETUSER", "selective", "reset", "on", ">pw", *rules)
+    with makoredis.connect(embedded.url, username="selective", password="pw") as db:
+        batch = db.write_batch()
+        batch.put(b"a1", b"1")
+        batch.put(b"b1", b"1")
+        with pytest.raises(makoredis.DatabaseError, match="permissions"):
+            batch.write()
+    assert keys_of(embedded.scan()) == []
+
+
 @pytest.mark.long
 def test_large_transactions(db):
     fill(db, [b"%06d" % number for number in range(150_000)])

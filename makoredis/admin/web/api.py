@@ -184,7 +184,7 @@ async def _add_node(call: Call) -> Response:
     try:
         node = msgspec.json.decode(call.body, type=NewNode)
         read_address(node.address)
-    except (ValueError, RecursionError) as error:
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise HttpError(400, f'the body must be {{"id": N, "address": "HOST:PEER_PORT"}}: {error}') from None
     await _mako(call.session, "ADD", str(node.id), node.address)
     is_done = await _wait(call.session, lambda status: node.id in voters(status))

@@ -74,8 +74,8 @@ class Part(Database):
         """Its number where it was fetched from: SWAPDB gives it another here."""
         self._count: int | None = None
 
-    def put(self, key: bytes, value: Value) -> Value | None:
-        slot = self.slots[slot_of(key)]
+    def put_in(self, number: int, key: bytes, value: Value) -> Value | None:
+        slot = self.slots[number]
         old = slot.get(key)
         slot[key] = value
         if old is None and self._count is not None:

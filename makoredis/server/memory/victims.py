@@ -3,7 +3,7 @@
 from time import perf_counter
 
 from makoredis.data import events
-from makoredis.data.effects import Delete, PutValue, SetString
+from makoredis.data.effects import Delete, MoveValue, PutValue, SetString
 from makoredis.data.effects.base import PutBack
 from makoredis.data.eviction import Chooser, Policy, footprint
 from makoredis.data.keyspace import Keyspace
@@ -77,14 +77,19 @@ def replaced_bytes(local: Local) -> int:
     A leader keeps them to roll back to. A follower has not applied the changes yet.
     """
     if isinstance(local, Participant):
-        undos = (undo for item in local.pending.items for undo in item.undo)
-        return sum(footprint(undo.key, undo.value) for undo in undos if isinstance(undo, PutBack))
+        items = local.pending.items
+        moves = (each for item in items for each in item.record.effects if isinstance(each, MoveValue))
+        moved = {(move.source_db, move.source) for move in moves}  # their values live on
+        undos = (undo for item in items for undo in item.undo if isinstance(undo, PutBack))
+        return sum(footprint(undo.key, undo.value) for undo in undos if (undo.db, undo.key) not in moved)
     assert isinstance(local, Replica)
     effects = (effect for transaction in local.undecided for effect in transaction.record.effects)
     latest: dict[tuple[int, bytes], Value | None] = {}
     size = 0
     for effect in effects:
-        if isinstance(effect, (Delete, PutValue, SetString)):
+        if isinstance(effect, MoveValue):
+            latest[effect.source_db, effect.source] = None
+        elif isinstance(effect, (Delete, PutValue, SetString)):
             name = (effect.db, effect.key)
             old = latest[name] if name in latest else local.space.by_id[effect.db].get(effect.key)
             size += 0 if old is None else footprint(effect.key, old)
