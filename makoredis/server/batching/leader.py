@@ -257,14 +257,14 @@ class Leader:
         self, participant: Participant, batch: Batch, requests: list[Request], alone: list[Request]
     ) -> list[Request]:
         """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""
-        is_local = batch.node == self.shards.node  # only the network makes a copy late
-        if is_local and not participant.is_synchronous:
+        # Only the network makes a copy late. But a parked request is served only while it is its session's last one.
+        if batch.node == self.shards.node and not participant.is_synchronous and not participant.awaited.names:
             return requests
         admitted: list[Request] = []
         for request in requests:
             if participant.is_synchronous and participant.in_place.locked(request.names, is_exclusive=request.is_write):
                 alone.append(request)
-            elif is_local or participant.in_place.admit(batch.incarnation, request.session, request.sequence):
+            elif participant.in_place.admit(batch.incarnation, request.session, request.sequence):
                 admitted.append(request)
         return admitted
 
@@ -349,6 +349,7 @@ class Leader:
         argv = request.commands[0] = blocked.words or request.commands[0]
         names = [(request.database, key) for key in dict.fromkeys(blocked.keys)]
         origin, queue = (batch.incarnation, request.session), queue_of(request.kinds[0].route.row, argv)
+        participant.asked.note(*origin, request.sequence, 1)
         self._waiters_of(participant).add(Waiter(batch.node, origin, request.sequence, names, queue, request))
         return changed(result, stop=Stop.PARKED)
 
