@@ -140,6 +140,8 @@ def test_a_pipeline_that_has_met_a_lock_is_heard_of(world: SpreadWorld) -> None:
     for node in NODES:
         world.ask(node, "CONFIG SET notify-keyspace-events E$")
     listener = world.send(2, "SUBSCRIBE __keyevent@0__:set")
+    world.run(100)
+    assert replies(listener) == [["subscribe", "__keyevent@0__:set", 1]]
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"a", True)])
     client = world.send(1, "SET a 1", "SET c 2", "PING", "GET a")
     world.run(100)
