@@ -13,7 +13,7 @@ from makoredis.cluster.membership.members import in_format, notes_of
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
 from makoredis.data.config import DataConfig
-from makoredis.storage.layout import FORMAT_VERSION, FORMAT_WITH_LARGE_VALUES, FORMAT_WITH_MODULE_TYPES
+from makoredis.storage.layout import FORMAT_VERSION, FORMAT_WITH_LARGE_VALUES
 from makoredis.storage.store import Store
 
 
@@ -34,7 +34,7 @@ class DataFormat:
         self.store = store
         self.config = config
         self.number = 1
-        config.has_module_types = config.has_large_values = False
+        config.has_large_values = False
 
     def follow(self, status: Status, *, is_alone: bool) -> None:
         """Takes over what the cluster has agreed on.
@@ -48,5 +48,4 @@ class DataFormat:
         if number > self.store.identity.format_version:
             self.store.set_format(number)
             console.log("info", f"data is written in format {number} from now on, which earlier versions do not read")
-        self.config.has_module_types = number >= FORMAT_WITH_MODULE_TYPES
         self.config.has_large_values = number >= FORMAT_WITH_LARGE_VALUES

@@ -3,7 +3,7 @@
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
-from makoredis.commands.registry import NEEDS_ALL_NODES, command
+from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties
 from makoredis.data import events
 from makoredis.data.access import Access
@@ -14,7 +14,7 @@ from makoredis.data.rdb.payload import dump as dump_value
 from makoredis.data.rdb.payload import is_intact
 from makoredis.data.rdb.payload import restore as restore_value
 from makoredis.data.uses import USE_COUNT_MAX
-from makoredis.data.values import ModuleValue, TimeSeries
+from makoredis.data.values import TimeSeries
 from resp.replies import OK, Reply
 
 KEY_EXISTS = ClientError("BUSYKEY Target key name already exists.")
@@ -54,8 +54,6 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
         value = restore_value(payload)
     except BadFormat:
         raise BAD_FORMAT from None
-    if isinstance(value, ModuleValue) and not access.space.config.has_module_types:
-        raise NEEDS_ALL_NODES
     db = access.database.id
     deadline_ms = ttl_ms if options.is_absolute or not ttl_ms else access.now_ms + ttl_ms
     if deadline_ms and deadline_ms <= access.now_ms:

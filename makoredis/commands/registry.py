@@ -7,17 +7,14 @@ after effects (what it changed until then stays, as in Redis).
 """
 
 from collections.abc import Callable, Sequence
-from functools import wraps
 from importlib import import_module
 from pkgutil import walk_packages
 from typing import Any, TypeVar
 
 from makoredis import commands
-from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.long import announced
 from makoredis.commands.table import TABLE, CommandRow
-from makoredis.data.access import Access
 from makoredis.data.key_order import KeyRange
 from resp.replies import Reply
 
@@ -76,26 +73,10 @@ def command(name: str, summary: str, key_range: RangeOf | None = None) -> Callab
     def bind(handler: _Bound) -> _Bound:
         assert name not in COMMANDS, name
         row = TABLE[name]
-        run = _for_all_nodes(handler) if row.is_of_module and row.is_write else handler
-        COMMANDS[name] = Command(row, announced(row, run), summary, key_range)
+        COMMANDS[name] = Command(row, announced(row, handler), summary, key_range)
         return handler
 
     return bind
-
-
-NEEDS_ALL_NODES = ClientError("ERR this needs all nodes of the cluster to run a version of makoredis that knows it")
-
-
-def _for_all_nodes(handler: Handler) -> Handler:
-    """A handler that makes values which earlier versions cannot read."""
-
-    @wraps(handler)
-    def run(access: Access, *arguments: bytes) -> Any:
-        if not access.space.config.has_module_types:
-            raise NEEDS_ALL_NODES
-        return handler(access, *arguments)
-
-    return run
 
 
 SERIES: dict[str, Handler] = {}

@@ -64,8 +64,6 @@ class CommandRow:
     key_specs: tuple[KeySpec, ...]
     row: dict[str, Any]
     is_write: bool
-    is_of_module: bool
-    """Whether it is about a type that in Redis a module defines."""
     first_key: int
     """Position of the first key where the keys are a plain range, else 0."""
     last_key: int
@@ -213,7 +211,7 @@ def _key_spec(raw: dict[str, Any]) -> KeySpec:
     )
 
 
-def _command_row(raw: dict[str, Any], *, is_of_module: bool) -> CommandRow:
+def _command_row(raw: dict[str, Any]) -> CommandRow:
     specs = tuple(_key_spec(spec) for spec in raw.get("key_specs", ()))
     first = last = step = 0
     if specs and not any(spec.keyword or spec.is_counted or spec.is_unknown or spec.limit > 1 for spec in specs):
@@ -229,7 +227,6 @@ def _command_row(raw: dict[str, Any], *, is_of_module: bool) -> CommandRow:
         key_specs=specs,
         row=raw,
         is_write="write" in raw["flags"],
-        is_of_module=is_of_module,
         first_key=first,
         last_key=last,
         key_step=step,
@@ -240,7 +237,7 @@ def _command_row(raw: dict[str, Any], *, is_of_module: bool) -> CommandRow:
 def _rows() -> Iterator[CommandRow]:
     for file in (*FILES, *MODULE_FILES):
         for raw in json.loads(files("makoredis.commands").joinpath(file).read_text(encoding="utf-8")):
-            yield _command_row(raw, is_of_module=file in MODULE_FILES)
+            yield _command_row(raw)
 
 
 @cache

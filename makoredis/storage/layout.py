@@ -37,8 +37,6 @@ from makoredis.storage.errors import Damaged
 
 FORMAT_VERSION = 3
 """The latest one. A directory keeps its earlier one until nobody has to read that any more (`cluster.data_format`)."""
-FORMAT_WITH_MODULE_TYPES = 2
-"""The first that has values of modules' types, and effects on them. Else it is as format 1."""
 FORMAT_WITH_SHARD_SET = 3
 """The first in which the metadata group says which shards there are (`cluster.directory.shard_set`)."""
 FORMAT_WITH_LARGE_VALUES = 3

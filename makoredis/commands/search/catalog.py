@@ -2,7 +2,7 @@
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_encode
-from makoredis.commands.registry import NEEDS_ALL_NODES, command
+from makoredis.commands.registry import command
 from makoredis.commands.search.documents import reader_of
 from makoredis.data.access import Access
 from makoredis.data.effects import DeleteDefinition, PutDefinition
@@ -27,8 +27,6 @@ def define(access: Access, entry: bytes, content: bytes) -> Reply:
         if entry in access.space.catalog:
             access.apply(DeleteDefinition(entry))
         return OK
-    if not access.space.config.has_module_types:
-        raise NEEDS_ALL_NODES
     if not is_entry(entry, content):
         raise ClientError("ERR that is no entry of a backup")
     for definition in definitions({entry: content}):

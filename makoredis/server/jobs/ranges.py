@@ -13,7 +13,7 @@ from itertools import chain
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
-from makoredis.commands.registry import COMMANDS, NEEDS_ALL_NODES
+from makoredis.commands.registry import COMMANDS
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.data.key_order import KeyRange, Row
@@ -66,7 +66,7 @@ class Ranges:
         Raises: ClientError if a leader runs a version without ranges.
         """
         if any(len(shard) != len(self._places) for shard in self._by_shard):
-            raise NEEDS_ALL_NODES
+            raise ClientError("ERR this needs all nodes of the cluster to run a version of makoredis that knows it")
         asked = wanted
         while (place := self._places.get((database, asked))) is not None:
             sent = [rows for shard in self._by_shard if (rows := shard[place]) is not None]

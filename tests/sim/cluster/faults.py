@@ -221,7 +221,7 @@ class World(Network):
             yield
 
     def _has_begun(self) -> bool:
-        return self.is_led() and all(process.server.config.data.has_module_types for process in self.up())
+        return self.is_led() and all(process.server.config.data.has_large_values for process in self.up())
 
     def _count_work(self, process: Process) -> None:
         keepers = process.node.keepers

@@ -38,12 +38,12 @@ def test_a_node_says_so_in_its_directory_once_it_is_chosen(tmp_path: Path) -> No
     config = DataConfig()
     data_format = DataFormat(store, config)
     data_format.follow(replace(STATUS, configuration=OLD), is_alone=False)
-    assert (store.identity.format_version, config.has_module_types) == (1, False)
+    assert (store.identity.format_version, config.has_large_values) == (1, False)
     raised = replace(STATUS, configuration=in_format(OLD, FORMAT_VERSION), configuration_index=Index(10))
     data_format.follow(raised, is_alone=False)
     assert store.identity.format_version == 1, "the entry may still be lost"
     data_format.follow(replace(raised, commit_index=Index(10)), is_alone=False)
-    assert (data_format.number, config.has_module_types) == (FORMAT_VERSION, True)
+    assert (data_format.number, config.has_large_values) == (FORMAT_VERSION, True)
     store.close()
     again = open_test_store(tmp_path / "data")
     assert again.identity.format_version == FORMAT_VERSION
