@@ -22,6 +22,9 @@ from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.crowd import Tagged, Throng, World
 
 SEEDS_MAX = 60
+KINDS = (World, Throng, Tagged)
+COVERAGE = {"borrowed": 100, "joined": 100, "parts beside locks": 10, "parts by shards": 10}
+"""The default run goes on to further seeds until each of these has happened more often."""
 
 
 def with_several_shards(kind: type[World], seed: int) -> World:
@@ -40,13 +43,21 @@ def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) ->
 
     run_group = Leader._run_group
     monkeypatch.setattr(Leader, "_run_group", counted)
-    for kind, seeds in ((World, 12), (Throng, 6), (Tagged, 6)):
-        for seed in range(seeds):
+    for seed in range(12):
+        for kind in KINDS:
             world = with_several_shards(kind, seed)
             world.run()
             counts += world.counts()
-    assert counts["borrowed"] > 100 and counts["joined"] > 100, "what this is about has taken place"
-    assert counts["parts beside locks"] > 10 and counts["parts by shards"] > 10
+        if seed >= 2 and all(counts[name] > count for name, count in COVERAGE.items()):
+            return
+    pytest.fail(f"too little of what this is about has taken place: {counts}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3, 12))
+@pytest.mark.parametrize("kind", KINDS)
+def test_more_seeds_with_several_shards(kind: type[World], seed: int) -> None:
+    with_several_shards(kind, seed).run()
 
 
 @pytest.mark.long
@@ -127,13 +138,23 @@ OF_BATCHES = {
     "unnamed-keys-past-locks": (Bounds, "_is_here", _is_in_the_shard),
     "hand-back-unasked": (Requests, "send", _retry_under_a_new_id),
 }
+FIRST_SEEDS = {
+    "run-without-locks": 3,
+    "answer-part-early": 2,
+    "forget-void-part": 2,
+    "watch-past-the-series": 6,
+    "forget-watches-when-handed-back": 2,
+    "hand-back-unasked": 19,
+}
+"""Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
 
 
 @pytest.mark.parametrize("name", [*MUTATIONS, *OF_SERIES, *OF_BATCHES])
 def test_a_broken_rule_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*(MUTATIONS | OF_SERIES | OF_BATCHES)[name])
     kind = Tagged if name in OF_BATCHES else Throng if name in OF_SERIES else World
+    first = FIRST_SEEDS.get(name, 0)
     with pytest.raises(AssertionError) as found:
-        for seed in range(SEEDS_MAX):
+        for seed in (*range(first, SEEDS_MAX), *range(first)):
             with_several_shards(kind, seed).run()
     print(f"{name}, seed {seed}: {str(found.value)[:100]}")
