@@ -1,6 +1,7 @@
 """What the differential tests leave out where they talk to several nodes or shards (`make test-shards`), and why.
 
-Each reason is a way in which such a server differs from one Redis; docs/compatibility.md has those that users can see.
+Each reason is a way in which such a server differs from one Redis; docs/compatibility.md and docs/limits.md have those
+that users can see.
 A test is named by its file and the start of its name.
 """
 
@@ -37,7 +38,6 @@ NODES = {
 
 SHARDS = {
     "SORT works on a copy, whose encoding alone changes": ("test_random_long.py::test_found[SORT makes a skip list",),
-    "messages and notifications are in different logs": ("test_pubsub.py::test_story[notifications: between",),
     "invalidations come shard by shard, some in vain": ("test_tracking.py::test_story",),
 }
 
