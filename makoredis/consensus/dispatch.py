@@ -2,6 +2,8 @@
 
 Before the table every message passes, once, what is common to all (Raft §5.1):
 
+* a leader that asks for a pre-vote has stepped down, so its node's long messages no longer count as its heartbeats.
+  The promise to vote for nobody else still lasts an election timeout;
 * a request for a vote is not even looked at while a leader is live, unless that leader asked for the election;
 * a higher term makes any role a follower of that term, except that asking for or consenting to a *pre*-vote raises
   no term;
@@ -102,6 +104,8 @@ def step(state: RaftState, sender: NodeId, message: Message) -> None:
     kind = type(message)
     if state.is_quiesced and kind not in quiesce.SLEEPS_ON:
         quiesce.rouse(state)
+    if kind is PreVoteRequest and sender == state.leader and message.term > state.term:
+        state.become_follower(state.term, None)
     if kind in _ASKING_FOR_VOTES and state.is_leader_live and not _is_invited(message):
         return
     if message.term != state.term and not _settle_term(state, sender, message):

@@ -368,6 +368,28 @@ def test_a_leader_waits_for_followers_that_are_about_to_do_the_same() -> None:
     assert bench.role(1) is not Role.LEADER
 
 
+def test_long_messages_of_a_leader_that_has_stepped_down_do_not_prevent_an_election() -> None:
+    """Its node keeps sending them for other groups."""
+    bench = Bench(configuration(1, 2))
+    bench.lead(1)
+    bench.isolate(1)
+    bench.tick(1, 40)
+    assert bench.role(1) is not Role.LEADER
+    bench.heal()
+    for _ in range(200):
+        bench[2].note_alive(NodeId(1))
+        bench.tick_all()
+    assert Role.LEADER in (bench.role(1), bench.role(2))
+
+
+def test_a_leader_that_campaigns_again_gets_no_vote_while_its_lease_may_hold() -> None:
+    bench = Bench(THREE)
+    bench.lead(1)
+    bench.step(2, 1, PreVoteRequest(Term(2), Index(100), Term(1)))
+    bench.step(2, 3, VoteRequest(Term(2), Index(100), Term(1), False))
+    assert bench.term(2) == 1 and bench[2].state.is_leader_live
+
+
 def test_followers_wait_while_a_long_message_stands_still_but_not_for_ever() -> None:
     bench = Bench(THREE)
     bench.lead(1)
