@@ -24,7 +24,7 @@ from tests.sim.cluster.crowd import Tagged, Throng, World
 SEEDS_MAX = 60
 KINDS = (World, Throng, Tagged)
 COVERAGE = {"borrowed": 100, "joined": 100, "parts beside locks": 10, "parts by shards": 10}
-"""The default run goes on to further seeds until each of these has happened more often."""
+"""In the default run each of these has to happen more often."""
 
 
 def with_several_shards(kind: type[World], seed: int) -> World:
@@ -48,16 +48,7 @@ def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) ->
             world = with_several_shards(kind, seed)
             world.run()
             counts += world.counts()
-        if seed >= 2 and all(counts[name] > count for name, count in COVERAGE.items()):
-            return
-    pytest.fail(f"too little of what this is about has taken place: {counts}")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(3, 12))
-@pytest.mark.parametrize("kind", KINDS)
-def test_more_seeds_with_several_shards(kind: type[World], seed: int) -> None:
-    with_several_shards(kind, seed).run()
+    assert all(counts[name] > count for name, count in COVERAGE.items()), counts
 
 
 @pytest.mark.long
