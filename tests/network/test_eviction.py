@@ -257,9 +257,16 @@ def test_clients_hear_of_it_before_the_next_reply(server: ServerProcess, client:
             heard += connection.recv(100)
         assert heard.startswith(b":0\r\n")
         heard = heard[4:]  # what has to go goes whenever the server gets to it, perhaps already
-        connection.sendall(b"PING\r\n")
-        while not heard.endswith(b"+PONG\r\n"):
-            data = connection.recv(65536)
-            assert data, "the connection is closed"
-            heard += data
-        assert heard == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$8\r\nvolatile\r\n+PONG\r\n"
+        deadline = time.monotonic() + 20
+        while b"evicted_keys:1\r\n" not in heard:  # the growth is noticed at the allocator's next reading
+            assert time.monotonic() < deadline, "nothing is evicted"
+            before = len(heard)
+            connection.sendall(b"INFO stats\r\nPING\r\n")
+            while b"+PONG\r\n" not in heard[before:]:
+                data = connection.recv(65536)
+                assert data, "the connection is closed"
+                heard += data
+            time.sleep(0.02)
+        invalidation = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$8\r\nvolatile\r\n"
+        assert heard.count(invalidation) == 1
+        assert heard.index(invalidation) < heard.index(b"evicted_keys:1\r\n")
