@@ -54,6 +54,15 @@ def _answers(sockets: list[socket.socket]) -> list[int]:
     return sorted(answers)
 
 
+def _forwards_together(cluster: Cluster, sockets: list[socket.socket]) -> bool:
+    """Just after its start a node may forward requests one by one."""
+    client = cluster[2].client()
+    before = client.info("everything")["forwarded_requests"]
+    _send_at_once(cluster, sockets, b"*2\r\n$4\r\nINCR\r\n$8\r\n{b}first\r\n", 2)
+    _answers(sockets)
+    return client.info("everything")["forwarded_requests"] < before + CLIENTS // 2
+
+
 def test_each_is_executed_once_whatever_becomes_of_the_leader(cluster: Cluster) -> None:
     """While the leader is cut off nothing of it is chosen; when it hears of its successor, each asks there."""
     sockets = _connect(cluster)
@@ -80,7 +89,7 @@ def test_what_another_node_leads_goes_there_together(cluster: Cluster) -> None:
     other = cluster[2].client()
     request = b"*2\r\n$4\r\nINCR\r\n$%d\r\n%s\r\n" % (len(COUNTER), COUNTER.encode())
     try:
-        other.set("{b}first", "so that the node knows the leader")
+        wait_for(lambda: _forwards_together(cluster, sockets), "the node has begun to forward batches")
         before = other.info("everything")["forwarded_requests"]
         _send_at_once(cluster, sockets, request, 2)
         assert _answers(sockets) == list(range(1, CLIENTS + 1))
