@@ -70,7 +70,7 @@ def test_a_running_redis_is_taken_over(makoredis_server: ServerProcess, client: 
             for number in range(60):
                 write(real, number)
                 if number % 20 == 10:
-                    assert real.execute_command("CLIENT", "KILL", "TYPE", "replica") == 1
+                    wait_for(lambda: real.execute_command("CLIENT", "KILL", "TYPE", "replica") == 1, "a reconnection")
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 0, log.read_text()
         assert re.search(r"\n[\d,]+ writes of 127\.0\.0\.1:\d+ replicated; every acknowledged write", log.read_text())
