@@ -23,8 +23,12 @@ nodes:
     peer_port: 16380
     # Port for Prometheus metrics, health checks and the console; 0: none.
     http_port: 9380
-    # Where the node runs, such as a rack or an availability zone. The console groups nodes by it.
+    # Where the node runs. A shard's replicas are spread over regions and zones, and never share a machine.
+    region: ""
     zone: ""
+    machine: ""
+    # An observer stores data and serves READONLY clients, but does not vote.
+    observer: false
     # Data directory. The node list of this file applies only while the directory is empty; after that, change the
     # membership with `makoctl add`, `remove` and `replace`. Give a node that you add later `join: true`: it starts
     # empty and waits to be added.
@@ -63,6 +67,18 @@ shards: 1
 # Consensus protocol. `raft`: only an up-to-date replica can be elected. `paxos`: any replica can, and it fetches
 # missing entries before it leads. You can switch protocols one node at a time.
 consensus: raft
+
+# Whether eligible writes commit in one round trip from any node (Jetpack): `never`, `always` or `adaptive`.
+fast_path: never
+
+# Voting replicas per shard; 0: every node has every shard. With a factor, the replicas of a node that is down for
+# dead_after_ms are rebuilt on other nodes. See 6node.yml.
+replication_factor: 0
+dead_after_ms: 300000
+
+# Where leaders stay while that is possible: in a region, or on the node of this name.
+leader_region: ""
+preferred_leader: ""
 
 # When a write is acknowledged. `sync`: once a majority has it on disk. `interval`: once a majority has handed it to the
 # operating system; it reaches their disks within a second. (`memory` is for a single node only.)
@@ -115,6 +131,8 @@ disk_ballast_bytes: 134217728
 
 # Artificial delay of all messages between nodes. For tests and benchmarks only.
 peer_delay_ms: 0
+# The same for pairs of regions, such as {east: {west: 30}}.
+region_delay_ms: {}
 
 # Redis parameters, with the names that CONFIG SET uses. TLS needs tls-cert-file, tls-key-file and tls-ca-cert-file;
 # `tls-cluster: yes` also encrypts traffic between nodes. With `requirepass`, also set `masterauth`, which protects the

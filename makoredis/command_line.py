@@ -49,6 +49,7 @@ from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node, open_node
 from makoredis.cluster.settings import Announced, NodeSettings
 from makoredis.consensus.core import ElectionRule
+from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.parameters import BadValue, ParameterTable
@@ -275,7 +276,8 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
             cluster=file.cluster,
             members=(NodeId(node.id),),
             announced=announced,
-            zones={NodeId(node.id): node.zone},
+            labels={NodeId(node.id): _labels(node)},
+            replication_factor=file.replication_factor,
             is_synchronous=file.execution == "synchronous",
             log_bytes_per_checkpoint=file.checkpoint_log_bytes,
             disk_free_bytes_min=file.disk_free_bytes_min,
@@ -300,7 +302,13 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         clients={NodeId(each.id): each.client_address for each in file.nodes},
         cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
         announced=announced,
-        zones={NodeId(each.id): each.zone for each in file.nodes},
+        labels={NodeId(each.id): _labels(each) for each in file.nodes},
+        replication_factor=file.replication_factor,
+        dead_after_seconds=file.dead_after_ms / 1000,
+        leader_region=file.leader_region,
+        preferred_leader=NodeId(file.node(file.preferred_leader).id) if file.preferred_leader else None,
+        fast_path=file.fast_path,
+        region_delay_seconds={pair: ms / 1000 for pair, ms in file.region_delay_ms.items()},
         redirects=file.redirect == "moved",
         shows_cluster=file.shows_cluster,
         max_staleness_seconds=file.max_staleness_ms / 1000,
@@ -321,6 +329,10 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         disk_free_bytes_min=file.disk_free_bytes_min,
         disk_ballast_bytes=file.disk_ballast_bytes,
     )
+
+
+def _labels(node: NodeConfig) -> Labels:
+    return Labels(node.zone, node.machine, node.region, node.observer)
 
 
 def with_security(settings: NodeSettings, file: FileConfig, config: Config) -> NodeSettings:

@@ -17,6 +17,7 @@ LAYERS = {
     "base": 0,
     "data": 1,
     "consensus": 1,
+    "placement": 1,
     "search": 2,
     "commands": 3,
     "txn": 3,
@@ -32,7 +33,7 @@ LAYERS = {
 }
 """Imports point to lower numbers, or stay within the package. Packages of one number never import each other."""
 
-PURE = ("data", "consensus", "search", "txn", "commands")
+PURE = ("data", "consensus", "placement", "search", "txn", "commands")
 IMPURE_MODULES = {
     "asyncio",
     "datetime",

@@ -22,6 +22,11 @@ FILE_KEYS = {
     "shards": "Number of shards. To change it on a running cluster, use `makoctl add-shard` and `makoctl "
     "remove-shard`.",
     "first_shards": "Number of shards that get slots when the cluster is created (0: all). The others start empty.",
+    "replication_factor": "Voting replicas per shard, set when the cluster is created; 0: every node has every shard.",
+    "dead_after_ms": "With `replication_factor`, the replicas of a node that is down this long are rebuilt elsewhere.",
+    "leader_region": "Leaders are kept in this region while it is healthy.",
+    "preferred_leader": "Name of the node that leads its shards while it is healthy.",
+    "fast_path": "Whether eligible writes commit in one round trip (Jetpack): `never`, `always` or `adaptive`.",
     "consensus": "`raft` elects only an up-to-date replica. `paxos` elects any replica, which then fetches missing "
     "entries.",
     "durability": "When a write reaches the disk: `sync` (before its reply), `interval` (within a second) or `memory` "
@@ -45,6 +50,7 @@ FILE_KEYS = {
     "disk_ballast_bytes": "Space reserved in the data directory and released when the disk is full: over 67108864, or "
     "0 (none).",
     "peer_delay_ms": "Artificial delay of all messages between nodes. For tests and benchmarks only.",
+    "region_delay_ms": "The same for pairs of regions, each way, such as `{east: {west: 30}}`.",
     "parameters": "Redis's parameters, as below.",
 }
 NODE_KEYS = {
@@ -57,7 +63,10 @@ NODE_KEYS = {
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
     "http_port": "Port for [metrics, health checks and the console](operations.md#metrics-and-health); 0: none.",
-    "zone": "Where the node runs, such as a rack or an availability zone. Shown in the status and the console.",
+    "zone": "Where the node runs, such as a rack or an availability zone. A shard's replicas are spread over zones.",
+    "machine": "Nodes with the same machine never hold the same shard. Default: shared with no other node.",
+    "region": "The region of the node's zone. A shard's replicas are spread over regions first.",
+    "observer": "The node stores data and serves `READONLY` clients, but does not vote.",
     "dir": "Data directory, for the log and the checkpoints.",
     "previous_dir": "Used instead of `dir` if `dir` is empty and this directory holds the node's data with the same "
     "layout (one shard or several). Set it when you change `dir`.",

@@ -46,6 +46,11 @@ class NodeConfig:
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
     zone: str = ""
     """Where the node runs, such as a rack or an availability zone."""
+    machine: str = ""
+    """Equal for nodes that fail together. They never hold the same shard."""
+    region: str = ""
+    observer: bool = False
+    """Keeps data, but has no vote."""
     dir: str = f"./{DEFAULT_DIRECTORY}"
     previous_dir: str = ""
     """Where the node's data was before `dir` was changed; used for as long as the data is there and not in `dir`."""
@@ -84,7 +89,7 @@ class NodeConfig:
         return self.announce_peer_host or host, self.announce_peer_port or self.peer_port
 
     @property
-    def machine(self) -> str:
+    def host_key(self) -> str:
         """Equal for nodes that are known to share ports and a file system."""
         is_behind_nat = self.host in _WILDCARDS and self.peer_address[0] != self.host
         return f"of {self.name}" if is_behind_nat else self.host
@@ -100,7 +105,14 @@ class FileConfig:
     shards: int = 1
     first_shards: int = 0
     """Among how many of them the slots are divided in the beginning; 0: all. The others get theirs by command."""
+    replication_factor: int = 0
+    """Voting replicas per shard; 0: one on every node."""
+    dead_after_ms: int = 300_000
+    leader_region: str = ""
+    preferred_leader: str = ""
+    """A node's name."""
     consensus: str = "raft"
+    fast_path: str = "never"
     durability: str = "sync"
     execution: str = "speculative"
     reads: str = "lease"
@@ -124,6 +136,8 @@ class FileConfig:
     nothing."""
     peer_delay_ms: int = 0
     """Injected between nodes, for tests and benchmarks only."""
+    region_delay_ms: dict[tuple[str, str], int] = field(default_factory=dict)
+    """The same by pair of regions, in both orders."""
     parameters: dict[str, str] = field(default_factory=dict)
     """What CONFIG SET would take."""
 
@@ -147,6 +161,7 @@ class FileConfig:
 
 _CHOICES = {
     "consensus": ("raft", "paxos"),
+    "fast_path": ("never", "always", "adaptive"),
     "durability": ("sync", "interval", "memory"),
     "execution": ("speculative", "synchronous"),
     "reads": ("lease", "quorum"),
@@ -155,6 +170,8 @@ _CHOICES = {
 _RANGES = {
     "shards": (1, 1024),
     "first_shards": (0, 1024),
+    "replication_factor": (0, 9),
+    "dead_after_ms": (100, 30 * 86_400_000),
     "heartbeat_ms": (5, 60_000),
     "election_ms": (20, 600_000),
     "quiesce_ms": (0, 86_400_000),
@@ -178,8 +195,9 @@ _RANGES = {
     "announce_cluster_client_tls_port": (0, 65_535),
     "announce_peer_port": (0, 65_535),
 }
-_BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "http_api", "witness", "join")
-_OPTIONAL_TEXTS = ("zone", "previous_dir", "announce_host", "announce_peer_host")
+_BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "http_api", "witness", "join", "observer")
+_LABELS = ("zone", "machine", "region", "leader_region")
+_OPTIONAL_TEXTS = (*_LABELS, "preferred_leader", "previous_dir", "announce_host", "announce_peer_host")
 _WILDCARDS = ("0.0.0.0", "::")
 SECRET_PARAMETERS = ("requirepass", "masterauth", "tls-key-file-pass", "tls-client-key-file-pass")
 OWN_KEYS = {"bind": "nodes.NAME.host", "port": "nodes.NAME.port", "dir": "nodes.NAME.dir", "durability": "durability"}
@@ -209,6 +227,8 @@ def load_config(path: Path) -> FileConfig:
     for key, value in read_document(path).items():
         if key == "nodes":
             config.nodes = _nodes(path, value)
+        elif key == "region_delay_ms":
+            config.region_delay_ms = _region_delays(path, value)
         elif key == "parameters":
             config.parameters = {name: _parameter(path, name, each) for name, each in typed_parameters(path, value)}
         else:
@@ -259,7 +279,7 @@ def _converted(name: str, text: str) -> str | int | bool:
         if name in _OPTIONAL_TEXTS:
             return ""
         raise ValueError("is null in YAML; put it in quotes if it is meant as text")
-    if name == "zone":
+    if name in _LABELS:
         return zone_name(text)
     return _host(text) if name.endswith("host") else text
 
@@ -295,6 +315,24 @@ def _nodes(path: Path, raw: Any) -> list[NodeConfig]:
             node.peer_port = node.port + PEER_PORT_OFFSET
         nodes.append(node)
     return nodes
+
+
+def _region_delays(path: Path, raw: object) -> dict[tuple[str, str], int]:
+    rows = raw if isinstance(raw, Mapping) else {}
+    if not isinstance(raw, Mapping | Null) or not all(isinstance(row, Mapping) for row in rows.values()):
+        raise ConfigError(f"{path}: region_delay_ms: must map regions to delays, such as '{{east: {{west: 30}}}}'")
+    delays: dict[tuple[str, str], int] = {}
+    for one, row in rows.items():
+        for other, text in row.items():
+            place = f"{path}: region_delay_ms.{one}.{other}"
+            try:
+                delay = int(_converted("peer_delay_ms", str(text)))
+            except ValueError as error:
+                raise ConfigError(f"{place}: {text!r} {error}") from None
+            if delays.get((one, other), delay) != delay:
+                raise ConfigError(f"{place}: {delay} differs from the opposite direction; give each pair once")
+            delays[str(one), str(other)] = delays[str(other), str(one)] = delay
+    return delays
 
 
 def typed_parameters(path: Path, raw: object) -> Iterator[tuple[str, object]]:
@@ -352,13 +390,14 @@ def _check_whole(config: FileConfig) -> None:
             seen.add(value)
     _check_ports(config)
     _check_announced(config)
+    _check_labels(config)
     first = [node for node in config.nodes if not node.join]
     if first and all(node.witness for node in first):
         names = ", ".join(node.name for node in first)
         raise ConfigError(f"{config.path}: nodes: {names} are all witnesses; at least one node must store data")
     directories: dict[tuple[str, Path], str] = {}
     for node in config.nodes:
-        other = directories.setdefault((node.machine, Path(node.dir)), node.name)
+        other = directories.setdefault((node.host_key, Path(node.dir)), node.name)
         if other != node.name:
             raise ConfigError(f"{config.path}: nodes.{node.name}.dir: {node.dir} is used by {other} too")
     if 0 < config.disk_ballast_bytes <= WRITE_BUFFERS_BYTES:
@@ -375,6 +414,23 @@ def _check_whole(config: FileConfig) -> None:
             f"{config.path}: election_ms: {config.election_ms} is less than 2 × max_clock_offset_ms "
             f"({config.max_clock_offset_ms})"
         )
+
+
+def _check_labels(config: FileConfig) -> None:
+    voters = [node for node in config.nodes if not (node.witness or node.observer)]
+    if any(node.observer and not node.join for node in config.nodes) and all(node.join for node in voters):
+        raise ConfigError(f"{config.path}: nodes: observers cannot lead; at least one node must store data and vote")
+    for node in config.nodes:
+        if node.witness and node.observer:
+            raise ConfigError(f"{config.path}: nodes.{node.name}: is a witness or an observer, not both")
+    if config.preferred_leader and all(node.name != config.preferred_leader for node in voters):
+        names = ", ".join(node.name for node in voters)
+        raise ConfigError(f"{config.path}: preferred_leader: {config.preferred_leader!r} is not one of: {names}")
+    if config.leader_region and all(node.region != config.leader_region for node in voters):
+        raise ConfigError(f"{config.path}: leader_region: no node that can lead has region {config.leader_region!r}")
+    for region, _ in config.region_delay_ms:
+        if all(node.region != region for node in config.nodes):
+            raise ConfigError(f"{config.path}: region_delay_ms: no node has region {region!r}")
 
 
 def _check_ports(config: FileConfig) -> None:
@@ -403,7 +459,7 @@ def _check_ports(config: FileConfig) -> None:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is used twice on this node")
             ports.append(port)
         for port in ports:
-            other = addresses.setdefault((node.machine, port), node.name)
+            other = addresses.setdefault((node.host_key, port), node.name)
             if port and other != node.name:
                 place = address_text(node.host, port)
                 raise ConfigError(f"{config.path}: nodes.{node.name}: {place} is used by {other} too")

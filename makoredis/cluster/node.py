@@ -42,6 +42,7 @@ from makoredis.consensus.raft import Raft
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
+from makoredis.placement.model import Labels
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.state import StateTable
@@ -298,7 +299,7 @@ class Node:
     def zone_of(self, node: NodeId) -> str:
         """As that node has announced it, or else as this node's file says; empty for none."""
         announced = None if self.transport is None else self.transport.callers.zones.get(node)
-        return self.settings.zones.get(node, "") if announced is None else announced
+        return self.settings.labels.get(node, Labels()).zone if announced is None else announced
 
     def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
         """The same for cluster clients: a member's port for them, where it has one."""

@@ -6,6 +6,7 @@ from makoredis.base.ids import NodeId
 from makoredis.base.record import record
 from makoredis.base.tls import Tls
 from makoredis.consensus.core import ElectionRule
+from makoredis.placement.model import Labels
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN
 
 LOG_BYTES_PER_CHECKPOINT = 64 * 1024 * 1024
@@ -43,7 +44,13 @@ class NodeSettings:
     """The same for those who speak TLS."""
     cluster_client_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
     """The same for cluster clients, without and with TLS; 0: they use the ordinary port."""
-    zones: dict[NodeId, str] = field(default_factory=dict)
+    labels: dict[NodeId, Labels] = field(default_factory=dict)
+    replication_factor: int = 0
+    """Voting replicas per shard; 0: one on every node."""
+    dead_after_seconds: float = 300.0
+    leader_region: str = ""
+    preferred_leader: NodeId | None = None
+    fast_path: str = "never"
     announced: Announced = field(default_factory=Announced)
     """Of this node, as far as the file says."""
     tls: Tls | None = None
@@ -77,6 +84,8 @@ class NodeSettings:
     spreads_leaders: bool = False
     """Whether each of several shards prefers a leader of its own; otherwise all prefer the first member."""
     peer_delay_seconds: float = 0.0
+    region_delay_seconds: dict[tuple[str, str], float] = field(default_factory=dict)
+    """By pair of regions, in both orders."""
     log_bytes_per_checkpoint: int = LOG_BYTES_PER_CHECKPOINT
     log_bytes_keep: int = LOG_BYTES_KEEP
     disk_free_bytes_min: int = DISK_FREE_BYTES_MIN

@@ -23,6 +23,7 @@ from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encod
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.consensus.membership import check_target
 from makoredis.consensus.types import Configuration
+from makoredis.placement.model import Placement
 
 Address = tuple[str, int]
 
@@ -44,6 +45,8 @@ class Notes(Wire):
     """In which the cluster writes its data (`storage.layout`): all members read it."""
     shard_set: ShardSet | None = None
     """Which shards there are; None: not recorded."""
+    placement: Placement | None = None
+    """Which nodes are to hold them; None: not recorded, so every node holds every shard."""
 
 
 _NO_NOTES = Notes()
