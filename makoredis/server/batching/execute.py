@@ -124,7 +124,8 @@ class Execution:
                 return self._multi(request, at, nanos)
             if kind == WATCH:  # the client's node takes the result's timestamp as the keys' version
                 for key in request.commands[at][1:]:
-                    self.access.peek(key)  # deletes one that has expired, which must not count as a change later
+                    # `peek` deletes a key that has expired, which must not count as a change later.
+                    self.participant.written.watch(request.database, key, is_missing=self.access.peek(key) is None)
                 nanos.append(0)
                 return _OK
             if kind in (TIED, SCRIPT):

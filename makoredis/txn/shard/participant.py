@@ -317,7 +317,7 @@ class Participant:
         later = self.pending.take_back(self.chosen_index)
         for item in everything:
             self._note(item.record.effects, self.clock.last)
-            self.written.journals.note_rolled_back(item.record.effects)
+            self.written.note_rolled_back(item.record.effects)
             if item.gate is not None and not item.is_final and not item.gate.is_void:
                 self.output.voided += void(item.gate)
         replica = self.replica
@@ -594,7 +594,7 @@ class Participant:
         ts = self.clock.tick(self.wall_us)
         for item in voided:
             self._note(item.record.effects, ts)
-            self.written.journals.note_rolled_back(item.record.effects)
+            self.written.note_rolled_back(item.record.effects)
             self._unlock_item(item)
             self.output.voided += void(item.gate) if item.gate is not None else []
         self.proposals.drop_void()

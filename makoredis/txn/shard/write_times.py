@@ -3,7 +3,7 @@ the last checkpoint began.
 
 Bounded: there are two generations of keys, and when the younger is full the older is forgotten. What is not known
 counts as written at `floor`, the latest time among all that is forgotten; so a WATCH older than that may fail although
-its key was left alone, and one that should fail always does.
+its key was left alone, and one that should fail always does. The keys that were watched last are exempt from the floor.
 
 What arrives from another shard counts as written when it did, also where there is no key: this shard does not know what
 was there before.
@@ -15,7 +15,7 @@ whole shard was changed, it is everything.
 from collections.abc import Iterable, Mapping, Sized
 from typing import Final
 
-from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases
+from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 from makoredis.txn.state.journal import Journals
@@ -32,6 +32,8 @@ RUNS_KEEP_US = 10_000_000
 """For how long they are known; then all that is as old counts as written then."""
 CHANGED_MAX = 500_000
 """Keys that are remembered as changed. Beyond it all count as changed."""
+WATCHED_MAX = 10_000
+WATCHED_KEY_BYTES_MAX = 512
 _NONE: Final[dict[bytes, int]] = {}
 
 
@@ -52,6 +54,7 @@ class WriteTimes:
         "_old",
         "_old_bytes",
         "_runs",
+        "_watched",
         "_young",
         "_young_bytes",
         "bytes_max",
@@ -66,6 +69,8 @@ class WriteTimes:
         self._old: dict[int, dict[bytes, int]] = {}
         self._exchange: tuple[int, ExchangeDatabases, WriteTimes] | None = None
         """If the last change of the whole shard was SWAPDB: its timestamp, and the times before it."""
+        self._watched: dict[tuple[int, bytes], tuple[int, bool]] = {}
+        """The last write of each, unless a generation has a later one; and whether the key was missing after it."""
         self._young_bytes = self._old_bytes = 0
         self.bytes_max = 1 << 60
         """Of both generations together."""
@@ -90,12 +95,36 @@ class WriteTimes:
             ts = max(ts or 0, self._handed_over(position_of(key)))
         return self.floor if ts is None or ts < self.floor else ts
 
+    def watch(self, db: int, key: bytes, *, is_missing: bool) -> None:
+        """Keeps a key's last write exact while other keys and databases change."""
+        if len(key) > WATCHED_KEY_BYTES_MAX or self._runs:
+            return
+        ts = self._of_watched(db, key)
+        self._watched.pop((db, key), None)
+        self._watched[db, key] = (ts, is_missing)
+        if len(self._watched) > WATCHED_MAX:
+            self._watched = dict(list(self._watched.items())[WATCHED_MAX // 2 :])
+
+    def _of_watched(self, db: int, key: bytes) -> int:
+        known = self._watched.get((db, key))
+        if known is None:
+            return self.of(db, key)
+        return max(known[0], self._young.get(db, _NONE).get(key, 0), self._old.get(db, _NONE).get(key, 0))
+
+    def _watched_now(self) -> dict[tuple[int, bytes], tuple[int, bool]]:
+        """`_watched` with what the generations say."""
+        current: dict[tuple[int, bytes], tuple[int, bool]] = {}
+        for (db, key), (ts, is_missing) in self._watched.items():
+            latest = self._of_watched(db, key)
+            current[db, key] = (latest, is_missing and latest == ts)
+        return current
+
     def is_unchanged(self, db: int, key: bytes, ts: int, space: Keyspace, now_ms: int) -> bool:
         """Whether a key is certainly as it was at a timestamp. SWAPDB changes only the keys of its two databases.
 
         A key that has expired and is not deleted yet counts as changed, unless SWAPDB has brought it in like that.
         """
-        if self.of(db, key) <= ts:
+        if self._of_watched(db, key) <= ts:
             return not space.by_id[db].is_expired(key, now_ms)
         if self._exchange is None:
             return False
@@ -127,9 +156,19 @@ class WriteTimes:
         before = WriteTimes(self.floor)
         before._young, before._old, before._runs = self._young, self._old, self._runs
         before._old_bytes = self._young_bytes + self._old_bytes
+        watched = self._watched_now()
         self.forget(ts)
-        if isinstance(effect, ExchangeDatabases):
+        if isinstance(effect, FlushDatabase):
+            self._watched = {name: known for name, known in watched.items() if name[0] != effect.db or known[1]}
+        elif isinstance(effect, ExchangeDatabases):
             self._exchange = (ts, effect, before)
+            swapped = (effect.first, effect.second)
+            self._watched = {name: known for name, known in watched.items() if name[0] not in swapped}
+
+    def note_rolled_back(self, effects: list[Effect]) -> None:
+        """Follows `note` for effects that were rolled back: a key that was missing may be back."""
+        self.journals.note_rolled_back(effects)
+        self._watched = {}
 
     def _handed_over(self, position: int) -> int:
         return max((ts for first, last, ts in self._runs if first <= position <= last), default=0)
@@ -164,6 +203,7 @@ class WriteTimes:
                     self._young_bytes += DELETED_BYTES
             if db == SLOT_TABLE_DB and isinstance(effect, AssignSlots):
                 self._runs.append((effect.first, effect.last, ts))
+                self._watched = {}
         if self._runs:
             self._forget_runs(ts)
         if _count(self._young) > WRITES_MAX or 2 * self._young_bytes > self.bytes_max:
@@ -178,6 +218,7 @@ class WriteTimes:
 
     def _age(self) -> None:
         self._exchange = None
+        self._watched = self._watched_now()
         if self._old:
             self.floor = max(self.floor, *[max(times.values(), default=0) for times in self._old.values()])
         self._old, self._young = self._young, {}
@@ -194,7 +235,7 @@ class WriteTimes:
 
     def forget(self, ts: int) -> None:
         """All keys count as written at `ts`."""
-        self._exchange = None
+        self._exchange, self._watched = None, {}
         self._young, self._old, self._runs, self._changed = {}, {}, [], None
         self._young_bytes = self._old_bytes = 0
         self.floor = max(self.floor, ts)

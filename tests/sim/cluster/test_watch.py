@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.txn.shard import write_times
 from tests.sim.cluster.world import Client, World, replies
 
 GUARDED = [[b"MULTI"], [b"SET", b"k", b"guarded"], [b"EXEC"]]
@@ -67,3 +68,49 @@ def test_what_was_watched_for_a_discarded_transaction_does_not_count(end: list[l
     client.say([b"WATCH", b"k"], *GUARDED)
     world.run(100)
     assert client.replies.endswith(b"*1\r\n+OK\r\n")
+
+
+def _guarded_after(setup: list[list[bytes]], meanwhile: list[list[bytes]], *, is_leader: bool = True) -> bool:
+    """Whether EXEC runs after WATCH k and another client's commands."""
+    world = World()
+    client = Client(world.member(leads=is_leader), setup)
+    world.run(100)
+    client.say([b"WATCH", b"k"])
+    world.run(50)
+    other = Client(world.leader(), [])
+    for command in meanwhile:
+        other.say(command)
+        world.run(20)
+    client.say(*GUARDED)
+    world.run(100)
+    return replies(client)[-1] == ["OK"]
+
+
+EXISTS = [[b"SET", b"k", b"old"]]
+OTHER_FLUSH = [[b"SELECT", b"1"], [b"SET", b"k", b"other"], [b"FLUSHDB"]]
+TWO_SWAPS = [[b"SWAPDB", b"1", b"2"], [b"SWAPDB", b"2", b"3"]]
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize(
+    ("setup", "meanwhile", "holds"),
+    [
+        (EXISTS, OTHER_FLUSH, True),
+        (EXISTS, [*EXISTS, *OTHER_FLUSH], False),
+        (EXISTS, TWO_SWAPS, True),
+        (EXISTS, [[b"FLUSHDB"]], False),
+        (EXISTS, [[b"FLUSHALL"]], False),
+        ([], [[b"FLUSHDB"], [b"FLUSHALL"]], True),
+        ([], [*EXISTS, [b"FLUSHDB"]], False),
+        ([], [*OTHER_FLUSH[:2], [b"SWAPDB", b"0", b"1"], *TWO_SWAPS], False),
+    ],
+)
+def test_commands_on_databases_end_only_the_watches_of_keys_that_they_change(setup, meanwhile, holds, is_leader):
+    assert _guarded_after(setup, meanwhile, is_leader=is_leader) == holds
+
+
+@pytest.mark.parametrize("is_written", [True, False])
+def test_a_watch_outlasts_the_write_times_that_a_leader_keeps(monkeypatch, is_written):
+    monkeypatch.setattr(write_times, "WRITES_MAX", 2)
+    others = [[b"SET", b"other%d" % number, b"v"] for number in range(10)]
+    assert _guarded_after(EXISTS, EXISTS * is_written + others) != is_written
