@@ -3,10 +3,12 @@
 If wanted there is a proxy on every way from node to node, which can be cut and slowed down.
 """
 
+import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from itertools import cycle, permutations
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -89,8 +91,17 @@ class Node:
         return self.process.wait()
 
     def pause(self) -> None:
+        """Returns when every thread has stopped: until the signal is delivered, the node goes on answering."""
         assert self.process is not None
         self.process.send_signal(signal.SIGSTOP)
+        wait_for(self._is_stopped, f"{self.name} stops")
+
+    def _is_stopped(self) -> bool:
+        assert self.process is not None
+        if self.process.poll() is not None:
+            return True
+        threads = Path(f"/proc/{self.process.pid}/task").iterdir()
+        return all((thread / "stat").read_text().rpartition(") ")[2][0] in "TZX" for thread in threads)
 
     def resume(self) -> None:
         assert self.process is not None
@@ -143,12 +154,14 @@ class Cluster:
         joining: int = 0,
         host: str = "127.0.0.1",
         proxied: bool = False,
+        labels: Sequence[Mapping[str, object]] = (),
         **settings: Any,
     ) -> None:
         """
         Args:
             joining: further nodes, which start without data and wait to be added.
             proxied: whether there is a proxy on every way from node to node.
+            labels: further keys of the nodes, which take them in turn: `[{"zone": "a"}, {"zone": "b"}]`.
             settings: keys of the configuration file.
         """
         folder.mkdir(parents=True, exist_ok=True)
@@ -158,13 +171,21 @@ class Cluster:
         ]
         for node in self.nodes[count:]:
             node.settings["join"] = True
+        for node, keys in zip(self.nodes, cycle(labels)):
+            node.settings.update(keys)
         self.proxies: dict[tuple[Node, Node], Proxy] = {}
         """By who calls and who is called."""
-        if proxied:
-            ways = ((caller, called) for caller in self.nodes for called in self.nodes if caller is not called)
-            self.proxies = {(caller, called): Proxy(called.peer_port) for caller, called in ways}
+        self.dead: list[Node] = []
+        """Nodes that never return."""
+        self._is_proxied = proxied
+        self._add_proxies()
         self.settings = settings
         self.write_config()
+
+    def _add_proxies(self) -> None:
+        for way in permutations(self.nodes, 2) if self._is_proxied else ():
+            if way not in self.proxies:
+                self.proxies[way] = Proxy(way[1].peer_port)
 
     def write_config(self) -> None:
         """Writes what each node reads when it starts: where there are proxies it reaches the others through them."""
@@ -190,7 +211,7 @@ class Cluster:
 
     def start(self, *nodes: Node) -> "Cluster":
         """Starts these nodes, or all that do not wait to be added, and waits until they reach a leader."""
-        chosen = nodes or [node for node in self.nodes if "join" not in node.settings]
+        chosen = nodes or [node for node in self.nodes if "join" not in node.settings and node not in self.dead]
         for node in chosen:
             node.start()
         try:
@@ -201,6 +222,31 @@ class Cluster:
             self.__exit__(type(error), error, None)
             raise
         return self
+
+    def add_node(self, **keys: object) -> Node:
+        """Starts a node with the next id and `join: true`, which waits to be added. All files name it from now on."""
+        first = self.nodes[0]
+        node = self.node_class(first.data.parent, len(self.nodes) + 1, first.host, free_ports(2))
+        node.settings = {"join": True, **keys}
+        self.nodes.append(node)
+        self._add_proxies()
+        self.write_config()
+        return node.start()
+
+    def join(self, **keys: object) -> Node:
+        """Starts another node, and has the cluster add it. Replicas may still be moving afterwards."""
+        asked, node = self.running()[0], self.add_node(**keys)
+        wait_for(lambda: node.info("server"), f"{node.name} has started")
+        with asked.client() as client:
+            words = ("MAKO", "ADD", node.id, f"{node.host}:{node.peer_port}")
+            wait_for(lambda: client.execute_command(*words), f"{node.name} is added")
+        return node
+
+    def destroy(self, node: Node) -> None:
+        """Kills a node for good, with its data."""
+        node.kill()
+        shutil.rmtree(node.data)
+        self.dead.append(node)
 
     def _answers(self, node: Node) -> bool:
         with node.client() as client:

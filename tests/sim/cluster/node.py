@@ -30,11 +30,11 @@ PEER_PORT = 7100
 NEVER = 1 << 62
 
 
-def settings_for(node: NodeId, members: tuple[NodeId, ...], **settings: Any) -> NodeSettings:
-    """A single member is a standalone node. A node's port for clients is its number."""
-    common = NodeSettings(node, members=members, disk_free_bytes_min=1, disk_ballast_bytes=0)
-    if len(members) > 1:
-        addresses = {each: (f"127.0.1.{each}", PEER_PORT) for each in members}
+def settings_for(node: NodeId, nodes: tuple[NodeId, ...], **settings: Any) -> NodeSettings:
+    """Of a file that names these nodes. A single one is standalone. A node's port for clients is its number."""
+    common = NodeSettings(node, members=nodes, disk_free_bytes_min=1, disk_ballast_bytes=0)
+    if len(nodes) > 1:
+        addresses = {each: (f"127.0.1.{each}", PEER_PORT) for each in nodes}
         clients = {each: (host, each) for each, (host, _) in addresses.items()}
         common = replace(common, addresses=addresses, clients=clients, listen=addresses[node], tick_seconds=0.05)
     return replace(common, **settings)
@@ -108,6 +108,13 @@ class Process:
             self._release()
         shutil.rmtree(self.folder)
 
+    def wipe(self) -> None:
+        """Loses its disk while it is down."""
+        assert not self.is_up
+        shutil.rmtree(self.folder)
+        self.folder.mkdir()
+        self.rows = Rows(f"node {self.id}")
+
     def _release(self) -> None:
         """Closes the real files, as the kernel would."""
         self._timer.close()
@@ -145,6 +152,9 @@ class Process:
     def group(self, number: int = 1) -> Any:
         """This node's replica of a shard; 0: of the metadata group."""
         return self.node.shards.groups[number]
+
+    def has_group(self, number: int = 1) -> bool:
+        return number in self.node.shards.groups
 
     def peers(self) -> list[NodeId]:
         return [node for node in self.world.processes if node != self.id]

@@ -222,10 +222,10 @@ class PeerSocket:
             self.process.notify(self.fd)
 
     def _call(self) -> None:
-        target = self.world.processes[self.peer]
+        target = self.world.processes.get(self.peer)
         if self.is_closed or self.error:
             return
-        if not target.is_up or not self.world.is_reachable(self.process.id, self.peer):
+        if target is None or not target.is_up or not self.world.is_reachable(self.process.id, self.peer):
             self._fail(errno.ECONNREFUSED)
             return
         self.other = other = PeerSocket(target)

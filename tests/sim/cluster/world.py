@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import hiredis
 
 from makoredis.base.ids import NodeId
+from makoredis.placement.model import Labels
 from resp.encode import encode_command
 from tests.sim.cluster.node import Process, settings_for
 from tests.sim.cluster.sockets import ClientSocket
@@ -18,6 +19,14 @@ from tests.sim.consensus.network import Clock
 MS = 1000
 """Microseconds."""
 Words = list[bytes]
+
+
+def in_turn(size: int, **labels: str | list[str]) -> dict[NodeId, Labels]:
+    """Labels for nodes 1 to `size`, which take the values in turn: `in_turn(6, zone="abc")`."""
+    return {
+        NodeId(at + 1): Labels(**{name: values[at % len(values)] for name, values in labels.items()})
+        for at in range(size)
+    }
 
 
 class Network:
@@ -41,6 +50,32 @@ class Network:
         """The same where it takes so much longer."""
         self.members = members = tuple(map(NodeId, range(1, size + 1)))
         self.processes = {node: Process(self, settings_for(node, members, **settings)) for node in members}
+        self.dead: dict[NodeId, Process] = {}
+        """Nodes that never return. They are in neither `members` nor `processes`."""
+        self._settings = settings
+
+    def add_node(self, labels: Labels | None = None, **settings: Any) -> Process:
+        """Starts a node with the next id and `join: true`. It waits for `add_command`."""
+        node = NodeId(max(self.processes | self.dead) + 1)
+        known = {each: at for process in self.processes.values() for each, at in process.settings.labels.items()}
+        own = {"members": (), "witnesses": (), "labels": known | {node: labels or Labels()}}
+        self.members += (node,)
+        process = self.processes[node] = Process(
+            self, settings_for(node, self.members, **self._settings | own | settings)
+        )
+        process.start()
+        return process
+
+    def add_command(self, node: NodeId) -> str:
+        host, port = self.node(node).settings.listen
+        return f"MAKO ADD {node} {host}:{port}"
+
+    def kill(self, process: Process) -> None:
+        """For good."""
+        if process.is_up:
+            process.crash()
+        self.members = tuple(node for node in self.members if node != process.id)
+        self.dead[process.id] = self.processes.pop(process.id)
 
     def delay_us(self, sender: NodeId, to: NodeId) -> int:
         return self.message_us + self.slow.get((sender, to), 0)
@@ -83,7 +118,12 @@ class Network:
     def is_led(self) -> bool:
         """Whether every group has a leader that has applied its predecessors' entries."""
         groups = [process.node.shards.groups for process in self.up()]
-        return all(any(shard in each and each[shard].is_settled() for each in groups) for shard in groups[0])
+        shards = {*groups[0], *self.up()[0].node.shards.slots.shards}
+        return all(any(shard in each and each[shard].is_settled() for each in groups) for shard in shards)
+
+    def holders(self, group: int = 1) -> list[Process]:
+        """The running nodes that have a replica."""
+        return [process for process in self.up() if process.has_group(group)]
 
 
 class World(Network):
@@ -112,10 +152,21 @@ class World(Network):
             self.clock.run_next()
 
     def leader(self, group: int = 1) -> Any:
-        return next(each for each in self.up() if each.group(group).is_leader)
+        return next(each for each in self.holders(group) if each.group(group).is_leader)
 
     def follower(self, group: int = 1) -> Any:
-        return next(each for each in self.up() if not each.group(group).is_leader)
+        return next(each for each in self.holders(group) if not each.group(group).is_leader)
+
+    def stranger(self, group: int = 1) -> Any:
+        """A node without a replica of the shard."""
+        return next(each for each in self.up() if not each.has_group(group))
+
+    def join(self, labels: Labels | None = None, **settings: Any) -> Process:
+        """Starts another node, and has the cluster add it. Replicas may still be moving afterwards."""
+        asked, process = self.up()[0], self.add_node(labels, **settings)
+        reply = self.ask(asked.id, self.add_command(process.id))
+        assert not isinstance(reply, hiredis.ReplyError), reply
+        return process
 
     def member(self, *, leads: bool) -> Any:
         """A node that leads the first shard, or does not."""
