@@ -45,6 +45,8 @@ class Timer:
         self._next_tick = 0.0
         self.is_idle = False
         """Whether the next tick is far away; whoever has a turn meanwhile looks again."""
+        self.has_delays = bool(node.settings.peer_delay_seconds or node.settings.region_delay_seconds)
+        """Whether any turn may leave a frame that is due before the next tick."""
 
     def wake_at(self, when_ms: int) -> None:
         """Makes sure that deadlines are looked at at a moment, Unix milliseconds."""
@@ -102,6 +104,10 @@ class Timer:
         if not self.is_idle:
             tick_seconds = min(TICK_SECONDS, self.node.settings.tick_seconds)
             self._next_tick = min(self._next_tick, trio.current_time() + tick_seconds)
+        self.rearm()
+
+    def rearm(self) -> None:
+        """Something may be due earlier than before."""
         if self._scope is not None:
             self._set_deadline(self._scope, min(self._scope.deadline, self._next_wakeup()))
 

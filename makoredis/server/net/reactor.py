@@ -156,7 +156,7 @@ class Reactor:
 
     def _linger_seconds(self, seconds_left: float) -> float:
         node = self.node
-        is_short = node.is_gathering() or node.settings.peer_delay_seconds
+        is_short = node.is_gathering() or self.timer.has_delays
         longest = node.outbox.slow_seconds() if node.outbox.is_sparing() else LINGER_SECONDS
         return min(SHORT_LINGER_SECONDS if is_short else longest, seconds_left)
 
@@ -196,6 +196,8 @@ class Reactor:
         self.flush()
         if self.timer.is_idle:
             self.timer.look_again()
+        elif self.timer.has_delays:
+            self.timer.rearm()
 
     def _execute(self, work: Collection[Work]) -> None:
         """Runs requests. A session whose request goes wrong ends: what it ran into must not end the others'."""
