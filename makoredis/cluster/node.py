@@ -250,7 +250,7 @@ class Node:
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional
         )
-        self.transport.delay_seconds = settings.peer_delay_seconds
+        self.transport.delay_to = settings.delay_seconds_to
         self.transport.callers.listen(*settings.listen)
         moved = moved_address(self.metadata.core.status().configuration, settings.id, settings.peer_address)
         if moved is not None:

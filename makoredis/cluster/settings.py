@@ -100,6 +100,11 @@ class NodeSettings:
             return 0
         return max(2 * self.election_ticks, int(self.quiesce_seconds / self.tick_seconds))
 
+    def delay_seconds_to(self, peer: NodeId) -> float:
+        """The injected delay of what this node sends to a peer."""
+        here, there = (self.labels.get(node, Labels()).region for node in (self.id, peer))
+        return self.peer_delay_seconds + self.region_delay_seconds.get((here, there), 0.0)
+
     @property
     def peer_address(self) -> tuple[str, int] | None:
         """Where the other nodes dial this one, which behind NAT is not `listen`."""

@@ -68,6 +68,7 @@ class _Link:
     __slots__ = (
         "address",
         "backoff",
+        "delay_seconds",
         "is_blocked",
         "is_held",
         "is_plain",
@@ -102,6 +103,7 @@ class _Link:
         self.retry_at = 0.0
         self.up_at = 0.0
         self.backoff = BACKOFF_SECONDS_MIN
+        self.delay_seconds = 0.0
         self.is_blocked = False
         """Whether the socket takes no more for now, and is watched for when it does."""
         self.is_plain = False
@@ -146,8 +148,8 @@ class Transport:
         self.is_tls_optional = is_tls_optional
         self.greetings = Greetings(poller, now)
         self._clock_due = 0.0
-        self.delay_seconds = 0.0
-        """Every frame leaves so much later; for tests and benchmarks."""
+        self.delay_to: Callable[[NodeId], float] = lambda node: 0.0
+        """How many seconds later every frame for a peer leaves; for tests and benchmarks."""
         self.links: dict[NodeId, _Link] = {}
         self._numbers = count(hello.incarnation)  # others may still know what an earlier process has lent
         self.guests: set[NodeId] = set()
@@ -243,9 +245,9 @@ class Transport:
         if len(encoded) > PIECE_BYTES or lane in link.lanes.by_name:
             self._prepare_lanes(link)
             if lends:
-                link.lanes.put_and_lend(lane, encoded, self._due())
+                link.lanes.put_and_lend(lane, encoded, self._due(link))
             else:
-                link.lanes.put_with_gaps(lane, b"", encoded, self._due(), self.callers.assembly(node))
+                link.lanes.put_with_gaps(lane, b"", encoded, self._due(link), self.callers.assembly(node))
             self._write_lanes(link)
             return
         link.is_held = may_wait and (link.is_held or not link.out)
@@ -261,7 +263,7 @@ class Transport:
             self.dropped += 1
             return
         self._prepare_lanes(link)
-        link.lanes.put_with_gaps(lane, encoded, value, self._due(), self.callers.assembly(node))
+        link.lanes.put_with_gaps(lane, encoded, value, self._due(link), self.callers.assembly(node))
         self._write_lanes(link)
 
     def send_ahead(self, node: NodeId, value: bytes, *, is_kept: bool = False) -> int:
@@ -276,7 +278,7 @@ class Transport:
         if link is None or link.state != "up":
             return 0
         self._prepare_lanes(link)
-        number = link.lanes.put_ahead(value, self._due(), is_kept=is_kept)
+        number = link.lanes.put_ahead(value, self._due(link), is_kept=is_kept)
         self._write_lanes(link)
         return number
 
@@ -363,12 +365,12 @@ class Transport:
         if link.out:
             frame = encode_command(link.out)
             link.out.clear()
-            link.queue.append((self._due(), frame))
+            link.queue.append((self._due(link), frame))
             link.queued_bytes += len(frame)
 
-    def _due(self) -> float:
+    def _due(self, link: _Link) -> float:
         """Before when a frame of now may not leave."""
-        return self.now() + self.delay_seconds if self.delay_seconds else 0.0
+        return self.now() + link.delay_seconds if link.delay_seconds else 0.0
 
     def _write(self, link: _Link) -> None:
         sock = link.sock
@@ -545,6 +547,7 @@ class Transport:
     def _up(self, link: _Link) -> None:
         link.state = "up"
         link.up_at = self.now()
+        link.delay_seconds = self.delay_to(link.node)
         link.queue.clear()
         link.queued_bytes = 0
         link.lanes = Lanes(self._numbers)
