@@ -22,6 +22,7 @@ from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.membership.members import wanted_group
 from makoredis.cluster.net.messages import (
     Advance,
     Announced,
@@ -42,6 +43,7 @@ from makoredis.cluster.sessions import ClosedSessions
 from makoredis.cluster.watermark.announcer import Announcer
 from makoredis.cluster.watermark.freshness import Freshness
 from makoredis.cluster.watermark.replicated import Replicated
+from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SlotTable
 from makoredis.txn.commit.coordinator import Coordinator, Finished
@@ -222,6 +224,40 @@ class Shards:
             replica.gathering.keeps_clients = len(new.shards) == 1
         self.knowledge.change_shards(sorted(self.replicas), new.version)
         self._is_stirred = True
+
+    # -- the directory
+
+    def all_groups(self) -> list[ShardId]:
+        """The metadata group and every shard that has replicas, on this node or on others."""
+        return [METADATA, *self.slots.set.replicated()]
+
+    def cluster(self) -> Configuration:
+        """The committed configuration of the metadata group, whose notes have the placement."""
+        metadata = self.groups[METADATA]
+        return metadata.core.configuration_at(metadata.applied_index)
+
+    def holds(self, shard: int) -> bool:
+        """Whether this node has a shard's data: as a member that is no witness, and not still being filled."""
+        replica = self.replicas.get(ShardId(shard))
+        if replica is None:
+            return False
+        members, node = replica.core.state.configuration, self.node
+        if node in members.witnesses or not (members.votes(node) or node in members.learners):
+            return False
+        return self.snapshot.local[shard].complete_to >= self.snapshot.ts
+
+    def holders(self, shard: int) -> list[NodeId]:
+        """The nodes with a shard's data, ascending. While a replica moves, its target may be among them too early."""
+        members = self.replicas[ShardId(shard)].core.state.configuration if self.holds(shard) else None
+        if members is None:
+            members = wanted_group(self.cluster(), shard)
+        return sorted(members.members().difference(members.witnesses))
+
+    def wake(self, shard: ShardId) -> None:
+        """A group is about to be used. If it is quiesced, its leader may have gone unnoticed."""
+        replica = self.groups.get(shard)
+        if replica is not None:
+            replica.core.wake()
 
     # -- time
 

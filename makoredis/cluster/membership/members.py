@@ -50,6 +50,7 @@ class Notes(Wire):
 
 
 _NO_NOTES = Notes()
+_NO_PLACEMENT = Placement()
 _decode = lru_cache(maxsize=16)(wire_decoder(Notes))
 """Every tick looks at the same few notes many times. Nobody changes what it returns."""
 
@@ -221,6 +222,34 @@ def has_followed(current: Configuration, leading: Configuration) -> bool:
         and not current.is_joint
         and not current.learners
         and {*current.voters} == wanted_voters(leading)
+    )
+
+
+def placement_of(configuration: Configuration) -> Placement:
+    """The placement in the metadata group's configuration; every node has every shard if none is recorded."""
+    return notes_of(configuration).placement or _NO_PLACEMENT
+
+
+def wanted_members(configuration: Configuration) -> set[NodeId]:
+    """The nodes that the cluster is to have, by the metadata group's configuration."""
+    return {NodeId(node) for node in notes_of(configuration).goal or (*configuration.voters, *configuration.learners)}
+
+
+def wanted_group(configuration: Configuration, shard: int) -> Configuration:
+    """The voters and standing learners that a group is to have, by the metadata group's configuration."""
+    placement, members = placement_of(configuration), wanted_members(configuration)
+    observers = {node for node in members if node in placement.labels and placement.labels[node].is_observer}
+    voters = members - observers
+    listed = {NodeId(node) for node in placement.replicas.get(shard, ()) if node in members}
+    if listed:
+        # A witness cannot be a learner of the metadata group. In a shard it stands in for a missing replica.
+        room = len(members) if shard == METADATA else max(0, placement.replication_factor - len(listed))
+        voters = listed.union([node for node in configuration.witnesses if node in members][:room])
+    learners = members if shard == METADATA else observers.difference(placement.leaving)
+    return Configuration(
+        voters=tuple(sorted(voters)),
+        learners=tuple(sorted(learners - voters)),
+        witnesses=tuple(node for node in configuration.witnesses if node in voters),
     )
 
 
