@@ -1,0 +1,1 @@
+../../../conf/3shard-paxos.yml

@@ -1,0 +1,1 @@
+../../../conf/5region.yml
