@@ -59,7 +59,7 @@ def _mistake(given: Namespace) -> str:
     if not (given.url or given.topology or given.redis):
         return "name the server with --url, --topology or --redis"
     if not given.topology and (given.set or given.kill_leader_at is not None):
-        return "--set and --kill-leader-at need --topology: they apply to servers that makobench starts"
+        return "--consensus, --fast-path, --set and --kill-leader-at need --topology: they apply to its servers"
     if given.kill_leader_at is not None and given.kill_leader_at >= given.seconds:
         return "--kill-leader-at must be less than --seconds"
     if given.kill_leader_at is not None and len(given.clients) * len(given.in_flight) * len(given.rate) > 1:
@@ -85,7 +85,7 @@ def _servers(given: Namespace) -> list[tuple[AbstractContextManager[Deployment],
     if given.topology:
         topology = read_topology(given.topology) | dict(given.set)
         durability = topology.get("durability", durability)
-        voters = [node for node in topology["nodes"].values() if not (node or {}).get("join")]
+        voters = [node for node in topology["nodes"].values() if not any(map((node or {}).get, ("join", "observer")))]
         if given.kill_leader_at is not None and len(voters) < 3:
             raise BenchError(f"--kill-leader-at: {given.topology} has fewer than three nodes, so none could take over")
         # The overrides that results have no field for are part of the name, which keeps them apart in reports.

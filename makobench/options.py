@@ -5,6 +5,7 @@ import re
 import shlex
 from collections.abc import Callable
 from dataclasses import fields
+from functools import partial
 from math import inf, isfinite
 from pathlib import Path
 from typing import Any
@@ -76,6 +77,12 @@ def _setting(text: str) -> tuple[str, Any]:
     raise argparse.ArgumentTypeError(f"'{text}' is not KEY=VALUE for a top-level key other than nodes")
 
 
+def _choice(key: str, values: tuple[str, ...], text: str) -> tuple[str, str]:
+    if text not in values:
+        raise argparse.ArgumentTypeError(f"'{text}' is not one of: {', '.join(values)}")
+    return key, text
+
+
 def _add_workload(parser: argparse.ArgumentParser, workload: Workload) -> None:
     group = parser.add_argument_group("data")
     for field in fields(workload):
@@ -100,6 +107,9 @@ def _add_servers(parser: argparse.ArgumentParser) -> None:
     either("--topology", type=Path, metavar="FILE", help="start the nodes of a makoredis configuration file")
     add("--redis", action="store_true", help="also start a redis-server, with the topology's durability or else `sync`")
     add("--set", type=_setting, action="append", default=[], metavar="KEY=VALUE", help="override a key of the topology")
+    for key, values in (("consensus", ("raft", "paxos")), ("fast_path", ("never", "always", "adaptive"))):
+        flag, convert = f"--{key.replace('_', '-')}", partial(_choice, key, values)
+        add(flag, type=convert, action="append", dest="set", metavar="|".join(values), help=f"short for --set {key}=…")
     add("--cluster", action="store_true", help="send each request to the leader of its key's slot")
     add("--kill-leader-at", type=_number(float, 0), metavar="S", help="kill -9 a leader of the topology at second S")
     add("--allow-other-data", action="store_true", help="run even if the server has keys that are not makobench's")

@@ -30,7 +30,7 @@ REDIS_DURABILITY = {
     "interval": ("--appendonly", "yes", "--appendfsync", "everysec"),
 }
 """By makoredis's durability, the options that give redis-server the same."""
-_NODE_KEYS_KEPT = ("id", "witness")
+_NODE_KEYS_KEPT = ("id", "witness", "observer", "zone", "machine", "region")
 _PARAMETERS_DROPPED = ("daemonize", "logfile", "pidfile", "unixsocket", "tls-port")
 
 Topology = dict[str, Any]
@@ -63,6 +63,10 @@ class Deployment:
     def shards_led(self, node: Node) -> int:
         with self.target.client(node.address) as client:
             return int(client.info("mako").get("shards_led", client.info("replication")["role"] == "master"))
+
+    def shards_held(self, node: Node) -> int:
+        with self.target.client(node.address) as client:
+            return int(client.info("mako").get("shards_held", self.shards))
 
     def kill_leader(self) -> Node:
         """Kills, with SIGKILL, the node that leads the most shards."""
@@ -111,8 +115,7 @@ def start_makoredis(name: str, topology: Topology, program: Sequence[str]) -> It
         password = topology["parameters"].get("requirepass")
         target = Target(tuple(node.address for node in serving), options={"password": password and str(password)})
         deployment = Deployment(name, target, nodes, topology.get("shards", 1))
-        is_spread = topology.get("prefer_spread_leaders", True)
-        _wait(nodes, "the leaders are in place", lambda: _are_leaders_placed(deployment, serving, is_spread))
+        _wait(nodes, "the leaders are in place", lambda: _are_leaders_placed(deployment, serving, topology))
         leaders = [node for node in serving if deployment.shards_led(node)] or serving
         deployment.nodes = [*leaders, *(node for node in nodes if node not in leaders)]
         deployment.target = replace(
@@ -141,12 +144,21 @@ def _relocated(topology: Topology, folder: Path, stack: ExitStack) -> Topology:
     return {**topology, "nodes": members, "parameters": parameters, "shows_cluster": True}
 
 
-def _are_leaders_placed(deployment: Deployment, nodes: list[Node], is_spread: bool) -> bool:
-    led = [deployment.shards_led(node) for node in nodes]
-    if sum(led) != deployment.shards:
+def _are_leaders_placed(deployment: Deployment, nodes: list[Node], topology: Topology) -> bool:
+    members, name, region = topology["nodes"], topology.get("preferred_leader"), topology.get("leader_region")
+    voters = [node for node in nodes if not members[node.name].get("observer")]
+    preferred = [node for node in voters if node.name == name]
+    preferred = preferred or [node for node in voters if region and members[node.name].get("region") == region]
+    led = [deployment.shards_led(node) for node in preferred or voters]
+    if preferred:  # they can lead only the shards that they hold
+        if sum(led) < min(deployment.shards, sum(map(deployment.shards_held, preferred))):
+            return False
+    elif sum(led) != deployment.shards:
         return False
-    if deployment.shards > 1 and (max(led) - min(led) > 1 if is_spread else max(led) < deployment.shards):
-        return False
+    elif deployment.shards > 1:
+        is_spread = topology.get("prefer_spread_leaders", True) or topology.get("replication_factor")
+        if max(led) - min(led) > 1 if is_spread else max(led) < deployment.shards:
+            return False
     for node in nodes:
         with deployment.target.client(node.address) as client, suppress(redis.exceptions.MovedError):
             client.get(PREFIX)

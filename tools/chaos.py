@@ -5,7 +5,8 @@
     python -m tools.chaos failover [--count N]                           from kill -9 of the leader to the next write
 
 With `--quiesce-ms N` clients rest now and then, until the cluster is silent, and faults happen then too. With `--tls`
-nodes speak TLS to each other, with `--delay-ms N` they are that far apart.
+nodes speak TLS to each other, with `--delay-ms N` they are that far apart. `--consensus` and `--fast-path` set those
+keys of the configuration file.
 
 The history goes to FILE as JSON lines, for checkers other than ours.
 """
@@ -184,9 +185,12 @@ def main() -> int:
     parser.add_argument("--quiesce-ms", type=int, default=0, help="clients rest for so long, now and then")
     parser.add_argument("--tls", action="store_true", help="nodes speak TLS to each other")
     parser.add_argument("--delay-ms", type=int, default=0, help="on each way between nodes, as if they were far apart")
+    parser.add_argument("--consensus", choices=("raft", "paxos"), default="raft")
+    parser.add_argument("--fast-path", choices=("never", "always", "adaptive"), default="never")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         settings: dict[str, object] = {"peer_delay_ms": options.delay_ms}
+        settings |= {"consensus": options.consensus, "fast_path": options.fast_path}
         if options.tls:
             settings["parameters"] = {**Authority(Path(folder, "authority")).parameters(), "tls-cluster": "yes"}
         return _do(options, settings)

@@ -12,6 +12,8 @@ from tests.bench.conftest import PROGRAM, makobench
     [
         "--topology conf/3replica.yml",
         "--topology conf/3shard.yml --cluster",
+        pytest.param("--topology conf/3shard-paxos.yml --cluster", marks=pytest.mark.long),
+        pytest.param("--topology conf/3replica.yml --consensus paxos --fast-path always", marks=pytest.mark.long),
         pytest.param("--topology conf/3shard.yml", marks=pytest.mark.long),
         pytest.param("--topology conf/3shard.yml --cluster --set redirect=moved", marks=pytest.mark.long),
     ],
