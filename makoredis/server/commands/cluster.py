@@ -63,6 +63,12 @@ def _nodes_of(
     return [each for each in nodes if each[0] not in others]
 
 
+def _zone(server: "Server", node: NodeId) -> list[tuple[bytes, bytes]]:
+    """Valkey's field, which a node without a zone does not have."""
+    zone = server.node.zone_of(node)
+    return [(b"availability-zone", zone.encode())] if zone else []
+
+
 @session_command("READONLY", "Enables read-only queries for a connection to a Redis Cluster replica node.")
 def readonly(server: "Server", session: Session) -> Reply:
     _need_followers(server)
@@ -157,7 +163,7 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
             first,
             last,
             *(
-                [host.encode(), port, node_name(server, node), Map([])]
+                [host.encode(), port, node_name(server, node), Map(_zone(server, node))]
                 for node, host, port in _nodes_of(server, session, shard, shards)
                 if node in alive
             ),
@@ -190,6 +196,7 @@ def _shard_node(server: "Server", shard: ShownShard, node: NodeId, host: str, po
             (b"role", b"master" if node == shard.leader else b"replica"),
             (b"replication-offset", shard.applied_index),
             (b"health", b"online" if is_up else b"fail"),
+            *_zone(server, node),
         ]
     )
 

@@ -87,6 +87,7 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
         session.name = name
     session.protocol = protocol
     session.refresh_special()
+    zone = server.node.zone_of(server.node.settings.id).encode()
     return Map(
         [
             (b"server", b"redis"),
@@ -96,6 +97,7 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
             (b"mode", b"cluster" if shows_cluster(server.node) else b"standalone"),
             (b"role", b"replica" if is_slave(server) else b"master"),
             (b"modules", built_in()),
+            *([(b"availability_zone", zone)] if zone else []),
         ]
     )
 

@@ -67,6 +67,7 @@ def _server(server: "Server") -> Lines:
         "executable": sys.executable,
         "config_file": os.path.abspath(server.config.file) if server.config.file else "",
         "io_threads_active": 0,
+        "availability_zone": server.node.zone_of(server.node.settings.id),
         **server.listeners.described(),
     }
 
