@@ -92,7 +92,7 @@ def main(arguments: list[str] | None = None) -> int:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
         node = _pick_node(file, options.node)
-        _set_zone(options, node)
+        _set_zone(options, file, node)
         _locate_data(options, file, node)
         config = configure(options, file, node)
         settings = with_security(node_settings(file, node, options.durability), file, config)
@@ -207,6 +207,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         "bind": options.bind or node.host,
         "port": str(node.port if options.port is None else options.port),
         "dir": node.dir,
+        "availability-zone": node.zone,
         "durability": options.durability or file.durability,
     }
     if node.tls_port:
@@ -236,8 +237,13 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
     return config
 
 
-def _set_zone(options: argparse.Namespace, node: NodeConfig) -> None:
+def _set_zone(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> None:
     """Raises: ConfigError."""
+    stated = file.parameters.get("availability-zone", "")
+    try:
+        node.zone = node.zone or zone_name(stated)
+    except ValueError as error:
+        raise ConfigError(f"availability-zone: {stated!r} {error}") from None
     try:
         node.zone = node.zone if options.zone is None else zone_name(options.zone)
     except ValueError as error:

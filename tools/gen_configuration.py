@@ -94,6 +94,8 @@ MEANINGS = {
     "appendfsync": "`always` sets the durability to `sync`; any other value restores the configured one. Single node "
     "only.",
     "appendonly": "Whether the first start prefers the append-only file to the dump. The log cannot be switched later.",
+    "availability-zone": "Valkey's name for the node's `zone`, which takes precedence. Clients read it to find near "
+    "replicas.",
     "bf-error-rate": "False positive rate of a Bloom filter that was not created by `BF.RESERVE`.",
     "bf-expansion-factor": "Growth factor of such a Bloom filter when it is full; 0 = it does not grow.",
     "bf-initial-size": "Initial capacity of such a Bloom filter.",

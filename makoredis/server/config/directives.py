@@ -23,7 +23,7 @@ _PASSED_OVER = """
     slowlog-entry-max-string-len stream-idmp-duration stream-idmp-maxsize tls-auth-clients-user
     vset-force-single-threaded-execution
 
-    active-defrag-cycle-us availability-zone cluster-announce-client-ipv4 cluster-announce-client-ipv6
+    active-defrag-cycle-us cluster-announce-client-ipv4 cluster-announce-client-ipv6
     cluster-announce-client-port cluster-announce-client-tls-port cluster-blacklist-ttl cluster-config-save-behavior
     cluster-databases cluster-manual-failover-timeout cluster-slot-migration-log-max-len commandlog-large-reply-max-len
     commandlog-large-request-max-len commandlog-reply-larger-than commandlog-request-larger-than debug-context
