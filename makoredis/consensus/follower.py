@@ -20,7 +20,7 @@ def hear_leader(state: RaftState, sender: NodeId) -> None:
         if state.leader is not None and state.leader != sender:
             raise Fatal(f"nodes {state.leader} and {sender} both lead term {state.term}")
         state.become_follower(state.term, sender)
-    state.election_elapsed = 0
+    state.election_elapsed = state.alive_ticks = 0
     state.heard_at = state.now
 
 

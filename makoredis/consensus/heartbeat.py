@@ -12,6 +12,9 @@ from makoredis.consensus.state import RaftState
 
 PATIENCE_TIMEOUTS_MAX = 60
 """However long something takes, a leader that is silent for so many election timeouts more is replaced."""
+ALIVE_TIMEOUTS_MAX = 5
+"""Long messages stand in for heartbeats for so many election timeouts. Heartbeats pass between their pieces, so a node
+that sends none for that long does not lead any more, and may never campaign to make that known."""
 FOLLOWERS_SHARE = 3
 """Followers come to it when their leader is done, and may share its processors."""
 
@@ -53,7 +56,8 @@ def note_alive(state: RaftState, node: NodeId, patience: int) -> None:
         progress = state.peers.get(node)
         if progress is not None:
             progress.heard_at = state.now
-    elif node == state.leader:
+    elif node == state.leader and state.alive_ticks < ALIVE_TIMEOUTS_MAX * state.config.election_ticks:
+        state.alive_ticks += 1
         be_patient(state, max(patience, state.heard_at - state.now, 0))
 
 

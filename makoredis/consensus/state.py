@@ -144,6 +144,8 @@ class RaftState:
         if hard_state.term and not self.membership.has_only_voter(self.node):
             self.heard_at = 0
         self.draw_election_timeout()
+        self.alive_ticks = 0
+        """Ticks with only long messages from the leader's node, since its last message for this group."""
 
         self.votes: dict[NodeId, bool] = {}
         """Answers to the campaign under way."""
