@@ -264,7 +264,7 @@ class Batcher:
         if leader == shards.node:
             self.leader.run(self._batch_of(shard, members, asked))
             return
-        shards.replicas[shard].core.wake()  # the leader may be gone unnoticed
+        shards.wake(shard)  # the leader may be gone unnoticed
         portions: list[list[Outstanding]] = [[]]
         size = 0
         for outstanding in members:

@@ -209,7 +209,7 @@ class Requests:
         ticket = self._ticket(outstanding, outstanding.attempt + 1)
         if asked[0] != shards.node:
             name = (ticket.incarnation, ticket.session, ticket.sequence)
-            shards.groups[shard].core.wake()  # the leader may be gone unnoticed
+            shards.wake(shard)  # the leader may be gone unnoticed
             shards.send(NodeId(asked[0]), Submit(shard, asked[1], *name, part, ticket.attempt))
             self.forwarded_count += 1
         elif not shards.submit(shard, ticket, part):
@@ -397,7 +397,7 @@ class Requests:
         if not self.waiting:
             return
         shards = self.shards
-        leaderships = [shards.leaders.of(shard) for shard in shards.groups]
+        leaderships = [shards.leaders.of(shard) for shard in shards.all_groups()]
         if leaderships != self._leaderships:
             self._leaderships = leaderships
             for outstanding in list(self.waiting.values()):
