@@ -42,16 +42,24 @@ fail() {
 needs_python="Python 3.11 or newer with the venv module (Debian: apt-get install python3-venv)"
 needs_leveldb="LevelDB's headers and a C++ compiler here, to build plyvel (Debian: apt-get install libleveldb-dev g++ python3-dev)"
 
-# Interpreters named on the PATH, one a line, each behind its time.
-candidates() {
-    old_ifs=$IFS
+# The usable interpreters on the PATH, one a line.
+candidates() (
     IFS=:
     for folder in $PATH; do
         for name in python3.11 python3.12 python3.13 python3.14 python3; do
-            time=$("$folder/$name" -c "$probe" 2>/dev/null) && echo "$time $folder/$name"
+            if "$folder/$name" -c "$probe" >/dev/null 2>&1; then echo "$folder/$name"; fi
         done
-    done | sort -n
-    IFS=$old_ifs
+    done | sort -u
+)
+
+# The same, fastest first. They take turns, because a shared machine is at times half as fast for a second.
+ranked() {
+    usable=$(candidates)
+    for round in 1 2 3 4; do
+        for python in $usable; do
+            echo "$("$python" -c "$probe") $python"
+        done
+    done | sort -n | sort -s -u -k 2 | sort -n | sed 's/^[0-9]* //'
 }
 
 if [ -x "$directory/bin/python" ]; then
@@ -64,7 +72,7 @@ if [ -n "${PYTHON:-}" ]; then
     exec "$PYTHON" -m venv "$directory"
 fi
 missing=$needs_python
-pythons=$(candidates | sed 's/^[0-9]* //')
+pythons=$(ranked)
 for python in $pythons; do
     if ! can_have_plyvel "$python"; then
         missing=$needs_leveldb

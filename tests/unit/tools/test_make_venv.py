@@ -15,6 +15,10 @@ import pathlib, platform, sys, venv
 if sys.argv[1:3] == ["-m", "venv"]:
     pathlib.Path(sys.argv[-1]).mkdir()
     pathlib.Path(sys.argv[-1], "made-by").write_text(sys.argv[0])
+elif "def work" in sys.argv[2] and (times := pathlib.Path(sys.argv[0] + ".times")).exists():
+    first, _, rest = times.read_text().partition(" ")
+    times.write_text(rest or first)
+    print(first)
 elif sys.argv[2] != "import ensurepip":
     sys.version_info = {version}
     platform.machine = lambda: {machine!r}
@@ -42,6 +46,12 @@ def make_venv(
 
 def test_an_interpreter_without_a_wheel_is_passed_over(tmp_path: Path) -> None:
     assert make_venv(tmp_path, [12, 13, 14], "x86_64", has_headers=False) == ([], "python3.12")
+
+
+def test_a_moment_of_load_does_not_select_the_slower_interpreter(tmp_path: Path) -> None:
+    (tmp_path / "python3.11.times").write_text("5500")
+    (tmp_path / "python3.12.times").write_text("7200 7300 4000")
+    assert make_venv(tmp_path, [11, 12], "x86_64", has_headers=False) == ([], "python3.12")
 
 
 @pytest.mark.parametrize(("minor", "machine"), [(13, "x86_64"), (12, "aarch64")])
