@@ -2,16 +2,12 @@
 
 Two parsers read the same language:
 
-* `split_requests` takes what is whole, plain and at the start of a chunk: it splits the chunk at every CRLF and checks
-  each length against what the split left. It gives up (never guesses) at the first request that is odd: incomplete,
-  inline, a value with a CRLF in it, a value of a kilobyte or more, a malformed count.
+* `split_requests` takes what is whole, plain and at the start of a chunk, and allocates nothing but the arguments. It
+  gives up (never guesses) at the first request that is odd: incomplete, inline, with a malformed or very large number.
 * `RequestParser` goes on from there, strictly and incrementally, with the memory of what is unfinished.
 
-Measured (CPython 3.11, one core of a busy machine), per SET with three arguments: 16 in a chunk 0.55 µs, one in a chunk
-0.95 µs; by the strict parser 2.5 µs, with a value of 10 kB 4.5 µs. hiredis' reader alone takes 0.21 and 0.46 µs, but
-accepts integers, nested arrays and statuses as arguments and allocates an announced count at once; with a scan for
-suspicious counts before it and a check of the result behind it (encode it again, compare) it takes 0.99 and 2.7 µs, and
-0.69 and 1.6 µs with a check that can still be fooled.
+hiredis' reader is not used: it accepts integers, nested arrays and statuses as arguments, and allocates an announced
+count at once. With checks for these it is slower than the compiled `split_requests`.
 
 Invariants
 
@@ -30,6 +26,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from io import BytesIO
 from typing import Final, TypeAlias
+
+from mypy_extensions import i64
 
 from resp.inline import split_words
 from resp.numbers import parse_integer
@@ -58,9 +56,14 @@ _SAMPLE_LINES_MIN: Final = 16
 """A chunk whose start has fewer lines holds long values. Searching those for CRLF costs 3 ns a byte, more than the
 strict parser takes for a request."""
 
-_STAR: Final = ord("*")
-_DOLLAR: Final = ord("$")
+_STAR: Final = 42
+_DOLLAR: Final = 36
+_ZERO: Final = 48
+_CR: Final = 13
+_LF: Final = 10
 _NEED_MORE: Final = -1
+_PLAIN_NUMBER_MAX: Final = 100_000
+"""Counts and lengths below this are within every limit."""
 
 COUNTS: Final = {b"*%d" % count: count for count in range(1, 1024)}
 _PLAIN_LENGTHS: Final = {b"$%d" % length: length for length in range(16384)}
@@ -97,47 +100,39 @@ def split_requests(data: bytes, requests: list[Request]) -> int:
     Returns:
         How many bytes of `data` they take. What follows is for the strict parser: unfinished, odd or wrong.
     """
-    if holds_long_values(data):
-        return 0
-    parts = data.split(b"\r\n")
-    tail = parts.pop()
-    count = len(parts)
-    append = requests.append
-    lengths = LENGTHS
-    i = 0
-    try:
-        while i < count:
-            head = parts[i]
-            if head == b"*3":
-                argument1, argument2, argument3 = parts[i + 2], parts[i + 4], parts[i + 6]
-                if (
-                    lengths[len(argument1)] != parts[i + 1]
-                    or lengths[len(argument2)] != parts[i + 3]
-                    or lengths[len(argument3)] != parts[i + 5]
-                ):
-                    break
-                append([argument1, argument2, argument3])
-                i += 7
-            elif head == b"*2":
-                argument1, argument2 = parts[i + 2], parts[i + 4]
-                if lengths[len(argument1)] != parts[i + 1] or lengths[len(argument2)] != parts[i + 3]:
-                    break
-                append([argument1, argument2])
-                i += 5
-            else:
-                end = i + 1 + 2 * COUNTS[head]
-                arguments = parts[i + 2 : end : 2]
-                if end > count or parts[i + 1 : end : 2] != [lengths[len(argument)] for argument in arguments]:
-                    break
-                append(arguments)
-                i = end
-        else:
-            return len(data) - len(tail)
-    except (KeyError, IndexError):
-        # Too few parts are left, the count is no plain number, or an argument is too long for the table: all of them
-        # are odd, and odd ones are left to the strict parser.
-        return sum(map(len, parts[:i])) + 2 * i
-    return sum(map(len, parts[:i])) + 2 * i
+    size: i64 = len(data)
+    taken: i64 = 0
+    at: i64 = 0
+    missing: i64 = 0
+    arguments: Request = []
+    while at + 3 < size and data[at] == (_DOLLAR if missing else _STAR):
+        number: i64 = data[at + 1] - _ZERO
+        if not 0 <= number <= 9:
+            break
+        at += 2
+        byte: i64 = data[at]
+        while _ZERO <= byte <= _ZERO + 9 and 0 < number < _PLAIN_NUMBER_MAX // 10 and at + 2 < size:
+            number = 10 * number + byte - _ZERO
+            at += 1
+            byte = data[at]
+        if byte != _CR or data[at + 1] != _LF:
+            break
+        at += 2
+        if not missing:
+            if not number:
+                break
+            missing = number
+            continue
+        end: i64 = at + number
+        if end + 2 > size:
+            break
+        arguments.append(data[at:end])
+        at = end + 2
+        missing -= 1
+        if not missing:
+            requests.append(arguments)
+            arguments, taken = [], at
+    return taken
 
 
 class RequestParser:

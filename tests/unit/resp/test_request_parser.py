@@ -280,12 +280,13 @@ def test_the_split_parser_takes_the_usual_requests() -> None:
         assert len(requests) == 5
     assert split_requests(b"*1\r\n$4\r\nPING\r\n*1\r\n$4\r\nPI", []) == 14
     assert split_requests(encode_command(SET) * 1000, []) == 1000 * len(encode_command(SET))
-    assert split_requests(encode_command([b"SET", b"k", b"x" * 1000]) * 10, []) == 0
+    long_values = encode_command([b"SET", b"k", b"x\r\n" * 1000]) * 10
+    assert split_requests(long_values, []) == len(long_values)
 
 
 fragments = st.sampled_from(
     [
-        *(b"*1\r\n", b"*2\r\n", b"*3\r\n", b"*4\r\n", b"*0\r\n", b"*-1\r\n"),
+        *(b"*1\r\n", b"*2\r\n", b"*3\r\n", b"*4\r\n", b"*0\r\n", b"*-1\r\n", b"*01\r\n", b"$01\r\n", b"$10\r\n"),
         *(b"$0\r\n\r\n", b"$1\r\n", b"$2\r\n", b"$1\r\na\r\n", b"$4\r\nPING\r\n", b":1\r\n", b"+OK\r\n", b"PING\r\n"),
         *(b"\r", b"\n", b"\r\n", b"a", b"bc", b"$", b"*", b'"', b"'", b"\\", b" "),
     ]
