@@ -13,7 +13,7 @@ whole shard was changed, it is everything.
 """
 
 from collections.abc import Iterable, Mapping, Sized
-from typing import Final
+from typing import Any, Final
 
 from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
 from makoredis.data.keyspace import Keyspace
@@ -54,6 +54,7 @@ class WriteTimes:
         "_old",
         "_old_bytes",
         "_runs",
+        "_taken_ts",
         "_watched",
         "_young",
         "_young_bytes",
@@ -80,6 +81,8 @@ class WriteTimes:
         """First and last position, and when all between them changed hands last."""
         self._changed: dict[int, dict[bytes, None]] | None = None
         """Since `take_changed`, in order, so that simulated runs repeat; None: any key may have."""
+        self._taken_ts = 0
+        """`_latest` at `take_changed`: a key with a later time is in `_changed` already."""
         self.journals = Journals()
         """How the large collections among them changed."""
 
@@ -177,9 +180,8 @@ class WriteTimes:
         """A transaction with these effects happened, or was taken back, at `ts`."""
         if self.journals.by_db:
             self.journals.note(effects, ts)
-        is_latest = ts >= self._latest
-        if is_latest:
-            self._latest = ts
+        self._latest = max(self._latest, ts)
+        boxed_ts: Any = ts  # one object for all keys
         db, times = -1, _NONE
         changed: dict[bytes, None] | None = None
         for effect in effects:
@@ -192,12 +194,12 @@ class WriteTimes:
                 db = effect.db
                 times = self._young.setdefault(db, {})
                 changed = None if self._changed is None else self._changed.setdefault(db, {})
-            if changed is not None:
+            previous = times.get(key, -1)
+            if changed is not None and previous <= self._taken_ts:
                 changed[key] = None
-            if is_latest or ts > times.get(key, 0):
-                count = len(times)
-                times[key] = ts
-                if len(times) > count:
+            if ts >= previous:
+                times[key] = boxed_ts
+                if previous < 0:
                     self._young_bytes += ENTRY_BYTES + len(key)
                 if type(effect) is Delete:
                     self._young_bytes += DELETED_BYTES
@@ -252,7 +254,7 @@ class WriteTimes:
 
     def take_changed(self) -> Iterable[tuple[int, bytes]] | None:
         """The keys that were changed since the last call; None if it may be any. What follows is for the next call."""
-        changed, self._changed = self._changed, {}
+        changed, self._changed, self._taken_ts = self._changed, {}, self._latest
         return None if changed is None else ((db, key) for db, keys in changed.items() for key in keys)
 
     def lose_changed(self) -> None:
