@@ -26,6 +26,8 @@ import redis
 import trio
 
 from makoredis.admin.data_path import directory_in_use, expanded
+from makoredis.admin.serving import start
+from makoredis.admin.settings import configure, node_settings, with_security
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config
@@ -33,7 +35,6 @@ from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import ShardId
 from makoredis.cluster.settings import NodeSettings
-from makoredis.command_line import configure, node_settings, start, with_security
 from makoredis.data.access import Access
 from makoredis.library.errors import DatabaseError
 from makoredis.library.transport import CommandTransport

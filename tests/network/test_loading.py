@@ -18,12 +18,13 @@ from tests.cluster.processes import ROOT, wait_for
 from tools.ports import free_ports
 
 SLOW_LOAD = """
-open_node = command_line.open_node
+from makoredis.admin import serving
+open_node = serving.open_node
 def slowly(directory, durability, databases, config, progress, settings):
     progress("loading the checkpoint: 4,096 keys")
     sys.stdin.readline()
     return open_node(directory, durability, databases, config, progress, settings)
-command_line.open_node = slowly
+serving.open_node = slowly
 """
 LATE_NAME = """
 import select, socket

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.data_path import directory_in_use
+from makoredis.admin.settings import node_settings
 from makoredis.base.config import FileConfig, load_config
 from makoredis.cluster.node import open_node
-from makoredis.command_line import node_settings
 from makoredis.data.config import DataConfig
 
 CONF = Path(__file__).parents[3] / "conf"
