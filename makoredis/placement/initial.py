@@ -41,12 +41,9 @@ def with_new_shards(
     counts = Counter(node for shard, nodes in replicas.items() if shard != METADATA for node in nodes)
     new = sorted({*shards} - {*replicas})
     for shard in new:
-        nodes: list[int] = []
-        for _ in range(min(voter_count(shard, placement.replication_factor), domains.machine_count(usable))):
-            nodes.append(min((cost, counts[node], node) for cost, node in domains.additions(nodes, usable))[-1])
-        replicas[shard] = sorted(nodes)
+        replicas[shard] = domains.choose(voter_count(shard, placement.replication_factor), usable, counts)
         if shard != METADATA:
-            counts.update(nodes)
+            counts.update(replicas[shard])
     candidates = {shard: [node] for shard, node in placement.leaders.items() if shard != METADATA}
     if len(replicas.keys() - {METADATA}) > 1:  # a lone shard is led where it is elected
         candidates.update({shard: domains.best_leaders(replicas[shard]) for shard in new if shard != METADATA})

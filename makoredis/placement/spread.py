@@ -21,6 +21,7 @@ class Preference:
 
 
 NO_PREFERENCE = Preference()
+NO_RANK = 2
 
 
 def voter_count(shard: int, replication_factor: int) -> int:
@@ -38,7 +39,7 @@ class Domains:
         self._region = {node: each.region or node for node, each in labels.items()}
         self._zone = {node: (each.region, each.zone or node) for node, each in labels.items()}
         self.rank = {node: _rank(node, each, preference) for node, each in labels.items()}
-        """By node, as a leader: 0 for the preferred node, 1 in the preferred region, else 2."""
+        """By node, as a leader: 0 for the preferred node, 1 in the preferred region, else `NO_RANK`."""
         self._costs: dict[frozenset[int], Cost] = {}
 
     def machine_count(self, nodes: Iterable[int]) -> int:
@@ -62,12 +63,19 @@ class Domains:
             )
         return cost
 
+    def choose(self, count: int, candidates: Collection[int], loads: Mapping[int, int]) -> list[int]:
+        """The best nodes for so many replicas, or for one on each machine; of equally good ones the least loaded."""
+        nodes: list[int] = []
+        for _ in range(min(count, self.machine_count(candidates))):
+            nodes.append(min((cost, loads[node], node) for cost, node in self.additions(nodes, candidates))[-1])
+        return sorted(nodes)
+
     def additions(self, nodes: Collection[int], candidates: Iterable[int]) -> list[tuple[Cost, int]]:
         """The candidates that may hold a replica beside these nodes, each with the cost of the larger set."""
         machines = {self._machine[node] for node in nodes}
         regions = [self._region[node] for node in nodes]
         zones = [self._zone[node] for node in nodes]
-        in_machine, in_region, in_zone, rank = self.cost(nodes) if nodes else (0, 0, 0, 2)
+        in_machine, in_region, in_zone, rank = self.cost(nodes) if nodes else (0, 0, 0, NO_RANK)
         return [
             (
                 (
@@ -86,7 +94,7 @@ class Domains:
 def _rank(node: int, labels: Labels, preference: Preference) -> int:
     if node == preference.node:
         return 0
-    return 1 if preference.region and labels.region == preference.region else 2
+    return 1 if preference.region and labels.region == preference.region else NO_RANK
 
 
 def _pairs(domains: list[object]) -> int:
