@@ -1,5 +1,6 @@
 """Faults of a real network: cables that are pulled, packets lost in one direction or at random."""
 
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -151,3 +152,15 @@ def test_packets_that_are_lost_at_random(cluster: NetworkedCluster, network: Net
     counters.wait_progress(nodes, "all goes on")
     counters.stop()
     counters.check(cluster)
+
+
+def test_protected_mode_serves_only_the_loopback(cluster: NetworkedCluster, network: Network) -> None:
+    node = cluster[1]
+    with node.client(single_connection_client=True) as admin:
+        admin.config_set("protected-mode", "yes")
+        with network.inside(), socket.create_connection((node.host, node.port), 30) as stranger:
+            assert stranger.recv(2000).startswith(b"-DENIED Redis is running in protected mode")
+        admin.config_set("protected-mode", "no")
+    with network.inside(), socket.create_connection((node.host, node.port), 30) as stranger:
+        stranger.sendall(b"PING\r\n")
+        assert stranger.recv(100) == b"+PONG\r\n"

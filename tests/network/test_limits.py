@@ -14,7 +14,6 @@ from resp.encode import encode_command
 from tests.busy_script import busy_loop
 from tests.conftest import ServerFactory
 from tests.server_process import ServerProcess
-from tools.ports import free_ports
 
 MIB = 1 << 20
 HARD_LIMIT = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -316,31 +315,6 @@ def test_ten_thousand_connections(new_server: ServerFactory) -> None:
             connection.close()
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     wait_for(lambda: others(client) == 0, "they are not forgotten")
-
-
-def test_beyond_loopback_without_a_password(new_server: ServerFactory) -> None:
-    """Protected mode: only this machine is served."""
-    address = _own_address()
-    if address is None:
-        pytest.skip("this machine has no address beside the loopback")
-    server = new_server(port=free_ports(1, "0.0.0.0")[0], arguments=["--bind", f"127.0.0.1 {address}"]).start()
-    with socket.create_connection((address, server.port), 30) as stranger:
-        assert stranger.recv(2000).startswith(b"-DENIED Redis is running in protected mode")
-    server.client().config_set("protected-mode", "no")
-    with socket.create_connection((address, server.port), 30) as stranger:
-        stranger.sendall(b"PING\r\n")
-        assert stranger.recv(100) == b"+PONG\r\n"
-
-
-def _own_address() -> str | None:
-    """An address of this machine that is not the loopback's."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect(("192.0.2.1", 9))  # sends nothing
-        except OSError:
-            return None
-        address: str = probe.getsockname()[0]
-    return None if address.startswith("127.") else address
 
 
 @pytest.mark.parametrize("attack", [b"POST / HTTP/1.1\r\n", b"Host: localhost\r\n", b"\x16\x03\x01\x02\x00\x01\r\n"])
