@@ -98,7 +98,7 @@ class Resizer:
         metadata = self._membership.group
         committed = notes_of(metadata.core.configuration_at(metadata.applied_index)).shard_set
         newest = self._shards.slots.set
-        for each in (committed, *(replica.shard_set for replica in self._shards.replicas.values()), *heard):
+        for each in (committed, *heard):
             if each is not None and each.version > newest.version:
                 newest = each
         return newest

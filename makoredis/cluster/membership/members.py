@@ -60,6 +60,12 @@ def notes_of(configuration: Configuration) -> Notes:
     return _decode(configuration.notes) if configuration.notes else _NO_NOTES
 
 
+def set_version_of(configuration: Configuration) -> int:
+    """The version of the shard set that a group's configuration was made for; 0: none."""
+    notes = notes_of(configuration)
+    return 0 if notes.shard_set is None else notes.shard_set.version
+
+
 def located(configuration: Configuration, addresses: Mapping[int, Address], format: int = 1) -> Configuration:
     """With the addresses of its members, and the format in which they write."""
     return _noted(configuration, Notes(dict(addresses), format=format))
