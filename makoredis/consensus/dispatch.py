@@ -106,7 +106,7 @@ def step(state: RaftState, sender: NodeId, message: Message) -> None:
         quiesce.rouse(state)
     if kind is PreVoteRequest and sender == state.leader and message.term > state.term:
         state.become_follower(state.term, None)
-    if kind in _ASKING_FOR_VOTES and state.is_leader_live and not _is_invited(message):
+    if kind in _ASKING_FOR_VOTES and (not state.may_vote or (state.is_leader_live and not _is_invited(message))):
         return
     if message.term != state.term and not _settle_term(state, sender, message):
         return

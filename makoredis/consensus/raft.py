@@ -302,7 +302,7 @@ class Raft:
             self._acknowledge()
         has_committed = log.committed_handed < log.commit_index and state.installing is None
         ready = Ready(
-            hard_state=HardState(state.term, state.vote, log.commit_index) if state.is_hard_state_changed else None,
+            hard_state=self._hard_state() if state.is_hard_state_changed else None,
             entries=log.take_unhanded() if log.handed_index < log.last_index else _NO_ENTRIES,
             messages=state.outbox or _NO_MESSAGES,
             messages_after_persist=state.outbox_synced or _NO_MESSAGES,
@@ -417,6 +417,10 @@ class Raft:
         )
 
     # ----- parts of a Ready -----
+
+    def _hard_state(self) -> HardState:
+        state = self.state
+        return HardState(state.term, state.vote, state.log.commit_index, state.forgotten_index)
 
     def _take_role_change(self) -> RoleChange | None:
         state = self.state

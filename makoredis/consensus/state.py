@@ -132,6 +132,7 @@ class RaftState:
 
         self.term = hard_state.term
         self.vote = hard_state.vote
+        self.forgotten_index = hard_state.forgotten_index
         self.role = Role.FOLLOWER
         self.is_leader = False
         self.leader: NodeId | None = None
@@ -238,7 +239,12 @@ class RaftState:
     @property
     def may_campaign(self) -> bool:
         """Whether this replica may become a leader."""
-        return self.installing is None and self.membership.may_lead(self.node, self.log.commit_index)
+        return self.installing is None and self.may_vote and self.membership.may_lead(self.node, self.log.commit_index)
+
+    @property
+    def may_vote(self) -> bool:
+        """Whether the log has all that this node may ever have acknowledged (`HardState.forgotten_index`)."""
+        return self.log.last_index >= self.forgotten_index
 
     @property
     def is_only_voter(self) -> bool:

@@ -62,6 +62,9 @@ class HardState(Wire):
     """Whom it voted for in `term`; None: nobody."""
     commit: Index = Index(0)
     """A lower bound of the commit index when this was written. Losing it is harmless; it only speeds up a restart."""
+    forgotten_index: Index = Index(0)
+    """An earlier replica on this node was removed from the group by here, and its log destroyed. Until the new log is
+    as long, the node takes no part in elections: a candidate with an old configuration could win by its vote."""
 
 
 class Configuration(Wire):

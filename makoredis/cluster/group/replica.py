@@ -12,9 +12,9 @@ from random import Random
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner, nothing
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.membership.members import set_version_of
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
@@ -83,12 +83,10 @@ class ShardReplica(LogOwner):
         """Requests that were rolled back because a leadership ended."""
         self.reads_by_quorum = False
         """Whether a lease is never enough to answer."""
-        self.shard_set: ShardSet | None = None
-        """The latest that is committed in this log."""
         self.set_version = 0
-        """Its version."""
+        """Of the latest shard set that is committed in this log."""
         self.is_silent = False
-        """Whether it ignores its group: it is stopped, or must not take part yet (`resizing`)."""
+        """Whether it ignores its group: it is stopped, or must not take part yet (`hosting`)."""
         self.on_followed: Callable[[], None] = nothing
         """Called behind each portion of the log that `follow` has taken in."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
@@ -101,12 +99,12 @@ class ShardReplica(LogOwner):
 
     def note_configuration(self, committed: Configuration) -> None:
         """Takes note of the shard set in a configuration, before anything that follows it in the log takes effect."""
-        shard_set = notes_of(committed).shard_set
-        if self.shard != METADATA and shard_set is not None and shard_set.version > self.set_version:
-            self.shard_set, self.set_version = shard_set, shard_set.version
-            self.snapshot.knowledge.note_version(shard_set.version)
+        version = set_version_of(committed)
+        if self.shard != METADATA and version > self.set_version:
+            self.set_version = version
+            self.snapshot.knowledge.note_version(version)
             if self.participant is not None:
-                self.participant.set_version = shard_set.version
+                self.participant.set_version = version
 
     def is_blank(self) -> bool:
         """Whether it knows no members and has never taken part in its group."""

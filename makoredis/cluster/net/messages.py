@@ -6,6 +6,7 @@ A frame is one RESP array of bulk strings, each of them one encoded message. The
 
 from collections.abc import Hashable
 
+from makoredis.base.ids import Index, Term
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.batch_messages import BatchMessage
@@ -187,6 +188,9 @@ class Followed(Wire, tag=40):
 
     shard: int
     number: int
+    """0: it has not."""
+    set_version: int = 0
+    """Of the shard set that is committed in its log."""
 
 
 class Advance(Wire, tag=41):
@@ -248,6 +252,27 @@ class ShardSetNews(Wire, tag=60):
     """For the metadata leader: the next step of a removal."""
 
 
+class ReleaseRequest(Wire, tag=61):
+    """For a shard's leader: the sender wants to destroy its replica (`cluster.directory.hosting`)."""
+
+    shard: int
+
+
+class Released(Wire, tag=62):
+    """The response, if the last configuration in the leader's log is committed and does not have that node."""
+
+    shard: int
+    term: Term
+    commit_index: Index
+    last_index: Index
+
+
+class OwnedSlots(Wire, tag=63):
+    """From a shard's leader: its slots (`cluster.directory.slot_gossip`)."""
+
+    runs: list[tuple[int, int, int]]
+
+
 ShardPeerMessage = (
     ToShard
     | ToCoordinator
@@ -274,6 +299,9 @@ PeerMessage = (
     | ReportResponse
     | BatchMessage
     | Followed
+    | ReleaseRequest
+    | Released
+    | OwnedSlots
     | ShardPeerMessage
 )
 

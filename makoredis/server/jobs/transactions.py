@@ -84,7 +84,8 @@ class Transactions:
     def has_dirty_watch(self, session: Session) -> bool:
         """Whether a watched key is known to have been written, in a shard that is led here."""
         for (number, key), ts in session.watch_marks.items():
-            participant = self.shards.replicas[self.shards.slots.shard_of(key)].participant
+            replica = self.shards.replicas.get(self.shards.slots.shard_of(key))
+            participant = None if replica is None else replica.participant
             if participant is not None and not participant.watches_hold([WatchedKey(number, key, ts)]):
                 return True
         return False
