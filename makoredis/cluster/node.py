@@ -25,6 +25,7 @@ from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.net.clocks import PeerClocks
+from makoredis.cluster.net.feed_messages import Definitions
 from makoredis.cluster.net.inbox import Inbox
 from makoredis.cluster.net.long_values import LongValues
 from makoredis.cluster.net.messages import PROTOCOL_VERSION, Followed, Hello, PeerMessage
@@ -179,6 +180,8 @@ class Node:
         """Whether `definitions` has every change that was committed before this process started."""
         if self.metadata.is_settled():
             return True
+        if self.settings.is_witness:
+            return self._definitions.is_adopted
         return self._has_caught_up() and not self.shards.definitions.local[METADATA].waiting_count()
 
     def _make_space(self) -> Keyspace:
@@ -275,6 +278,10 @@ class Node:
         self.outbox.say_alive()
         self.shards.keep_locks(self.now())
 
+    def is_member(self) -> bool:
+        """Whether this node belongs to the cluster, so that it gets definitions and changes."""
+        return self.settings.id in self.metadata.core.status().configuration.members()
+
     def has_replica(self) -> bool:
         """Whether this node is to keep the data: it is a member, and no witness."""
         return not self.settings.is_witness and self.settings.id in self.metadata.core.status().configuration.members()
@@ -313,6 +320,11 @@ class Node:
     def definitions(self) -> Keyspace:
         """The committed function libraries and index definitions, in a keyspace without keys. Only to be read."""
         return self._definitions.of(self.shards.definitions)
+
+    def adopt_definitions(self, copy: Definitions) -> None:
+        """A witness has fetched them from the metadata leader."""
+        self._definitions.adopt(copy.libraries, copy.catalog)
+        self.shards.definitions.ts = copy.ts
 
     def main_group(self) -> ShardReplica:
         """The group that INFO and MAKO STATUS mean where they speak of one: the only shard, else the metadata group."""

@@ -358,6 +358,10 @@ class Raft:
         """Keeps no more than this of the applied log in memory, except what followers still need."""
         retention.keep_at_most(self.state, keep_bytes)
 
+    def retain(self, index: Index | None) -> None:
+        """Keeps the entries behind `index` in memory for a reader, within the limit for followers; None: no reader."""
+        retention.retain(self.state, index)
+
     def compact(self, index: Index) -> None:
         """Forgets applied entries up to `index`: a checkpoint covers them. Followers that miss them get a snapshot."""
         retention.compact(self.state, index)

@@ -40,7 +40,7 @@ def drop_old_entries(state: RaftState) -> None:
         return
     floor = min(log.applied_index, log.handed_index)
     target = limits.log_bytes_keep * 3 // 4
-    polite = min(floor, _needed_by_followers(state))
+    polite = min(floor, _needed_by_followers(state), floor if state.retained_index is None else state.retained_index)
     log.drop_to(log.droppable_index(target, Index(polite)))
     if log.bytes > limits.log_bytes_max * 3 // 4:
         log.drop_to(log.droppable_index(limits.log_bytes_max * 3 // 4, floor))
@@ -55,6 +55,13 @@ def keep_at_most(state: RaftState, keep_bytes: int) -> None:
         state.limits = replace(state.limits, log_bytes_keep=keep_bytes)
         state.crowded_bytes = keep_bytes
     if state.log.bytes > state.crowded_bytes:
+        drop_old_entries(state)
+
+
+def retain(state: RaftState, index: Index | None) -> None:
+    """Keeps the entries behind an index for a reader outside the group; None: there is none any more."""
+    was_retained, state.retained_index = state.retained_index is not None, index
+    if was_retained and index is None:
         drop_old_entries(state)
 
 

@@ -168,6 +168,8 @@ class RaftState:
         """The last checkpoint goes up to here."""
         self.crowded_bytes = config.limits.log_bytes_keep
         """With a larger log in memory there may be entries to be forgotten."""
+        self.retained_index: Index | None = None
+        """A reader outside the group needs the entries behind this one, as a live follower would."""
         self.is_commit_deferred = False
         """The driver is about to propose: followers hear of the commit index with that entry."""
         self.is_far = False

@@ -104,7 +104,7 @@ class Server:
         clients, conditions = self.clients, self.conditions
         self.pubsub = pubsub = PubSub(node, config, clients, conditions)
         self.tracking = tracking = TrackingTable(node, config, clients)
-        self.feed = feed = Feed(node, config, routes, clients, pubsub, tracking)
+        self.feed = feed = Feed(node, config, clock, timer, routes, clients, pubsub, tracking)
         acl_log = AclLog(config, clock, stats, self._describe)
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
         self.scripting = scripting = Scripting(

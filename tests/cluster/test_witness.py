@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import redis
 
 from makoredis.admin import backup_tool, rdb_tool
 from makoredis.admin.wire import Address, Failed
@@ -86,19 +85,19 @@ def test_tools_see_everything_through_a_witness(tmp_path: Path, shards: int) -> 
 
 
 @pytest.mark.parametrize("shards", [1, 3])
-def test_nobody_listens_to_a_witness_in_vain(tmp_path: Path, shards: int) -> None:
+def test_a_witness_serves_every_client_but_is_not_advertised(tmp_path: Path, shards: int) -> None:
     with WithWitness(tmp_path, **SMALL_LOG, shards=shards).start() as cluster:
         witness, one = cluster[3].client(protocol=2), cluster[1].client(protocol=2)
         witness.function_load("#!lua name=lib\nredis.register_function('f', function() return 1 end)")
         witness.execute_command("FT.CREATE", "index", "SCHEMA", "text", "TEXT")
-        refused = ["SUBSCRIBE +switch-master news", "PSUBSCRIBE *", "SSUBSCRIBE news", "CLIENT TRACKING on"]
-        if shards > 1:
-            refused += ["FCALL f 1 key", "FCALL_RO f 0", "FT.SEARCH index word"]
-        else:
-            assert witness.fcall("f", 1, "key") == 1
-        for request in refused:
-            with pytest.raises(redis.ResponseError, match="this node is a witness"):
-                witness.execute_command(*request.split())
+        assert witness.fcall("f", 1, "key") == 1
+        subscriber = witness.pubsub()
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+        one.hset("key", "text", "word")
+        one.publish("news", "fresh")
+        assert subscriber.get_message(timeout=60)["data"] == b"fresh"
+        assert witness.execute_command("FT.SEARCH", "index", "word", "NOCONTENT") == [1, b"key"]
         assert witness.execute_command("SUBSCRIBE", "+switch-master") == [b"subscribe", b"+switch-master", 1]
 
         for request in ("CLUSTER NODES", "CLUSTER SLOTS", "CLUSTER SHARDS", "SENTINEL REPLICAS makoredis"):

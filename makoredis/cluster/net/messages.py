@@ -11,6 +11,7 @@ from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.chunked_stream import LONG_BEGINS
+from makoredis.cluster.net.feed_messages import FeedMessage
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.txn.commit.messages import Part, Watermark
@@ -298,6 +299,7 @@ PeerMessage = (
     | ReportRequest
     | ReportResponse
     | BatchMessage
+    | FeedMessage
     | Followed
     | ReleaseRequest
     | Released

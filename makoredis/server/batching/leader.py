@@ -71,7 +71,7 @@ def message_of(node: Node, batch: Batch, term: int) -> SubmitBatch:
             has_functions = has_functions or (each.kind == SCRIPT and each.route.name.startswith("FCALL"))
     requests = [request.to_message() for request in batch.requests]
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
-    is_compared = has_functions and (node.has_replica() or not node.shards.slots.sole_shard())
+    is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
     libraries = library_digests(node) if is_compared else None
     return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries)
 

@@ -42,6 +42,8 @@ NAME_US = 25
 """What it takes to list, send and take in the name of a key, on a busy machine."""
 FEW_NAMES = 1000
 """So many fit into the time that any transaction has."""
+UNKNOWN_NAMES = 100_000
+"""What a node without any replica assumes of each shard."""
 
 
 class Combining:
@@ -95,12 +97,20 @@ class Combining:
         """About how long a job holds its locks."""
         if job.is_escalated:
             return PATIENCE_MAX_US
-        spaces = [local.space for local in self.shards.snapshot.local.values()]
-        walked = sum([space.databases[number].size for space in spaces for number in job.walks or ()])
+        walked = 0
+        for number in job.walks or ():
+            walked += sum(self._sizes(number))
         for number, wanted in job.ranges:
-            sizes = [space.databases[number].size for space in spaces]
+            sizes = self._sizes(number)
             walked += sum(sizes) if wanted.limit is None else sum([min(size, wanted.limit) for size in sizes])
         return int(job.seconds * 1e6) + NAME_US * max(0, walked - FEW_NAMES)
+
+    def _sizes(self, number: int) -> list[int]:
+        """How many keys each shard has in a database. One that is elsewhere counts like the largest one here."""
+        shards = self.shards
+        held = [local for shard, local in shards.snapshot.local.items() if shards.holds(shard)]
+        sizes = [local.space.databases[number].size for local in held]
+        return sizes + [max(sizes, default=UNKNOWN_NAMES)] * (len(shards.slots.shards) - len(sizes))
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
         """What a shard has to fetch for a job."""

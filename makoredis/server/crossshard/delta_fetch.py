@@ -76,12 +76,12 @@ class Borrowing:
 
     def known_ts(self, shard: int) -> int:
         """Up to which timestamp this node has a shard; 0: it has nothing to borrow."""
-        local, settings = self.shards.snapshot.local.get(shard), self.node.settings
+        local = self.shards.snapshot.local.get(shard)
         if local is None:
             return 0
         if not isinstance(local, Replica):
             return _PRESENT_TS
-        return local.ts if local.is_whole and not settings.is_witness else 0
+        return local.ts if local.is_whole and self.shards.holds(shard) else 0
 
     def values(self, fetched: Mapping[int, list[Fetched]]) -> Values | None:
         """What the shards have answered, by shard. None: a replica here lacks what a difference builds on.

@@ -206,7 +206,7 @@ class Bundles:
         Args:
             are_apart: whether no set joins another.
         """
-        leaders = {int(shard): self.shards.leaders.of(shard)[0] for shard in self.shards.replicas}
+        leaders = {int(shard): self.shards.leaders.of(shard)[0] for shard in self.shards.slots.shards}
         bundles: list[Bundle] = []
         last: dict[frozenset[int], Bundle] = {}
         for members in sets:

@@ -4,5 +4,6 @@
 * `operations` are what a shard is sent; `performing` runs them at its leader
 * sources of jobs: `transactions` (WATCH, EXEC) and `pipelines`
 * commands on all keys: `all_keys`, `shares` (a cluster client's part), `ranges`, `searching`
-* `snapshot_reads` answers READONLY sessions; `definitions` are the functions and indexes of the metadata group
+* `snapshot_reads` answers READONLY sessions; `definitions` are the functions and indexes of the metadata group,
+  which a witness gets by `definition_copy`
 """

@@ -98,7 +98,7 @@ class AllKeys:
         # As in Redis's cluster, where clients ask any node for time series.
         everything = [int(each) for each in self.shards.slots.shards]
         shards = everything if route.name in SELECTIONS else self.shares.shards_of(session)
-        if not shards or (self.snapshot.may_read(session) and self.snapshot.has_all()):
+        if not shards or (self.snapshot.may_read(session) and self._is_local(shards)):
             self._reply(session, route, argv, [self.snapshot.look(operation, shard)[0] for shard in shards])
             return
         encoded = wire_encode(operation)
@@ -109,6 +109,11 @@ class AllKeys:
 
         again = partial(self._look, session, route, argv)
         self.requests.coordinate(session, parts, finished, again, is_read_only=True)
+
+    def _is_local(self, shards: list[int]) -> bool:
+        """Whether the snapshot has these shards. If they are all, that includes one that is being removed."""
+        is_all = len(shards) == len(self.shards.slots.shards)
+        return self.snapshot.has_all() if is_all else all(map(self.snapshot.has_all, shards))
 
     def _reply(self, session: Session, route: Route, argv: list[bytes], parts: list[Looked]) -> None:
         if any(part.is_partial for part in parts):  # a compaction is here, and its source elsewhere

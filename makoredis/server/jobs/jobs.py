@@ -179,7 +179,7 @@ class Jobs:
         shard, session = self.slots.sole_shard(), job.session
         caller = (self.shards.incarnation, session.id) if needs_caller(self.scripting, session) else None
         has_calls = any(self.scripting.routes.find(argv).name.startswith("FCALL") for _, argv in job.run.commands)
-        libraries = library_digests(self.node) if has_calls and self.node.has_replica() else None
+        libraries = library_digests(self.node) if has_calls and self.node.is_member() else None
         operation = wire_encode(RunOnAll(with_texts(self.scripting, job.run), shard, caller, libraries))
         locks = lock_on_all(is_exclusive=not job.run.is_read_only)
         part = Part(operation, locks, job.watched(list(job.watches)), session.seen_ts)

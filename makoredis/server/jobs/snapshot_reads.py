@@ -1,8 +1,8 @@
 """READONLY sessions: what they read is one snapshot over all shards, the state at the global watermark.
 
-A node follows all shards, and applies what is final on all of them in one step (`makoredis.txn.state.follower`). So
-whatever is read between two steps belongs together. A session that has seen something newer, by a write or by a read at
-a leader, is answered by the leaders until the watermark has passed that.
+A node applies what is final on all shards that it holds in one step (`makoredis.txn.state.follower`). So whatever is
+read between two steps belongs together. The leaders answer a request that needs another shard. They also answer a
+session that has seen something newer, by a write or by a read at a leader, until the watermark has passed that.
 """
 
 from collections.abc import Collection, Iterable
@@ -62,7 +62,7 @@ class SnapshotReads:
         slots = self.shards.slots
         for number, key in names:
             shard = slots.shard_of(key)
-            if not slots.claims(shard, self.shards.snapshot.local[shard].space, key):
+            if not self.shards.holds(shard) or not slots.claims(shard, self.shards.snapshot.local[shard].space, key):
                 return False
             id = self.shards.snapshot.local[shard].space.databases[number].id
             if not self.shards.snapshot.may_read_key(shard, id, key):
@@ -71,7 +71,11 @@ class SnapshotReads:
 
     def has_all(self, shard: int = 0) -> bool:
         """Whether every key can be read here, of all shards or of one."""
-        return self.shards.snapshot.may_read_all(shard)
+        is_held = self.shards.holds(shard) if shard else self._holds_all()
+        return is_held and self.shards.snapshot.may_read_all(shard)
+
+    def _holds_all(self) -> bool:
+        return all(map(self.shards.holds, self.shards.slots.set.replicated()))
 
     def has_run(self, operation: Look) -> bool:
         """Whether a look at a run of keys can be answered here, as far as it matters whose they are."""
@@ -83,10 +87,12 @@ class SnapshotReads:
         node = self.node
         return node.now() - self.shards.freshness.at() > node.settings.max_staleness_seconds
 
-    def refusal(self) -> ClientError | None:
-        """Why READONLY sessions get no answer. A log witness, which has no data, has the leaders answer, and so has a
-        node that is no member (yet, or any more)."""
-        if not self.is_stale() or not self.node.has_replica():
+    def refusal(self, route: Route, argv: list[bytes]) -> ClientError | None:
+        """Why a READONLY session gets no answer to a read that this node's replicas are responsible for."""
+        if not self.is_stale() or not self.node.is_member():
+            return None
+        shards = [self.shards.slots.shard_of(key) for key in route.row.keys(argv)]
+        if not (all(map(self.shards.holds, shards)) if shards else self._holds_all()):
             return None
         limit_ms = int(self.node.settings.max_staleness_seconds * 1000)
         return ClientError(
@@ -106,7 +112,10 @@ class SnapshotReads:
     def guess(self, name: Name) -> tuple[Value, int] | None:
         """The value that a key had here of late, and its deadline. It has to be left as it is."""
         number, key = name
-        database = self.shards.snapshot.local[self.shards.slots.shard_of(key)].space.databases[number]
+        local = self.shards.snapshot.local.get(self.shards.slots.shard_of(key))
+        if local is None:
+            return None
+        database = local.space.databases[number]
         value = database.get(key)
         return None if value is None else (value, database.expires.get(key, 0))
 

@@ -3,36 +3,52 @@
 A subscriber gets every message and notification that was published after it subscribed, once and in order, and none
 from before. A caching client gets every invalidation. Where the node cannot keep this, it closes the connection.
 
-* Nothing from before: a request that subscribes waits for a read barrier (`cluster.watermark.barrier`).
-* In order: the logs of several shards are merged by timestamp, as far as the node's snapshot shows them.
-* No silent gap: listeners are closed when a replica skips part of its log for a snapshot, when the node is no member,
+* Nothing from before: a request that subscribes waits for a read barrier.
+* In order: the changes of all shards are merged by timestamp, wherever their replicas are (`stream`).
+* No silent gap: listeners are closed when a shard's log no longer has what this node lacks, when the node is no member,
   when the feed is older than `max_staleness_ms`, and when another node may have left something out (`interests`).
 
 The events of a Sentinel (`+switch-master`) come from this node itself, so they neither wait nor have gaps.
 """
 
 import re
-from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from functools import partial
 from itertools import chain, takewhile
+from math import ceil
 
 from makoredis.base.errors import ClientError
+from makoredis.base.ids import NodeId
+from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.net.feed_messages import (
+    KEYS,
+    NOTICES,
+    BarrierRequest,
+    BarrierResponse,
+    Changes,
+    FeedMessage,
+    FetchChanges,
+)
+from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.node import Node
-from makoredis.cluster.watermark.barrier import Barrier
+from makoredis.cluster.watermark.recency import Recency
+from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session, Wait
-from makoredis.server.notify.announcement import Announcement
 from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.notify.source import ChangeSource
+from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.routes import Route, Routes
+from makoredis.server.timer import Timer
 from resp.replies import Error
 
 LOOK_SECONDS = 0.1
-"""How often membership and staleness are checked while anybody listens."""
+"""How often membership, staleness and the shards' leaders are checked while anybody listens."""
 NO_FEED = Error(b"CLUSTERDOWN this node does not receive the cluster's messages; subscribe at another node")
 
 _SUBSCRIBES = frozenset(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))
+_MAY_LISTEN = _SUBSCRIBES | {"CLIENT|TRACKING", "EXEC"}
 _SENTINEL_EVENT = re.compile(rb"[+-][a-z][a-z-]*")
 
 
@@ -40,36 +56,84 @@ class Feed:
     """Delivers final transactions, and decides who may begin to listen and who has to stop."""
 
     def __init__(
-        self, node: Node, config: Config, routes: Routes, clients: ClientTable, pubsub: PubSub, tracking: TrackingTable
+        self,
+        node: Node,
+        config: Config,
+        clock: TurnClock,
+        timer: Timer,
+        routes: Routes,
+        clients: ClientTable,
+        pubsub: PubSub,
+        tracking: TrackingTable,
     ) -> None:
         self.node = node
         self.config = config
+        self.clock = clock
+        self.timer = timer
         self.routes = routes
         self.clients = clients
         self.pubsub = pubsub
         self.tracking = tracking
+        self.source = ChangeSource(node, self._send)
+        self.stream = ChangeStream(node.shards, self._send)
+        self._expected: dict[Session, int] = {}
+        """Sessions that are about to listen, and what they will want of the stream."""
         self._waiting: dict[Session, float] = {}
-        """Sessions that wait to subscribe, and since when."""
+        """Those of them that wait for a barrier, and since when."""
         self._barrier: Barrier | None = None
         self._barrier_count = 0
         self._covered: dict[Session, list[list[bytes]]] = {}
         """The requests that had arrived when the barrier began."""
         self._admitted: dict[Session, dict[int, list[bytes]]] = {}
         """By session and identity, the requests whose barrier is reached."""
-        self._unordered: list[Announcement] = []
-        """Transactions that wait for the other shards, by timestamp."""
+        self._recency = Recency()
         self._listening_since = 0.0
         self._look_at = 0.0
+
+    # -- peers
+
+    def _send(self, node: NodeId, message: FeedMessage) -> None:
+        if node == self.node.shards.node:
+            self.clients.defer(partial(self.peer_message, node, message))
+        else:
+            self.node.shards.send(node, message)
+
+    def peer_message(self, sender: NodeId, message: PeerMessage) -> None:
+        if type(message) is FetchChanges:
+            self.source.fetch(sender, message)
+        elif type(message) is Changes:
+            self.stream.receive(message)
+        elif type(message) is BarrierRequest:
+            self.source.barrier(sender, message)
+        elif type(message) is BarrierResponse and self._barrier is not None:
+            self._barrier.receive(message)
+
+    def peer_connected(self, node: NodeId) -> None:
+        """Messages on the old connection may have been lost."""
+        self.pubsub.interests.peer_connected(node)
+        self.stream.poll_again(node)
+        if self._barrier is not None:
+            self._barrier.ask_again(node)
 
     # -- subscribing
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """Whether a request subscribes and has to wait for a barrier. If so, it is kept in the session's backlog."""
-        if not (route.name in _SUBSCRIBES or route.name == "EXEC") or not self._may_lag():
+        """Whether a request begins to listen and has to wait for a barrier. If so, it is kept in the session's backlog.
+
+        A caching client waits only for cursors: a local replica reports whatever follows the client's reads.
+        """
+        if route.name not in _MAY_LISTEN or not self._may_lag():
             return False
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
-        if all(_SENTINEL_EVENT.fullmatch(name) for name in self._names(session, argv)):
+        wants = 0
+        for each, words in (session.multi or []) if route.name == "EXEC" else [(route, argv)]:
+            wants |= _wants_of(each, words)
+        if not wants:
+            return False
+        self._expected[session] = wants | self._expected.get(session, 0)
+        self.stream.begin_turn(self.stream.wants | wants)
+        if not (wants & NOTICES or self.stream.cursors):
             return False
         session.block(Wait.BARRIER)
         session.backlog.appendleft(argv)
@@ -87,35 +151,42 @@ class Feed:
         except ClientError:
             return ""
 
-    def _names(self, session: Session, argv: list[bytes]) -> list[bytes]:
-        """The channels and patterns of a request that subscribes, or of those in the transaction that EXEC runs."""
-        if len(argv) > 1:
-            return argv[1:]
-        return [name for route, queued in session.multi or () if route.name in _SUBSCRIBES for name in queued[1:]]
-
     def forget(self, session: Session) -> None:
-        """A session is closed."""
+        """A session is closed, or has run the requests by which it listens."""
+        self._expected.pop(session, None)
         self._waiting.pop(session, None)
         self._covered.pop(session, None)
         self._admitted.pop(session, None)
 
     def ask(self) -> None:
-        """Before a turn's end: begins a barrier for the sessions that wait, or keeps the present one going."""
+        """Before the shards end their turn: runs the stream as it is wanted, and a barrier for the waiting sessions."""
+        pubsub, wants = self.pubsub, KEYS if self.tracking.sessions else 0
+        if pubsub.channels or pubsub.patterns or pubsub.shard_channels:
+            wants |= NOTICES
+        for session in list(self._expected) if self._expected else ():
+            wants |= self._expected[session]
+            if session.blocked is None and not session.backlog:
+                self.forget(session)
+        if wants or self.stream.wants:
+            self.stream.begin_turn(wants)
+        self.source.confirm()
         if not self._waiting:
             return
         if not self._covered:
             self._begin_barrier()
         if self._barrier is not None:
-            self._barrier.ask()
+            self._barrier.ask(self.node.now())
 
     def _begin_barrier(self) -> None:
-        self._barrier = None
         for session in self._waiting:
             first, *rest = session.backlog
             self._covered[session] = [first, *takewhile(lambda argv: self._command(argv) in _SUBSCRIBES, rest)]
+            if len(self._covered[session]) > 1:
+                self._expected[session] |= NOTICES
+                self.stream.begin_turn(self.stream.wants | NOTICES)
         self.pubsub.interests.end_turn()  # the leaders learn which notifications are wanted before they respond
         self._barrier_count += 1
-        self._barrier = Barrier(self.node, self._barrier_count)
+        self._barrier = Barrier(self.node.shards, self.stream, self._send, self.node.incarnation + self._barrier_count)
 
     def _admit(self) -> None:
         covered, self._covered, self._barrier = self._covered, {}, None
@@ -140,85 +211,83 @@ class Feed:
 
     # -- delivering
 
-    def has_unordered(self) -> bool:
-        """Whether something waits for the other shards."""
-        return bool(self._unordered)
-
-    def _deliver(self, announcements: Iterable[Announcement]) -> None:
-        self._check_gaps()
-        pubsub, tracking = self.pubsub, self.tracking
-        for announcement in announcements:
-            pubsub.announce(announcement)
-            if tracking.sessions:
-                tracking.announce(announcement)
-
-    def merge(self, announcements: Sequence[Announcement], complete_ts: int) -> None:
-        """Delivers final transactions of all shards in the order of their timestamps.
-
-        Args:
-            complete_ts: every transaction up to here has been handed in.
-
-        """
-        if not announcements and not self._unordered:
-            return
-        unordered, has_caches = self._unordered, bool(self.tracking.sessions)
-        unordered += [each for each in announcements if has_caches or each.notices]
-        unordered.sort(key=_version)
-        count = bisect_right(unordered, complete_ts, key=_version)
-        complete, self._unordered = unordered[:count], unordered[count:]
-        self._deliver(complete)
-
-    # -- gaps
-
     def end_turn(self) -> None:
-        """After a turn's deliveries."""
-        node = self.node
-        if not node.is_replicated and not self._waiting:
-            return
-        self._check_gaps()
-        if self._barrier is not None and self._barrier.is_reached() and node.has_replica():
+        """After the shards have ended their turn: serves other nodes, and delivers what has become final."""
+        self.source.serve()
+        self.source.confirm()
+        if self.stream.wants:
+            self._deliver()
+        if self._barrier is not None and self._barrier.is_reached() and self.node.is_member():
             self._admit()
-        now = node.now()
+        now = self.node.now()
         if now >= self._look_at:
             self._look_at = now + LOOK_SECONDS
             self._look(now)
 
+    def _deliver(self) -> None:
+        pubsub, tracking, stream = self.pubsub, self.tracking, self.stream
+        changes = stream.take()
+        if stream.gap is not None:  # before anything is delivered, so that nobody gets what follows a gap
+            self.close_all(stream.gap)
+            stream.gap = None
+        pubsub.interests.check_leaders()
+        for change in changes:
+            pubsub.announce(change.notices)
+            if tracking.sessions:
+                tracking.announce(change)
+        if tracking.sessions or stream.waiting or self.node.shards.has_unshown_notices():
+            self._keep_up()
+
+    def _keep_up(self) -> None:
+        seconds = self.node.shards.freshness.keep_up(self.node.now())
+        if seconds:
+            self.timer.wake_at(self.clock.now_ms + ceil(1000 * seconds))
+        elif seconds is not None:
+            self.clients.defer(nothing)  # a shard that is led here may have to propose
+
+    # -- gaps
+
     def _look(self, now: float) -> None:
-        node, pubsub = self.node, self.pubsub
+        node = self.node
+        self.source.tick(now)
+        self.stream.poll()
         if self._waiting:
-            self._give_up(now, is_member=node.has_replica())
-        if not (pubsub.channels or pubsub.patterns or pubsub.shard_channels or self.tracking.sessions):
+            self._give_up(now, is_member=node.is_member())
+        if not (self.stream.wants and node.is_replicated):
             self._listening_since = now
-        elif not node.has_replica():
-            self.close_all("this node has no replica")
+        elif not node.is_member():
+            self.close_all("this node is not a member")
         elif now - max(self._listening_since, self._complete_at(now)) > node.settings.max_staleness_seconds:
             self._listening_since = now
-            self._unordered.clear()
+            self.stream.waiting.clear()
             self.close_all("this node has not been up to date for max_staleness_ms")
 
     def _complete_at(self, now: float) -> float:
         """Everything that was final at this time has been delivered; monotonic seconds."""
-        shards = self.node.shards
-        return now if all(each.is_leader for each in shards.replicas.values()) else shards.freshness.at()
-
-    def _check_gaps(self) -> None:
-        """Before anything is delivered, so that nobody gets what follows a gap."""
-        for log in self.node.shards.replicas.values():
-            if log.has_skipped:
-                log.has_skipped = False
-                self.close_all("a snapshot has replaced part of the log")
-        self.pubsub.interests.check_leaders()
+        shards, ts = self.node.shards, self.stream.complete_ts()
+        if not self.stream.cursors and all(each.is_leader for each in shards.replicas.values()):
+            return now
+        self._recency.hear(shards.knowledge.global_ts, shards.leaders.all_known_at(), ts)
+        return self._recency.at(ts)
 
     def close_all(self, reason: str) -> None:
-        """The feed has a gap: closes subscribers and caching clients."""
-        self.clients.close_listeners(reason, lambda session: session.tracking is not None or _subscribes(session))
+        """The feed has a gap: closes subscribers and caching clients. Those that wait get a new barrier."""
+        self._covered, self._barrier = {}, None
+        self.clients.close_listeners(reason, self._listens)
+
+    def _listens(self, session: Session) -> bool:
+        is_admitted = session in self._expected and session not in self._waiting
+        return is_admitted or session.tracking is not None or _subscribes(session)
+
+
+def _wants_of(route: Route, argv: list[bytes]) -> int:
+    """What a client wants of the stream after this command, for which there must be no gap."""
+    if route.name in _SUBSCRIBES:
+        return 0 if all(map(_SENTINEL_EVENT.fullmatch, argv[1:])) else NOTICES
+    return KEYS if route.name == "CLIENT|TRACKING" and argv[2].upper() == b"ON" else 0
 
 
 def _subscribes(session: Session) -> bool:
     """Whether a session listens to anything that comes from a log."""
     names = chain(session.channels, session.patterns, session.shard_channels)
     return not all(map(_SENTINEL_EVENT.fullmatch, names))
-
-
-def _version(announcement: Announcement) -> int:
-    return announcement.version

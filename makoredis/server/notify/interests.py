@@ -2,7 +2,7 @@
 asked, and so that keyspace notifications are noted there for them.
 
 Every node tells all others how many of its clients listen to what: all of it when a connection is new, later at a
-turn's end what has changed. Messages go to all nodes with the log, so only these numbers rest on it, and which
+turn's end what has changed. Messages reach all nodes through the feed, so only these numbers rest on it, and which
 notifications there are. It may be out of date: a subscription counts elsewhere a moment after it was
 confirmed, and so does `notify-keyspace-events`, which every node has for its own clients.
 
@@ -150,7 +150,7 @@ class Interests:
             self._situation = None
             return
         unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
-        situation: tuple[list[int], list[NodeId]] = ([log.term for log in node.shards.replicas.values()], unreachable)
+        situation = ([node.shards.leaders.of(shard)[1] for shard in node.shards.slots.shards], unreachable)
         if self._situation is not None and situation != self._situation:
             self._check_notes(unreachable)
         self._situation = situation

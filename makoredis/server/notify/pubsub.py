@@ -6,6 +6,7 @@ them in the same order.
 
 from collections.abc import Iterator
 
+from makoredis.cluster.net.feed_messages import Notices
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
@@ -13,7 +14,6 @@ from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
-from makoredis.server.notify.announcement import Announcement, Notices
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests
 from resp.encode import encode
 
@@ -102,10 +102,10 @@ class PubSub:
                 count += len(entry.subscribers)
         return count
 
-    def announce(self, announcement: Announcement) -> None:
+    def announce(self, notices: Notices) -> None:
         """Delivers the messages and notifications of a final transaction."""
-        if announcement.notices and (self.channels or self.patterns or self.shard_channels):
-            for message in _as_messages(announcement.notices, self.config.notify_events):
+        if notices and (self.channels or self.patterns or self.shard_channels):
+            for message in _as_messages(notices, self.config.notify_events):
                 self._deliver(message)
 
     def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:

@@ -3,7 +3,7 @@
 A client that tracks is told of a key once: then it is expected to forget it, and is not told again until it reads it
 again. A broadcasting client is told of every change of keys with its prefixes, once per turn.
 
-Invalidations follow from the effects of *final* transactions (`Announcement`), so that nobody forgets a value for a
+Invalidations follow from the effects of *final* transactions (`Change`), so that nobody forgets a value for a
 change that never took place. A read may show a change before it is final (its reply waits, the change's announcement
 comes later): what was read is remembered with its timestamp, and an older one's
 announcement doesn't invalidate it. A client may hold the results of several reads of a key (HGET of two fields), so the
@@ -13,12 +13,12 @@ first and the last of them are remembered: a change between the two is told, and
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 
+from makoredis.cluster.net.feed_messages import Change
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
-from makoredis.server.notify.announcement import Announcement
 from makoredis.server.notify.caching import Tracking
 from makoredis.server.routes import Route
 from resp.encode import encode
@@ -188,20 +188,22 @@ class TrackingTable:
 
     # -- what changes
 
-    def announce(self, announcement: Announcement) -> None:
+    def announce(self, change: Change) -> None:
         """Tells those who have read what a final transaction has changed."""
-        author = announcement.origin
-        request = announcement.request
-        if request is not None and request.incarnation == self.node.incarnation:
-            author = request.session
-        has_told_all = False
-        for effect in announcement.effects:
-            if effect.key is None:
+        author, has_told_all = self._author(change), False
+        for key in change.keys:
+            if key is None:
                 if not has_told_all:
-                    self._invalidate_all(announcement.version)
+                    self._invalidate_all(change.ts)
                 has_told_all = True
             else:
-                self._invalidate_key(effect.key, author, announcement.version)
+                self._invalidate_key(key, author, change.ts)
+
+    def _author(self, change: Change) -> int:
+        """The client whose transaction it was, if that is a client of this node and known; else 0."""
+        if change.request is not None and change.request[0] == self.node.incarnation:
+            return change.request[1]
+        return 0 if change.id is None else self.node.shards.coordinator.authors.get(change.id, (0, 0))[0]
 
     def _invalidate_key(self, key: bytes, author: int, version: int) -> None:
         if self.prefixes:

@@ -24,7 +24,6 @@ from makoredis.server.request.outage import OVERDUE
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
-from makoredis.server.request.witness import witness_refusal
 from makoredis.server.routes import NO_REPLY, Route, Routes
 from resp.replies import QUEUED
 
@@ -164,11 +163,6 @@ class Dispatcher:
             return ClientError("ERR Command not allowed inside a transaction")
         denied: ClientError | None = self.acl.refusal(session, route.row, argv)
         if denied is not None:
-            return denied
-        if (
-            self.node.settings.is_witness
-            and (denied := witness_refusal(self.node.shards.slots, route, argv)) is not None
-        ):
             return denied
         if route.is_write or "denyoom" in route.row.flags:
             refused: ClientError | None = self.conditions.write_refusal(route)

@@ -74,7 +74,7 @@ def lock_on_all(*, is_exclusive: bool) -> list[KeyLock]:
 def is_routed(route: Route, node: Node) -> bool:
     """Whether a command goes to a leader. The others need nothing but this node."""
     if route.reach is Reach.DEFINITIONS:
-        return route.is_write or not node.has_replica()
+        return route.is_write or not node.is_member()
     return route.reach is not Reach.ELSEWHERE
 
 

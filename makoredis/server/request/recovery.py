@@ -38,9 +38,9 @@ class Recovery:
         return any(each.reach is Reach.DEFINITIONS or each.name.startswith(_USERS) for each in routes) and self._lasts()
 
     def _lasts(self) -> bool:
-        """A witness, and a node that is no member, have no definitions to wait for."""
+        """A node that is no member has no definitions to wait for."""
         self._is_over = self._is_over or self._node.has_definitions()
-        return not self._is_over and self._node.has_replica()
+        return not self._is_over and self._node.is_member()
 
     def park(self, session: Session, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""

@@ -4,8 +4,6 @@ A command goes one of four ways: to a leader on this node, to a leader on anothe
 node's snapshot. Most are requests of a batch (`batcher`); the others are jobs (`jobs`).
 """
 
-from math import ceil
-
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.log_owner import nothing
@@ -17,6 +15,7 @@ from makoredis.cluster.net.batch_messages import (
     SubmitBatch,
     WakeWaiter,
 )
+from makoredis.cluster.net.feed_messages import Definitions, FetchDefinitions
 from makoredis.cluster.net.messages import AwaitDefinitions, HasDefinitions, Listeners, PeerMessage
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
@@ -30,6 +29,7 @@ from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.all_keys import AllKeys
+from makoredis.server.jobs.definition_copy import DefinitionCopy
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.performing import Performer
 from makoredis.server.jobs.pipelines import Pipelines
@@ -38,7 +38,6 @@ from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.jobs.transactions import Transactions
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
-from makoredis.server.notify.announcement import Announcement
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.tracking import TrackingTable
@@ -82,8 +81,6 @@ class Router:
         self.feed = feed
         self.shards = node.shards
         self.slots = node.shards.slots
-        self._is_due = False
-        """Whether `_keep_up` waits for its time."""
         self._inbox: list[BatchMessage] = []
         """From this node to itself."""
         self.leader = Leader(node, clock, conditions, handlers, accounts, pubsub, self.send)
@@ -94,6 +91,7 @@ class Router:
             node, config, clock, clients, conditions, handlers, pubsub, tracking, requests, self.snapshot
         )
         self.combining = jobs.combining
+        self.definition_copy = DefinitionCopy(node)
         self.transactions = Transactions(node, config, acl, handlers, tracking, requests, jobs)
         self.all_keys = AllKeys(node, self.stats, tracking, requests, self.snapshot, jobs)
         self.searching = Searching(node, config, clock, handlers, requests, self.snapshot, jobs)
@@ -124,7 +122,7 @@ class Router:
         if session.reads_here and "readonly" in route.row.flags:
             if self._read_in_place(session, route, argv):
                 return
-            stale = self.snapshot.refusal()
+            stale = self.snapshot.refusal(route, argv)
             if stale is not None:
                 session.answer(self.stats.error_reply(stale))
                 return
@@ -138,7 +136,7 @@ class Router:
             self.jobs.begin(self.jobs.job_of(session, route, argv))
 
     def _start_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        lacks_definitions = route.row.group == "search" and not self.node.has_replica()
+        lacks_definitions = route.row.group == "search" and not self.node.is_member()
         if route.name == "FT._DROPINDEXIFX" or (lacks_definitions and self.slots.sole_shard()):
             self.jobs.begin_on_all(session, route, argv)
         elif route.name in ("FT.DROPINDEX", "FT.DROP"):
@@ -199,15 +197,20 @@ class Router:
             self.leader.forget(message)
         elif isinstance(message, AwaitDefinitions | HasDefinitions):
             self.jobs.propagation.peer_message(sender, message)
+        elif isinstance(message, FetchDefinitions | Definitions):
+            self.definition_copy.peer_message(sender, message)
         elif type(message) is Listeners:
             self.pubsub.interests.learn(sender, message)
+        else:
+            self.feed.peer_message(sender, message)
 
     def peer_connected(self, node: NodeId) -> None:
         """Messages on the old connection may have been lost."""
-        self.pubsub.interests.peer_connected(node)
+        self.feed.peer_connected(node)
         self.requests.peer_connected(node)
         self.waiting.peer_connected(node)
         self.jobs.propagation.peer_connected(node)
+        self.definition_copy.peer_connected(node)
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is heard from a node any more."""
@@ -221,34 +224,13 @@ class Router:
         return bool(is_waiting) or self.leader.has_ready() or self.combining.bundles.has_work()
 
     def end_turn(self) -> None:
-        """Hands out answers and asks anew, until nothing is left to do; then tells the world what has become final."""
-        if not self.shards.is_at_rest() or self._has_work() or self._is_due:
-            self._settle()
+        """Hands out answers and asks anew, until nothing is left to do."""
+        if not self.shards.is_at_rest() or self._has_work():
+            self._end_turn()
+            if self.shards.snapshot.is_behind or self.shards.definitions.is_behind:
+                self.clients.defer(nothing)  # the next turn goes on with it
+        self.definition_copy.end_turn()
         self.jobs.propagation.end_turn()
-
-    def _settle(self) -> None:
-        tracking, pubsub = self.tracking, self.pubsub
-        self.shards.set_reports(bool(tracking.sessions or pubsub.channels or pubsub.patterns or pubsub.shard_channels))
-        self._end_turn()
-        announcements = []
-        for final in self.shards.take_final():
-            record = final.record
-            origin = final.origin or self.shards.author_of(record)
-            announcements.append(Announcement(record.effects, record.notices, origin, record.ts, record.request))
-        self.feed.merge(announcements, self.shards.snapshot.ts)
-        self._is_due = False
-        if tracking.sessions or self.feed.has_unordered() or self.shards.has_unshown_notices():
-            self._keep_up()
-        if self.shards.snapshot.is_behind or self.shards.definitions.is_behind:
-            self.clients.defer(nothing)  # the next turn goes on with it
-
-    def _keep_up(self) -> None:
-        seconds = self.shards.freshness.keep_up(self.node.now())
-        if seconds:
-            self.timer.wake_at(self.clock.now_ms + ceil(1000 * seconds))
-        elif seconds is not None:
-            self.clients.defer(nothing)  # a shard that is led here may have to propose
-        self._is_due = bool(seconds)
 
     def _end_turn(self) -> None:
         self.requests.end_turn()

@@ -1,0 +1,228 @@
+"""The final changes of all shards as one stream, in the order of their timestamps (docs/adr/0107).
+
+Each shard's changes come from one of two places. A replica that this node holds reports them. For any other shard a
+*cursor* polls the leader for the committed entries behind a log index. Indexes are the same on all replicas, so a
+cursor survives leader changes and lost messages. It takes over from a replica, or hands back to one, at an exact entry.
+
+A committed transaction may still be void. That is decided when the node's snapshot has passed it, as for a replica.
+"""
+
+from bisect import bisect_right
+from collections import deque
+from typing import TYPE_CHECKING
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.feed_messages import FROM_NOW, BarrierRequest, BarrierResponse, Change, Changes, FetchChanges
+from makoredis.cluster.shards import Shards
+from makoredis.server.notify.source import Send, changes_of
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.follower import Local
+from makoredis.txn.state.replica import LoggedTransaction, Replica
+from makoredis.txn.watermark.vectors import from_wire
+
+if TYPE_CHECKING:
+    from makoredis.cluster.directory.shard_set import ShardSet
+
+
+class Cursor:
+    """A position in the log of a shard."""
+
+    def __init__(self, index: int, closed_ts: int = 0) -> None:
+        self.index = index
+        self.closed_ts = closed_ts
+        """No transaction up to this timestamp is behind `index`."""
+        self.asked = (0, 0)
+        """The leader and term that have the request in flight."""
+
+
+class ChangeStream:
+    """Runs only while somebody wants it, and begins at the present each time."""
+
+    def __init__(self, shards: Shards, send: Send) -> None:
+        self._shards = shards
+        self._send = send
+        self.wants = 0
+        """A mask of `KEYS` and `NOTICES`."""
+        self.cursors: dict[ShardId, Cursor] = {}
+        self._reporting: dict[ShardId, Replica] = {}
+        """The other shards. The object stays the same while this node leads, and outlives the replica's removal."""
+        self._set: ShardSet = shards.slots.set
+        self.waiting: list[Change] = []
+        """Those that wait for other shards."""
+        self.gap: str | None = None
+        """Why changes are missing; the owner resets it."""
+
+    def begin_turn(self, wants: int) -> None:
+        """Starts or stops. To be called before the shards end their turn."""
+        shards, before, self.wants = self._shards, self.wants, wants
+        shards.set_reports(wants != 0)
+        if not wants:
+            self.cursors, self._reporting, self.waiting = {}, {}, []
+            return
+        if not before:
+            self._set = shards.slots.set
+            for shard in self._set.replicated():
+                if shards.holds(shard):
+                    self._reporting[shard] = _replica(shards.snapshot.local[shard])
+                else:
+                    self.cursors[shard] = Cursor(FROM_NOW)
+        self._choose_sources()
+        if wants & ~before:
+            self.poll_again(None)
+
+    def _choose_sources(self) -> None:
+        shards, local = self._shards, self._shards.snapshot.local
+        for shard, replica in list(self._reporting.items()):
+            present = local.get(shard)
+            is_same = present is not None and _replica(present) is replica
+            if not is_same or not (isinstance(present, Participant) or shards.holds(shard)):
+                self._take_over(shard, replica)
+        if shards.slots.set is not self._set:
+            self._follow_set(shards.slots.set)
+        for shard in shards.replicas if self.cursors else ():
+            cursor = self.cursors.get(shard)
+            if cursor is not None:
+                replica = _replica(local[shard])
+                replica.applied = []
+                local[shard].reports = replica.reports = replica.index == cursor.index and shards.holds(shard)
+                if replica.reports:
+                    self._hand_back(shard, local[shard])
+
+    def _take_over(self, shard: ShardId, replica: Replica) -> None:
+        """A replica has left, has fallen behind, or was replaced by a snapshot."""
+        untold = [each.record for each in replica.undecided if not each.is_told]
+        self.waiting += changes_of(replica.applied + untold, self.wants)
+        del self._reporting[shard]
+        self.cursors[shard] = Cursor(replica.index, replica.closed_ts)
+        self._poll(shard)
+
+    def _hand_back(self, shard: ShardId, local: Local) -> None:
+        """A replica is at the cursor's entry. It must not report what the cursor has read."""
+        replica = self._reporting[shard] = _replica(local)
+        del self.cursors[shard]
+        replica.undecided = deque([LoggedTransaction(each.index, each.record, True) for each in replica.undecided])
+        for item in local.pending.items if isinstance(local, Participant) else ():
+            item.is_told = 0 < item.index <= replica.index
+
+    def _follow_set(self, new: "ShardSet") -> None:
+        """A new shard is read from the start of its log, and a removed one must have been read to its end."""
+        old, self._set = self._set, new
+        for tombstone in new.tombstones:
+            if tombstone.watermark is not None and not old.is_removed(tombstone.shard):
+                cursor = self.cursors.get(ShardId(tombstone.shard))
+                if cursor is None or cursor.closed_ts < tombstone.watermark.ts:
+                    self.gap = f"shard {tombstone.shard} was removed before its last changes arrived"
+        shards = [shard for shard in new.replicated() if shard not in self._reporting]
+        self.cursors = {shard: self.cursors.get(shard) or Cursor(0) for shard in shards}
+        self.poll()
+
+    # -- cursors
+
+    def poll(self) -> None:
+        """Sends each cursor's request to the present leader, unless that has it."""
+        for shard in self.cursors:
+            self._poll(shard)
+
+    def _poll(self, shard: ShardId) -> None:
+        cursor, leadership = self.cursors[shard], self._shards.leaders.of(shard)
+        if leadership[0] and leadership != cursor.asked:
+            cursor.asked = leadership
+            self._send(NodeId(leadership[0]), FetchChanges(shard, cursor.index, self.wants))
+
+    def poll_again(self, node: NodeId | None) -> None:
+        """Repeats the requests to one node, or to all."""
+        for cursor in self.cursors.values():
+            if node is None or cursor.asked[0] == node:
+                cursor.asked = (0, 0)
+        self.poll()
+
+    def receive(self, response: Changes) -> None:
+        """Moves a cursor on. A late or repeated response does not fit it."""
+        shard = ShardId(response.shard)
+        cursor = self.cursors.get(shard)
+        if cursor is None or cursor.index != response.after_index or self.wants & ~response.wants:
+            return
+        if response.has_gap:
+            self.gap = f"the log of shard {shard} no longer has the changes that this node lacks"
+        self.waiting += response.changes
+        self.cursors[shard] = Cursor(response.last_index, max(cursor.closed_ts, response.closed_ts))
+        self._poll(shard)
+
+    # -- merging
+
+    def complete_ts(self) -> int:
+        """After `take`: it has returned every final transaction up to here."""
+        shards = self._shards
+        ts = shards.snapshot.ts if any(map(shards.holds, shards.replicas)) else shards.knowledge.global_ts
+        return min([ts, *[cursor.closed_ts for cursor in self.cursors.values()]])
+
+    def take(self) -> list[Change]:
+        """The next final changes. To be called after the shards have ended their turn."""
+        self._choose_sources()
+        waiting = self.waiting
+        waiting += changes_of([final.record for final in self._shards.take_final()], self.wants)
+        if not waiting:
+            return []
+        waiting.sort(key=_ts)
+        count = bisect_right(waiting, self.complete_ts(), key=_ts)
+        self.waiting, is_broken = waiting[count:], self._shards.knowledge.is_broken
+        return [each for each in waiting[:count] if not (each.dependencies and is_broken(from_wire(each.dependencies)))]
+
+
+class Barrier:
+    """Is reached when the stream has passed everything that any node had acknowledged before the barrier began."""
+
+    def __init__(self, shards: Shards, stream: ChangeStream, send: Send, number: int) -> None:
+        """
+        Args:
+            number: differs from that of every earlier barrier of this node, also across restarts.
+        """
+        self._shards = shards
+        self._stream = stream
+        self._send = send
+        self._number = number
+        self._asked: dict[ShardId, tuple[int, int]] = {}
+        """The leader and term that have each request."""
+        self._answers: dict[int, int] = {}
+        self._wanted_at = 0.0
+
+    def ask(self, now: float) -> None:
+        """Asks the leaders for their timestamps, and then has all watermarks advance to the highest."""
+        shards, missing = self._shards, self._missing()
+        for shard in missing:
+            leadership, cursor = shards.leaders.of(shard), self._stream.cursors.get(shard)
+            has_begun = cursor is None or cursor.index != FROM_NOW  # the timestamp has to cover what a cursor skips
+            if has_begun and leadership[0] and leadership != self._asked.get(shard):
+                self._asked[shard] = leadership
+                shards.wake(shard)
+                self._send(NodeId(leadership[0]), BarrierRequest(shard, self._number))
+        if not missing and now - self._wanted_at > shards.leaders.silent_seconds / 4:
+            self._wanted_at = now
+            shards.freshness.want(max(self._answers.values()))
+
+    def ask_again(self, node: NodeId) -> None:
+        """Messages to or from a node may have been lost."""
+        self._asked = {shard: leadership for shard, leadership in self._asked.items() if leadership[0] != node}
+
+    def receive(self, response: BarrierResponse) -> None:
+        if response.number == self._number:
+            self._answers.setdefault(response.shard, response.ts)
+            self._shards.knowledge.note_version(response.set_version)
+
+    def _missing(self) -> list[ShardId]:
+        return [shard for shard in self._shards.slots.set.replicated() if shard not in self._answers]
+
+    def is_reached(self) -> bool:
+        if self._missing() or self._shards.knowledge.is_outdated:
+            return False
+        return self._stream.complete_ts() >= max(self._answers.values())
+
+
+def _replica(local: Local) -> Replica:
+    replica = local.replica if isinstance(local, Participant) else local
+    assert isinstance(replica, Replica)
+    return replica
+
+
+def _ts(change: Change) -> int:
+    return change.ts
