@@ -14,6 +14,7 @@ from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.data_format import DataFormat
 from makoredis.cluster.directory.resizing import Resizer
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.directory.slot_gossip import SlotGossip
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
@@ -113,6 +114,7 @@ class Node:
         self.metadata: ShardReplica
         self.membership: Membership
         self.resizer: Resizer
+        self.slot_gossip: SlotGossip
 
     # -- starting
 
@@ -127,7 +129,7 @@ class Node:
         stored, disk = stored_shards(engine), JointDisk(self.disk, self.outbox.flush)
         if self.durability is Durability.MEMORY:
             check_volatile(len(stored))
-        shards = self.shards = self._make_shards(len(stored), disk)
+        shards = self.shards = self._make_shards(len(stored) or settings.shards, disk)
         table = StateTable(engine, METADATA)
         loaded = loader.shard(shards, table, disk, self._make_space(), self._run_part, progress, None)
         self.metadata = loaded.replica
@@ -137,13 +139,12 @@ class Node:
         self.format.follow(status, is_alone=not self.is_replicated)
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
         self.membership = Membership(
-            settings.id, self.metadata, settings.addresses, self._dial, self._report_followed, self._formats
+            settings.id, self.metadata, settings.addresses, self._dial, self._report, self._formats, settings.labels
         )
         replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
-        for shard in stored:
-            replicas.load(shard, progress)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
-        self.resizer.start()
+        self.resizer.start(progress)
+        self.slot_gossip = SlotGossip(shards)
         if not self.is_replicated:
             self._replay(progress)
         blob = table.checkpoint.blob
@@ -267,11 +268,11 @@ class Node:
     def _formats(self) -> Mapping[NodeId, int]:
         return {} if self.transport is None else self.transport.callers.formats
 
-    def _report_followed(self, node: NodeId, shard: ShardId, number: int) -> None:
+    def _report(self, node: NodeId, report: Followed) -> None:
         if node == self.settings.id:
-            self.membership.followed(shard, number)
+            self.membership.followed(report)
         else:
-            self.outbox.send(node, Followed(shard, number))
+            self.outbox.send(node, report)
 
     def keep_alive(self) -> None:
         """Called often by a long command, so that the node keeps its leaderships and the command its locks."""
@@ -284,7 +285,11 @@ class Node:
 
     def has_replica(self) -> bool:
         """Whether this node is to keep the data: it is a member, and no witness."""
-        return not self.settings.is_witness and self.settings.id in self.metadata.core.status().configuration.members()
+        return not self.settings.is_witness and self.is_member()
+
+    def is_member(self) -> bool:
+        """Whether this node belongs to the cluster."""
+        return self.settings.id in self.metadata.core.state.configuration.members()
 
     def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
         """Where the members listen for clients, as far as it is known.
@@ -327,9 +332,10 @@ class Node:
         self.shards.definitions.ts = copy.ts
 
     def main_group(self) -> ShardReplica:
-        """The group that INFO and MAKO STATUS mean where they speak of one: the only shard, else the metadata group."""
+        """The group that INFO and MAKO STATUS mean where they speak of one: the only shard if it is here, else the
+        metadata group."""
         replicas = self.shards.replicas
-        return next(iter(replicas.values())) if len(replicas) == 1 else self.metadata
+        return next(iter(replicas.values())) if replicas and len(self.shards.all_groups()) == 2 else self.metadata
 
     def cores(self) -> dict[ShardId, Raft]:
         """Of all groups."""
@@ -430,6 +436,7 @@ class Node:
             self._catch_up(self.shards)
         if self.transport is not None:
             self._state()
+            self.slot_gossip.tick(self.now())
             self.long_values.tick()
             self.transport.tick()
         if self.now() >= self._look_due:
@@ -473,8 +480,8 @@ class Node:
     def _catch_up(self, shards: Shards) -> None:
         knowledge, snapshot = shards.knowledge, shards.snapshot
         snapshot_ts = snapshot.ts if snapshot.is_whole else 0
-        heard = sum(shard in knowledge.watermarks for shard in shards.replicas)
-        text = self.catching_up.look(len(shards.replicas), heard, knowledge.global_ts, snapshot_ts, self.now())
+        heard = sum(shard in knowledge.watermarks for shard in knowledge.shards)
+        text = self.catching_up.look(len(knowledge.shards), heard, knowledge.global_ts, snapshot_ts, self.now())
         if text is not None:
             console.log("info", text)
 

@@ -49,17 +49,17 @@ class ClosedSessions:
     def add(self, incarnation: int, first: int, last: int) -> None:
         """Sessions of a process of this node are gone."""
         self._closed.setdefault(incarnation, Intervals()).add(first, last)
-        for shard in self.shards.groups:
+        for shard in self.shards.leaders.groups:
             self._untold.setdefault((shard, incarnation), Intervals()).add(first, last)
 
     def add_shard(self, shard: ShardId) -> None:
-        """A shard has a replica here now. An earlier process of this node may have used it."""
+        """This node has heard of a shard. An earlier process of this node may have used it."""
         for incarnation, closed in self._closed.items():
             for interval in closed:
                 self._untold.setdefault((shard, incarnation), Intervals()).add(*interval)
 
     def forget(self, shard: ShardId) -> None:
-        """A shard has no replica here any more."""
+        """A shard is removed."""
         self._untold = {name: untold for name, untold in self._untold.items() if name[0] != shard}
 
     def untold_count(self) -> int:

@@ -14,7 +14,7 @@ from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from random import Random
 
-from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ids import NodeId, ShardId, Term
 from makoredis.base.record import record, wire_encode
 from makoredis.cluster.directory.leaders import SILENT_SECONDS_MIN, Leaders
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
@@ -28,6 +28,7 @@ from makoredis.cluster.net.messages import (
     Announced,
     AskReplicas,
     CloseSessions,
+    Consensus,
     PeerMessage,
     ReplicaCount,
     SessionsClosed,
@@ -43,6 +44,7 @@ from makoredis.cluster.sessions import ClosedSessions
 from makoredis.cluster.watermark.announcer import Announcer
 from makoredis.cluster.watermark.freshness import Freshness
 from makoredis.cluster.watermark.replicated import Replicated
+from makoredis.consensus.messages import Wake, encode_message
 from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SlotTable
@@ -74,6 +76,9 @@ from makoredis.txn.watermark.tracker import Knowledge
 
 AUTHORS_KEEP_US = 1_000_000
 """The author of a transaction is known until the snapshot is so far past it: it has been reported by then."""
+
+_WAKE = encode_message(Wake(Term(0)))
+"""Restarts the timers of a quiesced replica, in whatever term."""
 
 ANY_ATTEMPT = -1
 """Of a ticket whose answer is in the log: it is the same for all of them."""
@@ -142,7 +147,7 @@ class Shards:
         self.coordinator = Coordinator(node, incarnation, self.knowledge)
         self.coordinator.session_of = _session_of
         self.replicas: dict[ShardId, ShardReplica] = {}
-        """Of the shards with keys."""
+        """Of the shards with keys that are placed on this node."""
         self.groups: dict[ShardId, ShardReplica] = {}
         """These and the metadata group's."""
         self._everyone: list[ShardReplica] = []
@@ -192,9 +197,15 @@ class Shards:
         replica.wall_us = self.wall_us
         if replica.shard != METADATA:
             self.replicas[replica.shard] = replica
+            replica.gathering.keeps_clients = len(self.slots.shards) == 1
             self.snapshot.local[replica.shard].reports = self.reports
-        self.sessions.add_shard(replica.shard)
+        self._note_group(replica.shard)
         self._is_stirred = True
+
+    def _note_group(self, shard: ShardId) -> None:
+        if shard not in self.leaders.groups:
+            self.leaders.groups.add(shard)
+            self.sessions.add_shard(shard)
 
     def remove(self, shard: ShardId) -> None:
         """Stops a shard's replica and forgets it."""
@@ -206,7 +217,7 @@ class Shards:
         self._removed_versions += self.snapshot.local.pop(shard).version
         self.leaders.quiesced.discard(shard)
         self.announcer.forget(shard)
-        self.sessions.forget(shard)
+        self.slots.forget(shard)
         self._is_stirred = True
 
     def adopt(self, new: ShardSet) -> None:
@@ -218,18 +229,23 @@ class Shards:
                 snapshot.floor_ts = max(snapshot.floor_ts, tombstone.watermark.ts)
         if snapshot.floor_ts > max(floor_ts, snapshot.ts):
             # The last changes of a removed shard are never announced here.
-            next(iter(self.replicas.values())).has_skipped = True
+            next(iter(self.replicas.values()), self.groups[METADATA]).has_skipped = True
         self.slots.adopt(new)
+        for shard in self.leaders.groups.difference(self.groups, new.replicated()):
+            self.leaders.groups.remove(shard)
+            self.sessions.forget(shard)
+        for shard in new.replicated():
+            self._note_group(shard)
         for replica in self.replicas.values():
             replica.gathering.keeps_clients = len(new.shards) == 1
-        self.knowledge.change_shards(sorted(self.replicas), new.version)
+        self.knowledge.change_shards(new.replicated(), new.version)
         self._is_stirred = True
 
     # -- the directory
 
     def all_groups(self) -> list[ShardId]:
         """The metadata group and every shard that has replicas, on this node or on others."""
-        return [METADATA, *self.slots.set.replicated()]
+        return sorted(self.leaders.groups)
 
     def cluster(self) -> Configuration:
         """The committed configuration of the metadata group, whose notes have the placement."""
@@ -258,6 +274,9 @@ class Shards:
         replica = self.groups.get(shard)
         if replica is not None:
             replica.core.wake()
+        elif self.leaders.rouse(shard):
+            for node in self.holders(shard):
+                self.send(node, Consensus(shard, _WAKE))
 
     # -- time
 
@@ -453,7 +472,7 @@ class Shards:
         self.coordinator.wait_for(self.leaders.note_alive(node))
 
     def _hear(self, sender: NodeId, watermark: Watermark, since: float) -> None:
-        if watermark.shard not in self.groups:
+        if watermark.shard not in self.leaders.groups:
             return  # of a shard that this node has not heard of yet, or knows to be removed
         if watermark.shard == METADATA:
             self.definitions.knowledge.hear(watermark)
@@ -578,7 +597,7 @@ class Shards:
                 self._answer_from_log(replica)
         self.snapshot.advance()
         self.definitions.advance()
-        for shard in self.slots.shards:  # also while the snapshot stands still, because a shard is down
+        for shard in self.replicas:  # also while the snapshot stands still, because a shard is down
             self.slots.follow(shard, self.snapshot.local[shard].space)
         has_done |= self.mover.proceed(self.coordinator)
         return has_done or self.knowledge.version != version
@@ -646,7 +665,7 @@ class Shards:
         elif leader == self.node:
             self._for_shard(shard, message)
         elif leader:
-            self.replicas[shard].core.wake()  # it may be gone, and nobody have noticed
+            self.wake(shard)
             self.send(NodeId(leader), ToShard(shard, wire_encode(message)))
 
     def _answer_for_removed(self, shard: ShardId, message: ShardMessage) -> None:

@@ -1,6 +1,8 @@
 """The wanted placement of replicas and leaders: a value in the metadata group's configuration."""
 
-from makoredis.base.record import Wire, field
+from collections.abc import Callable, Collection, Sequence
+
+from makoredis.base.record import Wire, changed, field
 
 
 class Labels(Wire):
@@ -21,9 +23,36 @@ class Placement(Wire):
     labels: dict[int, Labels] = field(default_factory=dict)
     """By node."""
     replicas: dict[int, list[int]] = field(default_factory=dict)
-    """By shard, the nodes that are to be its voters, ascending. A shard that is not listed is on every node."""
+    """By group, the nodes that are to be its voters, ascending. A group that is not listed is on every node."""
     leaders: dict[int, int] = field(default_factory=dict)
     """By shard, the node that is to lead it."""
     leaving: list[int] = field(default_factory=list)
     """Nodes that are removed once their replicas have moved."""
     is_balancing: bool = True
+
+    def among(self, nodes: Collection[int]) -> "Placement":
+        """Without what it says of other nodes."""
+        replicas = {shard: [node for node in listed if node in nodes] for shard, listed in self.replicas.items()}
+        return changed(
+            self,
+            labels={node: each for node, each in sorted(self.labels.items()) if node in nodes},
+            replicas={shard: listed for shard, listed in replicas.items() if listed},
+            leaders={shard: node for shard, node in self.leaders.items() if node in nodes},
+            leaving=[node for node in self.leaving if node in nodes],
+        )
+
+    def without_shards(self, is_removed: Callable[[int], bool]) -> "Placement":
+        return changed(
+            self,
+            replicas={shard: listed for shard, listed in self.replicas.items() if not is_removed(shard)},
+            leaders={shard: node for shard, node in self.leaders.items() if not is_removed(shard)},
+        )
+
+    def replacing(self, old: Sequence[int], new: Sequence[int]) -> "Placement":
+        """With each new node in the place of an old one, in turn."""
+        heirs = {node: new[number % len(new)] for number, node in enumerate(old)}
+        return changed(
+            self,
+            replicas={shard: sorted({heirs.get(n, n) for n in listed}) for shard, listed in self.replicas.items()},
+            leaders={shard: heirs.get(node, node) for shard, node in self.leaders.items()},
+        )

@@ -1,5 +1,6 @@
 """Where a key is.
 
 `slots` maps it to a shard, and `leaders` a shard to a node. `shard_set` says which shards exist; `resizing` and
-`slot_migration` drive changes.
+`slot_migration` drive changes. `hosting` decides which shards have a replica here, and `slot_gossip` keeps the maps of
+the other nodes current.
 """

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.net.messages import QuiescedGroup
 from makoredis.txn.commit.messages import Watermark
 
 QUIESCED_LOOK_SECONDS = 0.01
@@ -21,6 +22,8 @@ class Leaders:
     def __init__(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:
         self.node = node
         self.replicas = replicas
+        self.groups: set[ShardId] = set()
+        """All that exist. Of those without a replica here, only announcements say who leads."""
         self.is_connected: Callable[[NodeId], bool] = lambda node: True
         """Whether a message to another node would leave."""
         self.heard_at: dict[int, float] = {}
@@ -29,10 +32,13 @@ class Leaders:
         """As of when a shard's watermark is known at least."""
         self.silent_seconds = SILENT_SECONDS_MIN
         self.quiesced: set[ShardId] = set()
-        """Shards that were quiesced when they were looked at last."""
+        """Local groups that were quiesced when they were looked at last."""
         self._quiesced_at: dict[ShardId, float] = {}
         """When they were seen so last."""
         self._quiesced_due = 0.0  # when they are looked at again
+        self._stated: dict[int, tuple[float, int]] = {}
+        """Of remote shards that are quiesced: when their leaders stated so last, and their watermarks then."""
+        self._announced_ts: dict[int, int] = {}
         self._announcers: dict[int, tuple[int, int]] = {}
         """By shard, who has announced the watermark of its latest leadership, as (leader, term)."""
         self._now = 0.0
@@ -66,7 +72,7 @@ class Leaders:
 
     def note_alive(self, node: NodeId) -> list[ShardId]:
         """A node is heard, though nothing that it says is complete yet. Returns the shards that it leads."""
-        led = [shard for shard, replica in self.replicas.items() if replica.leader == node]
+        led = [shard for shard in sorted(self.groups) if self.of(shard)[0] == node]
         self.heard_at.update(dict.fromkeys(led, self._now))
         return [shard for shard in led if shard != METADATA]
 
@@ -79,20 +85,45 @@ class Leaders:
         """A node has announced a shard's watermark, after `since`."""
         if watermark.epoch > self._announcers.get(watermark.shard, (0, 0))[1]:
             self._announcers[watermark.shard] = (int(sender), watermark.epoch)
-        if self.replicas[ShardId(watermark.shard)].core.quiesced() is None:
+        self._announced_ts[watermark.shard] = watermark.ts
+        if not self._is_quiesced(ShardId(watermark.shard)):
             self.note(watermark.shard, since)  # else statements say it (`quiescence`)
+
+    def hear_quiesced(self, sender: NodeId, group: QuiescedGroup, since: float) -> None:
+        """A node has stated, after `since`, that a group which it leads is quiesced."""
+        shard = ShardId(group.shard)
+        if shard not in self.replicas and self.of(shard) == (sender, group.term):
+            self._stated[shard] = (self._now, self._announced_ts[shard])
+            self.note_quiesced(shard, since - group.age_ms / 1000)
+
+    def rouse(self, shard: ShardId) -> bool:
+        """A remote shard is about to be used. Returns whether it is quiesced, and counts it as awake from now on."""
+        if not self._is_quiesced(shard):
+            return False
+        del self._stated[shard]
+        self._quiesced_at[shard] = self._now
+        return True
+
+    def _is_quiesced(self, shard: ShardId) -> bool:
+        replica = self.replicas.get(shard)
+        if replica is not None:
+            return replica.core.quiesced() is not None
+        stated = self._stated.get(shard)
+        if stated is None:
+            return False
+        return self._now - stated[0] < ANNOUNCER_SECONDS and stated[1] == self._announced_ts[shard]
 
     # -- what is known
 
     def of(self, shard: ShardId) -> tuple[int, int]:
         """Who leads a shard (0: unknown), and its term.
 
-        A node that is no member, or lags, knows it from the leader's announcements.
+        A node that has no replica, or one that lags, knows it from the leader's announcements.
         """
         replica = self.replicas.get(shard)
-        if replica is None:
-            return 0, 0
         announced = self._announcers.get(shard, (0, 0))
+        if replica is None:
+            return announced if shard in self.groups else (0, 0)
         if announced[1] > replica.term:
             return announced
         if replica.leader is None and self._now - self.heard_at.get(shard, 0.0) < ANNOUNCER_SECONDS:
@@ -101,7 +132,7 @@ class Leaders:
 
     def silent(self) -> frozenset[ShardId]:
         """Shards whose leaders are not likely to answer."""
-        return frozenset(shard for shard in self.replicas if shard != METADATA and not self.answers(shard))
+        return frozenset(shard for shard in self.groups if shard != METADATA and not self.answers(shard))
 
     def answers(self, shard: ShardId) -> bool:
         """Whether a group's leader is likely to answer."""
@@ -110,8 +141,9 @@ class Leaders:
             return leader != 0
         # Who was quiesced until now had no reason to be heard.
         heard_at = max(self.heard_at.get(shard, 0.0), self._quiesced_at.get(shard, 0.0))
-        return self.is_connected(NodeId(leader)) and self._now - heard_at < self.silent_seconds
+        is_heard = self._now - heard_at < self.silent_seconds or (shard in self._stated and self._is_quiesced(shard))
+        return is_heard and self.is_connected(NodeId(leader))
 
     def all_known_at(self) -> float:
         """As of when all shards' watermarks are known."""
-        return min(self.known_at.get(shard, 0.0) for shard in self.replicas if shard != METADATA)
+        return min(self.known_at.get(shard, 0.0) for shard in self.groups if shard != METADATA)

@@ -1,22 +1,18 @@
-"""Keeps a node's replicas in line with the cluster's shard set, and drives a change of the set (docs/adr/0083).
+"""Learns the cluster's shard set, and drives a change of it (docs/adr/0083).
 
-A node uses the newest set that it has seen: in the metadata group's log, in a shard's log, or from a peer. All of them
-were committed by the metadata group, so only the versions have to be compared.
+A node uses the newest set that it has seen, in the metadata group's log or from a peer. All of them were committed by
+the metadata group, so only the versions have to be compared. A shard's log has the version alone.
 
 The leader of a leaving shard knows when the next step is safe, and sends it to the metadata leader until that has
 committed it. Nothing is remembered outside the logs, so any leader continues the change.
-
-A *blank* replica has no members, log or term. It stays silent until this process has once caught up with the metadata
-group. Before that the set may be an old one, replayed to a repaired node, and the replica could found a shard a second
-time or vote in one that is removed.
 """
 
 from collections.abc import Callable
 from contextlib import suppress
 
-from makoredis.base import console
 from makoredis.base.errors import Busy, ClientError, NotLeader
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.directory.shard_set import ShardSet, closed, closing, founded, grown, recorded
 from makoredis.cluster.group.local_replicas import LocalReplicas
 from makoredis.cluster.membership.driver import Membership
@@ -24,6 +20,7 @@ from makoredis.cluster.membership.members import notes_of, with_shards
 from makoredis.cluster.net.messages import ShardSetNews
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
+from makoredis.cluster.state.row_loading import Progress
 from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
 from makoredis.data.slot_table import SLOT_TABLE_DB
@@ -56,14 +53,16 @@ class Resizer:
         self._membership = membership
         self._replicas = replicas
         self._has_caught_up = has_caught_up
-        self._is_caught_up = False
-        self._swept: set[int] = set()
+        self.hosting = Hosting(shards, replicas, settings.replication_factor)
         self._closing: tuple[Watermark, float] | None = None
         """The last watermark of a closing shard that was led here, and when it was taken; monotonic seconds."""
 
-    def start(self) -> None:
-        """Applies the newest set on the disk, once the stored replicas are loaded."""
-        self._adopt(self._newest(self._replicas.stored_set()))
+    def start(self, progress: Progress) -> None:
+        """Loads the stored replicas, and applies the newest set on the disk."""
+        newest = self._newest(self._replicas.stored_set())
+        self._shards.knowledge.note_version(newest.version)  # `W` must not be taken over the local shards alone
+        self._replicas.load(progress)
+        self._adopt(newest)
 
     def tick(self, now: float) -> None:
         """A heartbeat has passed."""
@@ -74,10 +73,9 @@ class Resizer:
         newest = self._newest(*(each.known for each in news.values()))
         if newest.version > shards.slots.set.version:
             self._adopt(newest)
-        if not self._is_caught_up and (metadata.is_settled() or self._has_caught_up()):
-            self._is_caught_up = True
-            self._release_blank()
-        self._replicas.tick()
+        if not self.hosting.is_caught_up and (metadata.is_settled() or self._has_caught_up()):
+            self.hosting.caught_up()
+        self.hosting.tick(now)
         self._exchange(news)
         step = self._removal_step(now)
         if metadata.is_settled():
@@ -88,17 +86,15 @@ class Resizer:
     def is_busy(self) -> bool:
         """Whether a change is under way, as far as this node knows."""
         shards, known = self._shards, self._shards.slots.set
-        if known.is_changing or shards.set_news or shards.knowledge.is_outdated or self._replicas.is_sweeping:
+        if known.is_changing or shards.set_news or shards.knowledge.is_outdated or self.hosting.is_busy():
             return True
         return any(replica.is_leader and replica.set_version < known.version for replica in shards.replicas.values())
 
     # -- learning the set
 
     def _newest(self, *heard: ShardSet | None) -> ShardSet:
-        metadata = self._membership.group
-        committed = notes_of(metadata.core.configuration_at(metadata.applied_index)).shard_set
         newest = self._shards.slots.set
-        for each in (committed, *heard):
+        for each in (notes_of(self._shards.cluster()).shard_set, *heard):
             if each is not None and each.version > newest.version:
                 newest = each
         return newest
@@ -111,41 +107,10 @@ class Resizer:
             shards.send(peer, ShardSetNews(known))
 
     def _adopt(self, new: ShardSet) -> None:
-        shards, replicas = self._shards, self._replicas
         if new.version:
-            replicas.store_set(new)
-        for shard in new.replicated():
-            if shard not in shards.replicas:
-                replicas.create(shard, new.founders if self._is_founder(new, shard) else Configuration())
-                self._log(f"shard {shard} was added: this node now has a replica of it")
-        for shard, replica in list(shards.replicas.items()):
-            # Above `last` is what this node's file has added to the cluster's shards.
-            if new.is_removed(shard) or (shard > new.last and replica.is_blank()):
-                replicas.destroy(shard)
-                self._log(f"shard {shard} was removed: this node deleted its replica")
-        for tombstone in new.tombstones:
-            if tombstone.watermark is not None and tombstone.shard not in self._swept:
-                self._swept.add(tombstone.shard)
-                replicas.sweep(ShardId(tombstone.shard))
-        for replica in shards.replicas.values():
-            replica.is_silent = not self._is_caught_up and replica.is_blank()
-        shards.adopt(new)
-
-    def _is_founder(self, known: ShardSet, shard: ShardId) -> bool:
-        return self._is_caught_up and shard in known.founding and known.founders.votes(self._shards.node)
-
-    def _release_blank(self) -> None:
-        """Lets blank replicas take part, as founders if the set says so."""
-        known = self._shards.slots.set
-        for shard, replica in list(self._shards.replicas.items()):
-            if replica.is_silent and self._is_founder(known, shard):
-                self._replicas.destroy(shard)
-                self._replicas.create(shard, known.founders)
-            else:
-                replica.is_silent = False
-
-    def _log(self, text: str) -> None:
-        console.log("info", text)
+            self._replicas.store_set(new)
+        self.hosting.adopt(new)
+        self._shards.adopt(new)
 
     # -- changing it
 
@@ -190,7 +155,7 @@ class Resizer:
             # In earlier formats the number of shards is in the file alone.
             return recorded(known) if notes_of(members).format >= FORMAT_WITH_SHARD_SET else None
         if known.founding:
-            has_spread = all(self._shards.replicas[each].set_version >= known.version for each in known.replicated())
+            has_spread = all(self._membership.set_versions.get(each, 0) >= known.version for each in known.replicated())
             return founded(known) if has_spread else None
         if known.leaving:
             return next((each for each in proposed if each is not None and each.version == known.version + 1), None)

@@ -54,6 +54,8 @@ class ShardSet(Wire):
     draining: int = 0
     """The shard that is draining; 0: none."""
     tombstones: list[Tombstone] = field(default_factory=list)
+    placed: dict[int, list[int]] = field(default_factory=dict)
+    """With a replication factor: by new shard, its first voters in place of those of `founders`."""
 
     @property
     def closing(self) -> int:
@@ -72,6 +74,12 @@ class ShardSet(Wire):
     def replicated(self) -> list[ShardId]:
         """The shards that have replicas."""
         return sorted(ShardId(shard) for shard in (*self.shards, self.closing) if shard)
+
+    def founders_of(self, shard: int) -> Configuration:
+        """The first members of a shard that is founding; none of any other."""
+        voters = self.placed.get(shard, self.founders.voters if shard in self.founding else ())
+        witnesses = tuple(node for node in self.founders.witnesses if node in voters)
+        return Configuration(voters=tuple(NodeId(node) for node in voters), witnesses=witnesses)
 
     def accepts_slots(self, shard: int) -> bool:
         return shard in self.shards and shard != self.draining
@@ -109,12 +117,12 @@ def grown(current: ShardSet, last: int, members: Configuration) -> ShardSet:
 
 def founded(current: ShardSet) -> ShardSet:
     """Every new shard has its members in its own log."""
-    return changed(recorded(current), founding=[], founders=Configuration())
+    return changed(recorded(current), founding=[], founders=Configuration(), placed={})
 
 
 def refounded(current: ShardSet, missing: list[int], survivor: NodeId) -> ShardSet:
     """For a node that goes on alone: it founds the shards of which it has no replica yet."""
-    return changed(recorded(current), founding=missing, founders=Configuration(voters=(survivor,)))
+    return changed(recorded(current), founding=missing, founders=Configuration(voters=(survivor,)), placed={})
 
 
 def draining(current: ShardSet, shard: int) -> ShardSet:

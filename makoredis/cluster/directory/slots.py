@@ -2,7 +2,8 @@
 
 Nothing depends on its being right. The truth is in the shards' own tables (`makoredis.data.slot_table`); a shard that
 is asked for keys which it does not have says where they are, and the map learns it. It also follows the tables of the
-shards' replicas on this node. It may be told old news, and then sends a request to a shard that sends it on.
+shards' replicas on this node, and hears of the others' (`slot_gossip`). It may be told old news, and then sends a
+request to a shard that sends it on.
 
 Shards are numbered from 1, with gaps where one was removed (`shard_set`).
 """
@@ -59,6 +60,10 @@ class SlotMap:
         else:
             self.learn(now.differences(seen))
         self._seen[shard] = now
+
+    def forget(self, shard: ShardId) -> None:
+        """A shard has no replica here any more."""
+        self._seen.pop(shard, None)
 
     def learn(self, runs: Iterable[Run]) -> None:
         """Somebody says whose these are."""

@@ -10,7 +10,7 @@ from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.membership.members import located, preferred_leader, with_shards
+from makoredis.cluster.membership.members import first_group, located, preferred_leader, with_placement, with_shards
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -21,6 +21,9 @@ from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, Entry, HardState, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
+from makoredis.placement.initial import first_placement
+from makoredis.placement.model import Labels
+from makoredis.placement.spread import Preference
 from makoredis.storage.disk import Durability
 from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.layout import FORMAT_VERSION, SHARD_SET_KEY, key_shard, table_range, unseal
@@ -75,19 +78,26 @@ class GroupLoader:
         """First start: an empty checkpoint of each group says who the first members and which the first shards are,
         so that a file that is edited later does not change them behind the cluster's back."""
         if StateTable(self.store.engine, METADATA).checkpoint.metadata is None:
-            members = self._first_members()
             ops: Ops = []
-            for shard in range(self.settings.shards + 1):
-                ops += _empty_checkpoint(StateTable(self.store.engine, ShardId(shard)), members)
+            for shard, members in self._first_groups().items():
+                ops += _empty_checkpoint(StateTable(self.store.engine, shard), members)
             self.store.write_ops(ops, sync=True)
 
-    def _first_members(self) -> Configuration:
+    def _first_groups(self) -> dict[ShardId, Configuration]:
+        """The groups that this node begins with. Every first member computes the same placement from its file."""
         settings = self.settings
-        members = Configuration(voters=settings.members, witnesses=settings.witnesses)
-        members = located(members, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
+        groups = [ShardId(shard) for shard in range(settings.shards + 1)]
+        cluster = Configuration(voters=settings.members, witnesses=settings.witnesses)
+        cluster = located(cluster, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
         if not settings.members:
-            return members
-        return with_shards(members, first_set(settings.shards, settings.first_shards, version=1))
+            return dict.fromkeys([METADATA] if settings.replication_factor else groups, cluster)
+        storing = [node for node in settings.members if node not in settings.witnesses]
+        labels = {int(node): settings.labels.get(node, Labels()) for node in storing}
+        preference = Preference(settings.leader_region, settings.preferred_leader or 0)
+        cluster = with_shards(cluster, first_set(settings.shards, settings.first_shards, version=1))
+        cluster = with_placement(cluster, first_placement(labels, groups[1:], settings.replication_factor, preference))
+        first = {shard: first_group(cluster, shard) for shard in groups}
+        return {shard: each for shard, each in first.items() if shard == METADATA or settings.id in each.members()}
 
     def sweep(self, table: StateTable) -> None:
         """Deletes what interrupted checkpoints have left."""
@@ -159,7 +169,7 @@ class GroupLoader:
         core = Raft(
             CoreConfig(
                 settings.id,
-                self._first_members(),
+                Configuration(),  # the checkpoint has it
                 election_rule=settings.election_rule,
                 election_ticks=settings.election_ticks,
                 lease_reads=settings.lease_reads,

@@ -1,9 +1,9 @@
-"""Loads, creates and destroys the replicas of shards on one node, also while it runs. `resizing` decides which.
+"""Loads, creates and destroys the replicas of shards on one node, also while it runs. `hosting` decides which.
 
 A replica exists on the disk exactly when its checkpoint row does. That row is written before anything else of a new
 replica and deleted before anything else of a destroyed one, so a crash leaves at most rows that nobody reads. Those are
-deleted a batch per tick. The shard set that orders all this is written before any of it, so that a restart never goes
-back to an older set and creates a replica on top of such rows.
+deleted a batch per tick, and no replica of that shard is created until they are gone. The hard state outlives the
+replica for as long as the shard exists (docs/adr/0100).
 """
 
 from collections import deque
@@ -13,16 +13,25 @@ from makoredis.base.ids import ShardId
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.group.batched_disk import JointDisk
-from makoredis.cluster.group.loader import GroupLoader, stored_set
+from makoredis.cluster.group.loader import GroupLoader, stored_set, stored_shards
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.membership.driver import Membership, ShardMembership
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.row_loading import Progress
-from makoredis.consensus.types import Configuration
+from makoredis.consensus.types import Configuration, HardState
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.engine import Ops
-from makoredis.storage.layout import SHARD_SET_KEY, checkpoint_key, hard_state_key, seal, shard_range
+from makoredis.storage.layout import (
+    SHARD_SET_KEY,
+    checkpoint_key,
+    hard_state_key,
+    key_shard,
+    seal,
+    shard_range,
+    table_range,
+)
+from makoredis.storage.log import hard_state_op
 from makoredis.storage.state import DELETE_ROWS, StateTable
 from makoredis.txn.shard.slot_migration import Program
 
@@ -53,8 +62,8 @@ class LocalReplicas:
         self._keepers = keepers
         self._make_space = make_space
         self._program = program
-        self._garbage: deque[tuple[bytes, bytes]] = deque()
-        """Ranges of rows that are still to be deleted."""
+        self._garbage: dict[ShardId, deque[tuple[bytes, bytes]]] = {}
+        """By shard, ranges of rows that are still to be deleted. An entry stays until the disk has finished."""
         self._unwritten = 0
         """Deletions that the disk has not finished."""
 
@@ -75,9 +84,22 @@ class LocalReplicas:
         """Writes a shard set, ahead of the changes that follow from it."""
         self._disk.submit([(SHARD_SET_KEY, seal(SHARD_SET_KEY, wire_encode(known)))], Written(nothing))
 
-    def load(self, shard: ShardId, progress: Progress) -> None:
-        """Starts a replica that is on the disk. Only before the node runs."""
-        self._start(StateTable(self._store.engine, shard), progress, None)
+    def load(self, progress: Progress) -> None:
+        """Starts the replicas that are on the disk, and resumes the sweeps of others. Only before the node runs."""
+        engine = self._store.engine
+        for shard in stored_shards(engine):
+            self._start(StateTable(engine, shard), progress, None)
+        for table in _TABLES:
+            start, stop = table_range(table)
+            while (row := next(iter(engine.scan(start, stop)), None)) is not None:
+                shard = key_shard(row[0])
+                if shard not in self._shards.groups:
+                    self._sweep(shard)
+                start = shard_range(table, shard)[1]
+
+    def can_create(self, shard: ShardId) -> bool:
+        """Whether nothing is left of an earlier replica."""
+        return shard not in self._garbage
 
     def create(self, shard: ShardId, members: Configuration) -> None:
         """Starts an empty replica. With no `members` it waits until the group's leader sends it the log."""
@@ -95,34 +117,51 @@ class LocalReplicas:
         )
         self._keepers.add(loaded.replica, loaded.checkpointer, loaded.snapshots)
 
-    def destroy(self, shard: ShardId) -> None:
-        """Stops a replica and makes it cease to exist on the disk. `sweep` deletes its log and its keys."""
+    def found(self, shard: ShardId, members: Configuration) -> None:
+        """Replaces a blank replica, which has no rows, by one with its first members."""
+        self._stop(shard)
+        self.create(shard, members)
+
+    def destroy(self, shard: ShardId, kept: HardState | None = None) -> None:
+        """Stops a replica and makes it cease to exist on the disk. Its log and its keys are deleted later.
+
+        Args:
+            kept: what a later replica of the shard begins with; None: this one has promised nothing that still counts.
+        """
+        self._stop(shard)
+        hard_state = (hard_state_key(shard), None) if kept is None else hard_state_op(shard, kept)
+        self._unwritten += 1
+        # A checkpoint that is ahead in the queue truncates the log when it is written. The sweep has to see that too.
+        self._disk.submit([(checkpoint_key(shard), None), hard_state], Written(self._await_queue))
+        self._sweep(shard)
+
+    def _stop(self, shard: ShardId) -> None:
         self._keepers.remove(self._shards.replicas[shard])
         self._membership.forget(shard)
         self._shards.remove(shard)
-        self._delete([(checkpoint_key(shard), None), (hard_state_key(shard), None)])
 
-    def sweep(self, shard: ShardId) -> None:
-        """Deletes the rows of a shard that will never have a replica here again."""
-        self._garbage.extend(shard_range(table, shard) for table in _TABLES)
+    def _sweep(self, shard: ShardId) -> None:
+        self._garbage[shard] = deque(shard_range(table, shard) for table in _TABLES)
 
     def tick(self) -> None:
         """Deletes the next batch of rows, once all that a destroyed replica has written can be seen."""
         if self._unwritten or not self._store.is_open:
             return
-        ops: Ops = []
-        while self._garbage and not ops:
-            ops = self._next_rows()
-        if ops:
-            self._delete(ops)
+        for shard, ranges in list(self._garbage.items()):
+            while ranges:
+                ops = self._next_rows(ranges)
+                if ops:
+                    self._delete(ops)
+                    return
+            del self._garbage[shard]
 
-    def _next_rows(self) -> Ops:
-        start, stop = self._garbage.popleft()
+    def _next_rows(self, ranges: deque[tuple[bytes, bytes]]) -> Ops:
+        start, stop = ranges.popleft()
         ops: Ops = []
         size = 0
         for key, value in self._store.engine.scan(start, stop):
             if len(ops) == DELETE_ROWS or size > SWEEP_BYTES_MAX:
-                self._garbage.appendleft((key, stop))
+                ranges.appendleft((key, stop))
                 break
             ops.append((key, None))
             size += len(value)
@@ -131,6 +170,9 @@ class LocalReplicas:
     def _delete(self, ops: Ops) -> None:
         self._unwritten += 1
         self._disk.submit(ops, Written(self._deleted))
+
+    def _await_queue(self) -> None:
+        self._disk.submit([], Written(self._deleted))
 
     def _deleted(self) -> None:
         self._unwritten -= 1

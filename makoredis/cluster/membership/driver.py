@@ -2,7 +2,7 @@
 
 Every node dials who is in its configurations. The leader of a group, besides,
 
-* makes learners voters when a goal says so and all of them have caught up (`members.step_to_goal`);
+* makes learners voters when a goal or the placement says so and all of them have caught up (`members.step_to_goal`);
 * hands over when it is drained, or not to be a member any more, and another node can lead.
 
 Commands change the configuration of the metadata group (`Membership`), and
@@ -17,20 +17,26 @@ from typing import Protocol
 from makoredis.base.errors import Busy, ClientError, NotLeader
 from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.cluster.data_format import next_format
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.synced_index import SyncedIndex
 from makoredis.cluster.membership.members import (
     Address,
+    completed,
     following,
+    goal_number,
     has_followed,
     notes_of,
     numbered,
     preferred_leader,
+    set_version_of,
     step_to_goal,
     wanted_voters,
 )
+from makoredis.cluster.net.messages import Followed
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration
+from makoredis.placement.model import Labels
 
 
 class Group(Protocol):
@@ -56,6 +62,10 @@ class GroupMembership:
         self.group = group
         self.preferred: NodeId | None = None
         """Who shall lead whenever it can."""
+
+    def prefer(self, node: NodeId | None, avoided: Collection[NodeId]) -> None:
+        self.preferred = node
+        self.group.core.prefer(None if node in avoided else node)
 
     def successors(self, status: Status) -> list[NodeId]:
         """Who could take the leadership at once, the best one first."""
@@ -104,32 +114,36 @@ class ShardMembership(GroupMembership):
         super().__init__(node, group)
         self.shard = shard
         self.is_spread = is_spread
+        self._compared = (Configuration(), Configuration())
+        """This group's configuration and the metadata group's, when there was nothing to take over last."""
 
-    def tick(self, status: Status, leading: Status, avoided: Collection[NodeId] = ()) -> int | None:
+    def tick(self, status: Status, leading: Configuration, avoided: Collection[NodeId] = ()) -> None:
         """Does what is due.
 
         Args:
             status: of this shard's group.
-            leading: the status of the group to follow.
+            leading: the committed configuration of the metadata group.
             avoided: nodes that do not get the leadership for being preferred.
-        Returns: the number of the configuration that this shard has followed to its goal, on its leader.
         """
-        core = self.group.core
-        self.preferred = preferred_leader(status.configuration, self.shard, is_spread=self.is_spread)
-        core.prefer(None if self.preferred in avoided else self.preferred)
-        if not self.group.is_leader or leading.configuration_index > leading.commit_index:
-            return None
-        configuration = leading.configuration
-        self.drive(status, lambda status: self._next(status, configuration))
-        is_chosen = status.configuration_index <= status.commit_index
-        if is_chosen and has_followed(status.configuration, configuration):
-            return notes_of(configuration).number
-        return None
+        self.prefer(preferred_leader(status.configuration, self.shard, is_spread=self.is_spread), avoided)
+        if self.group.is_leader:
+            self.drive(status, lambda status: self._next(status, leading))
 
-    @staticmethod
-    def _next(status: Status, leading: Configuration) -> Configuration | None:
+    def _next(self, status: Status, leading: Configuration) -> Configuration | None:
         current = status.configuration
-        return following(current, leading) or step_to_goal(current, _caught_up(status))
+        if (current, leading) != self._compared:
+            target = following(current, leading, self.shard)
+            if target is not None:
+                return target
+            self._compared = (current, leading)
+        return step_to_goal(current, _caught_up(status))
+
+    def report(self, status: Status, leading: Configuration) -> Followed | None:
+        """How far this shard has followed, if it is led here."""
+        if not self.group.is_leader or status.configuration_index > status.commit_index:
+            return None
+        number = goal_number(leading) if has_followed(status.configuration, leading, self.shard) else 0
+        return Followed(self.shard, number, set_version_of(status.configuration))
 
 
 class Membership(GroupMembership):
@@ -141,8 +155,9 @@ class Membership(GroupMembership):
         group: Group,
         known: dict[NodeId, Address],
         dial: Callable[[dict[NodeId, Address]], None],
-        report: Callable[[NodeId, ShardId, int], None],
+        report: Callable[[NodeId, Followed], None],
         formats: Callable[[], Mapping[NodeId, int]],
+        labels: Mapping[NodeId, Labels],
     ) -> None:
         """
         Args:
@@ -150,14 +165,16 @@ class Membership(GroupMembership):
             dial: hangs up on everybody else.
             report: tells a node which configuration a shard has followed.
             formats: says which format of data each peer reads.
+            labels: from the configuration file.
         """
         super().__init__(node, group)
         self.known = known
         self.dial = dial
         self.report = report
         self.formats = formats
+        self.labels = labels
         self.shards: dict[ShardId, ShardMembership] = {}
-        """Those of the shards with keys."""
+        """Those of the shards with a replica on this node."""
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick; the group that commands change has number 0."""
         self.avoided: set[NodeId] = set()
@@ -165,6 +182,8 @@ class Membership(GroupMembership):
         self._dialled: dict[NodeId, Address] = {}
         self._followed: dict[ShardId, int] = {}
         """By shard, the number of the last configuration that it has followed to its goal."""
+        self.set_versions: dict[ShardId, int] = {}
+        """By shard, the version of the shard set that its leader has reported to be in its log."""
 
     def tick(self) -> None:
         """Does what is due."""
@@ -172,13 +191,20 @@ class Membership(GroupMembership):
         statuses = {shard: membership.group.core.status() for shard, membership in self.shards.items()}
         self.statuses = {ShardId(0): status, **statuses}
         self._dial_members(status, statuses.values())
+        leading, leader = self.group.core.configuration_at(status.commit_index), self.group.leader
+        notes = notes_of(leading)
+        known = notes.shard_set
+        is_awaited = bool(notes.goal) or (known is not None and bool(known.founding))
         for shard, membership in self.shards.items():
-            number = membership.tick(statuses[shard], status, self.avoided)
-            if number and self.group.leader is not None and notes_of(status.configuration).goal:
-                self.report(self.group.leader, shard, number)
+            membership.tick(statuses[shard], leading, self.avoided)
+            report = membership.report(statuses[shard], leading) if is_awaited else None
+            if report is not None and leader is not None:
+                self.report(leader, report)
+        has_one_shard = len(statuses) == 1 and (known is None or len(known.replicated()) == 1)
+        self.prefer(None if has_one_shard else preferred_leader(leading, METADATA, is_spread=False), self.avoided)
         if self.group.is_leader:
             self.drive(status, self._next)
-            if len(statuses) == 1:
+            if has_one_shard:
                 self._join_leader(*statuses.values())
 
     def _join_leader(self, shard: Status) -> None:
@@ -189,15 +215,16 @@ class Membership(GroupMembership):
         if leader is not None and is_steady and is_wanted and leader in self.successors(status):
             self._try(lambda: self.group.transfer_leadership(leader))
 
-    def followed(self, shard: ShardId, number: int) -> None:
-        """The leader of a shard says which configuration its shard has followed to its goal."""
-        self._followed[shard] = max(number, self._followed.get(shard, 0))
+    def followed(self, report: Followed) -> None:
+        """The leader of a shard says how far its shard has followed."""
+        shard = ShardId(report.shard)
+        self._followed[shard] = max(report.number, self._followed.get(shard, 0))
+        self.set_versions[shard] = max(report.set_version, self.set_versions.get(shard, 0))
 
     def forget(self, shard: ShardId) -> None:
         """A shard has no replica here any more."""
         del self.shards[shard]
         self.statuses.pop(shard, None)
-        self._followed.pop(shard, None)
 
     def change(self, target: Configuration) -> Index:
         """Proposes another configuration.
@@ -205,7 +232,10 @@ class Membership(GroupMembership):
         Raises: NotLeader, ChangeRefused, ClientError.
         """
         core = self.group.core
-        index = core.propose_configuration(numbered(core.status().configuration, target))
+        status = core.status()
+        if target != status.configuration:
+            target = completed(target, self.labels, [node for node, peer in status.peers.items() if not peer.is_live])
+        index = core.propose_configuration(numbered(status.configuration, target))
         self._dial_members(core.status(), [shard.group.core.status() for shard in self.shards.values()])
         return index
 
@@ -234,11 +264,12 @@ class Membership(GroupMembership):
         """The next step to the goal; the last one not before all shards are there."""
         current = status.configuration
         notes = notes_of(current)
+        shards = self.shards if notes.shard_set is None else notes.shard_set.replicated()
         if not notes.goal:
-            target = next_format(current, self.node, self.formats())
+            target = next_format(current, self.node, self.formats()) or step_to_goal(current, _caught_up(status))
         elif notes.shard_set is not None and notes.shard_set.founding:
             return None  # a node that is removed and repaired must not find itself among the founders
-        elif any(self._followed.get(shard, 0) < notes.number for shard in self.shards):
+        elif any(self._followed.get(shard, 0) < goal_number(current) for shard in shards):
             return None
         else:
             target = step_to_goal(current, _caught_up(status))

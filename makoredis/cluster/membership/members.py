@@ -3,14 +3,14 @@
 Addresses, goals and drained nodes are the notes of the consensus configuration (`Configuration.notes`), so they are
 chosen, stored, undone and part of snapshots together with the membership that they are about.
 
-A *goal* is the set of voters that a change asked for. It stays in the configuration until it is reached, so that
-whoever leads drives it on: new nodes begin as learners, and when all of them have caught up, the goal becomes the
-voters, in one step or through one joint phase.
+A *goal* is the set of nodes that a change asked for. It stays in the configuration until it is reached, so that
+whoever leads drives it on: new voters begin as learners, and when all of them have caught up, they become voters in
+one step or through one joint phase.
 
-Commands change the metadata group, and each shard's group *follows* it: it
-takes over goal, addresses and drained nodes, and the configuration's number. The group that is followed reaches its own
-goal last, once every shard has: so it says what was asked for until all of it is done, whoever dies meanwhile, and a
-node that is no member of it any more is a member nowhere.
+Commands and the planner change the metadata group, whose members are the cluster's. Its members and its placement say
+what every group is to be (`wanted_group`). Each shard's group *follows*: it takes over what concerns it, and nothing
+about other shards. The metadata group reaches its own goal last, once every shard has: so it says what was asked for
+until all of it is done, whoever dies meanwhile, and a node that is no member of it any more is a member nowhere.
 """
 
 from bisect import bisect_left
@@ -20,12 +20,25 @@ from functools import lru_cache
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
-from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.directory.shard_set import METADATA, SHARDS_MAX, ShardSet
 from makoredis.consensus.membership import check_target
 from makoredis.consensus.types import Configuration
-from makoredis.placement.model import Placement
+from makoredis.placement.initial import with_new_shards
+from makoredis.placement.model import Labels, Placement
 
 Address = tuple[str, int]
+
+
+class ShardNotes(Wire):
+    """What one shard has taken over of the shard set and the placement. Fields are a file format."""
+
+    set_version: int = 0
+    rank: int | None = None
+    """How many shards have a lower number; None: it is the only one."""
+    leader: int = 0
+    """Where the placement wants its leader; 0: nowhere in particular."""
+    observers: list[int] = field(default_factory=list)
+    """Its standing learners."""
 
 
 class Notes(Wire):
@@ -34,11 +47,11 @@ class Notes(Wire):
     addresses: dict[int, tuple[str, int]] = field(default_factory=dict)
     """Where nodes listen for their peers. Sorted, so that equal notes have equal bytes."""
     goal: list[int] = field(default_factory=list)
-    """The voters to be; empty: the present ones."""
+    """The members to be, or a shard's voters to be; empty: the present ones."""
     drained: list[int] = field(default_factory=list)
     """Nodes that hand the leadership away as soon as another one can take it."""
     number: int = 0
-    """Grows with every change. A shard's group, where there are several, has that of what it has taken over."""
+    """Grows with every change. A shard's group has that of the last one that it has taken something over from."""
     pinned: dict[int, int] = field(default_factory=dict)
     """By shard, who shall lead it, if somebody has said so."""
     format: int = 1
@@ -47,22 +60,33 @@ class Notes(Wire):
     """Which shards there are; None: not recorded."""
     placement: Placement | None = None
     """Which nodes are to hold them; None: not recorded, so every node holds every shard."""
+    goal_number: int = 0
+    """Of the change that set the goal. Every shard takes that one over, whether or not it is concerned."""
+    shard: ShardNotes | None = None
+    """In a shard's configuration, in place of `shard_set` and `placement`."""
 
 
 _NO_NOTES = Notes()
 _NO_PLACEMENT = Placement()
-_decode = lru_cache(maxsize=16)(wire_decoder(Notes))
-"""Every tick looks at the same few notes many times. Nobody changes what it returns."""
+_SHORT_NOTES_BYTES = 512
+_decode_short = lru_cache(maxsize=2 * SHARDS_MAX)(wire_decoder(Notes))
+_decode_long = lru_cache(maxsize=64)(wire_decoder(Notes))
+"""Every tick looks at the same notes many times: each shard's, and a few long ones. Nobody changes the results."""
 
 
 def notes_of(configuration: Configuration) -> Notes:
     """The notes of a configuration; empty ones if it has none."""
-    return _decode(configuration.notes) if configuration.notes else _NO_NOTES
+    encoded = configuration.notes
+    if not encoded:
+        return _NO_NOTES
+    return _decode_short(encoded) if len(encoded) <= _SHORT_NOTES_BYTES else _decode_long(encoded)
 
 
 def set_version_of(configuration: Configuration) -> int:
     """The version of the shard set that a group's configuration was made for; 0: none."""
     notes = notes_of(configuration)
+    if notes.shard is not None:
+        return notes.shard.set_version
     return 0 if notes.shard_set is None else notes.shard_set.version
 
 
@@ -81,6 +105,7 @@ def _noted(configuration: Configuration, notes: Notes, leaving: Collection[NodeI
         goal=sorted(notes.goal),
         drained=sorted(members.intersection(notes.drained)),
         pinned={shard: node for shard, node in sorted(notes.pinned.items()) if node in members},
+        placement=notes.placement and notes.placement.among(members),
     )
     return Configuration(
         voters=configuration.voters,
@@ -92,11 +117,15 @@ def _noted(configuration: Configuration, notes: Notes, leaving: Collection[NodeI
 
 
 def added(current: Configuration, new: dict[NodeId, Address]) -> Configuration:
-    """With more nodes: learners now, voters as soon as they have caught up. Repeating it corrects addresses."""
+    """With more nodes: learners now, voters as soon as they have caught up. Repeating it corrects addresses.
+
+    With a replication factor they stay learners, and the planner gives them replicas.
+    """
     notes = notes_of(current)
     learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
-    voters_to_be = {*(notes.goal or current.voters), *new}
-    goal = () if voters_to_be == set(current.voters) and not notes.goal else voters_to_be
+    staying = wanted_members(current)
+    has_goal = notes.goal or not (new.keys() <= staying or placement_of(current).replicas)
+    goal = staying.union(new) if has_goal else ()
     return _checked(current, current.voters, learners, _with(notes, _with_addresses(notes, new), goal))
 
 
@@ -110,7 +139,7 @@ def removed(current: Configuration, node: NodeId) -> Configuration:
     voters = tuple(each for each in current.voters if each != node)
     learners = tuple(each for each in current.learners if each != node)
     goal = {each for each in notes.goal if each != node}
-    if goal == set(voters):
+    if goal == {*voters}:
         goal = set()
     return _checked(current, voters, learners, _with(notes, notes.addresses, goal))
 
@@ -122,9 +151,8 @@ def leaving(current: Configuration, node: NodeId) -> Configuration:
     """
     need_member(current, node)
     notes = notes_of(current)
-    goal = {*(notes.goal or current.voters)} - {node}
-    if not goal - {*current.witnesses}:
-        raise ClientError("ERR no node would be left to store the data; add a node first")
+    goal = wanted_members(current) - {node}
+    _check_data_kept(current, goal)
     return _noted(current, _with(notes, notes.addresses, goal), current.members())
 
 
@@ -136,17 +164,20 @@ def replaced(current: Configuration, old: Collection[NodeId], new: dict[NodeId, 
     notes = notes_of(current)
     if current.is_joint:
         raise ClientError("TRYAGAIN another membership change is in progress")
+    placement = placement_of(current)
+    present = current.members() if placement.replicas and not notes.goal else {*current.voters}
     for node in old:
-        if node not in current.voters:
+        if node not in (current.members() if placement.replicas else present):
             raise ClientError(f"ERR node {node} is not a voter of the cluster")
     for node in new:
-        if node in current.voters:
+        if node in present:
             raise ClientError(f"ERR node {node} is already a voter; REPLACE can only add new nodes")
-    goal = ({*current.voters} - {*old}) | {*new}
+    standing = current.members() if placement.replicas else {*current.voters, *_observers(current)}
+    goal = {*standing}.difference(old).union(new)
     if notes.goal and set(notes.goal) != goal:
         raise ClientError("TRYAGAIN another membership change is in progress")
-    if not goal - {*current.witnesses}:
-        raise ClientError("ERR no node would be left to store the data; add a node first")
+    _check_data_kept(current, goal)
+    notes = changed(notes, placement=notes.placement and placement.replacing(sorted(old), sorted(new)))
     learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
     return _checked(current, current.voters, learners, _with(notes, _with_addresses(notes, new), goal))
 
@@ -159,7 +190,8 @@ def drained(current: Configuration, node: NodeId, *, is_drained: bool) -> Config
     need_member(current, node)
     notes = notes_of(current)
     nodes = {*notes.drained, node} if is_drained else {*notes.drained} - {node}
-    if is_drained and not {*current.voters} - {*current.witnesses} - nodes:
+    able = {*current.voters}.union(*placement_of(current).replicas.values())
+    if is_drained and not able - {*current.witnesses} - nodes:
         raise ClientError("ERR no node would be left to lead; undrain or add a node first")
     return _noted(current, changed(notes, drained=sorted(nodes)))
 
@@ -179,56 +211,122 @@ def with_shards(current: Configuration, shard_set: ShardSet) -> Configuration:
     """With another shard set."""
     notes = notes_of(current)
     pins = {shard: node for shard, node in notes.pinned.items() if not shard_set.is_removed(shard)}
-    return _noted(current, changed(notes, shard_set=shard_set, pinned=pins))
+    placement = notes.placement and notes.placement.without_shards(shard_set.is_removed)
+    return _noted(current, changed(notes, shard_set=shard_set, pinned=pins, placement=placement))
+
+
+def with_placement(current: Configuration, placement: Placement) -> Configuration:
+    """With another placement. What it says of nodes that are not members is dropped."""
+    return _noted(current, changed(notes_of(current), placement=placement))
+
+
+def completed(target: Configuration, labels: Mapping[NodeId, Labels], down: Collection[NodeId]) -> Configuration:
+    """A target whose placement covers its new members and new shards.
+
+    Args:
+        labels: for members whose labels are not recorded, as far as they are known.
+        down: nodes that should not found a shard.
+    """
+    notes = notes_of(target)
+    placement, known = notes.placement, notes.shard_set
+    if placement is None or known is None:
+        return target
+    storing = {int(node): each for node, each in labels.items() if node not in target.witnesses}
+    placement = changed(placement, labels={**storing, **placement.labels}).among(target.members())
+    if known.founding and placement.replicas and not known.placed:
+        placement = with_new_shards(placement, known.founding, {*down, *(target.members() - wanted_members(target))})
+        placed = with_placement(target, placement)
+        known = changed(known, placed={shard: [*wanted_group(placed, shard).voters] for shard in known.founding})
+    if (placement, known) == (notes.placement, notes.shard_set):
+        return target
+    return _noted(target, changed(notes, placement=placement, shard_set=known))
 
 
 def step_to_goal(current: Configuration, caught_up: Collection[NodeId]) -> Configuration | None:
-    """The next configuration on the way to the goal; None if there is nothing to do, or not yet.
+    """The next configuration on the way to the wanted voters; None if there is nothing to do, or not yet.
 
     Args:
         caught_up: the nodes that have everything that is committed.
     """
-    notes = notes_of(current)
-    if not notes.goal or current.is_joint:
+    notes, wanted = notes_of(current), wanted_voters(current)
+    if current.is_joint or not (notes.goal or wanted != {*current.voters}):
         return None
-    voters = tuple(NodeId(node) for node in sorted(notes.goal))
-    if any(node not in current.voters and node not in caught_up for node in voters):
+    if any(node not in current.voters and node not in caught_up for node in wanted):
         return None
-    return _checked(current, voters, (), _with(notes, notes.addresses, ()))
+    standing = wanted_members(current) if notes.shard is None else {NodeId(node) for node in notes.shard.observers}
+    learners = tuple(sorted(standing - wanted))
+    return _checked(current, tuple(sorted(wanted)), learners, _with(notes, notes.addresses, ()))
 
 
 def numbered(current: Configuration, target: Configuration) -> Configuration:
     """A target with the next number, if it is one."""
     if target == current:
         return target
-    notes = notes_of(target)
-    return _noted(target, changed(notes, number=notes_of(current).number + 1), current.members())
+    before, notes = notes_of(current), notes_of(target)
+    number = before.number + 1
+    goal_number = number if notes.goal and notes.goal != before.goal else before.goal_number
+    return _noted(target, changed(notes, number=number, goal_number=goal_number), current.members())
 
 
-def following(current: Configuration, leading: Configuration) -> Configuration | None:
-    """The configuration by which a shard's group takes over the goal of the one that it follows.
+def first_group(cluster: Configuration, shard: int) -> Configuration:
+    """What a group of a new cluster begins with.
 
     Args:
-        leading: the other group's configuration; it has to be chosen.
+        cluster: all first members as voters, with the metadata group's notes.
+    """
+    wanted = wanted_group(cluster, shard)
+    return _noted(wanted, notes_of(cluster) if shard == METADATA else _shard_notes(cluster, shard, wanted))
+
+
+def following(current: Configuration, leading: Configuration, shard: int) -> Configuration | None:
+    """The configuration by which a shard's group takes over what the metadata group wants of it.
+
+    Args:
+        leading: the metadata group's configuration; it has to be committed.
     Returns: None if there is nothing to take over, or not yet.
     """
-    other = notes_of(leading)
-    if current.is_joint or leading.is_joint or notes_of(current).number == other.number:
+    own, other = notes_of(current), notes_of(leading)
+    if current.is_joint or leading.is_joint or own.number >= other.number:
         return None
-    wanted = wanted_voters(leading)
-    learners = tuple(sorted(wanted.difference(current.voters)))
-    goal = () if wanted == {*current.voters} else wanted
-    return _checked(current, current.voters, learners, changed(other, goal=sorted(goal)))
-
-
-def has_followed(current: Configuration, leading: Configuration) -> bool:
-    """Whether a shard's group has reached the goal of the one that it follows."""
-    return (
-        notes_of(current).number == notes_of(leading).number
-        and not current.is_joint
-        and not current.learners
-        and {*current.voters} == wanted_voters(leading)
+    wanted = wanted_group(leading, shard)
+    voters = {node for node in wanted.voters if node not in wanted.witnesses or node in current.voters}
+    learners = tuple(sorted(voters.union(wanted.learners).difference(current.voters)))
+    goal = [] if voters == {*current.voters} else sorted(voters)
+    target = _checked(current, current.voters, learners, changed(_shard_notes(leading, shard, wanted), goal=goal))
+    new = notes_of(target)
+    is_same = (
+        learners == current.learners
+        and changed(new, number=own.number, addresses=own.addresses) == own
+        and new.addresses.items() <= own.addresses.items()
     )
+    return None if is_same and own.number >= goal_number(leading) else target
+
+
+def _shard_notes(cluster: Configuration, shard: int, wanted: Configuration) -> Notes:
+    notes = notes_of(cluster)
+    leader = placement_of(cluster).leaders.get(shard, 0)
+    return Notes(
+        notes.addresses,
+        drained=notes.drained,
+        number=notes.number,
+        pinned={shard: notes.pinned[shard]} if shard in notes.pinned else {},
+        format=notes.format,
+        shard=ShardNotes(set_version_of(cluster), _rank(cluster, shard), leader, [*wanted.learners]),
+    )
+
+
+def goal_number(configuration: Configuration) -> int:
+    """The change that every shard has to follow before the metadata group reaches its goal; 0 if it has no goal."""
+    notes = notes_of(configuration)
+    return (notes.goal_number or notes.number) if notes.goal else 0
+
+
+def has_followed(current: Configuration, leading: Configuration, shard: int) -> bool:
+    """Whether a shard's group is what the metadata group wants it to be."""
+    notes = notes_of(current)
+    if notes.number < goal_number(leading) or notes.goal or current.is_joint or leading.is_joint:
+        return False
+    return following(current, leading, shard) is None
 
 
 def placement_of(configuration: Configuration) -> Placement:
@@ -244,7 +342,7 @@ def wanted_members(configuration: Configuration) -> set[NodeId]:
 def wanted_group(configuration: Configuration, shard: int) -> Configuration:
     """The voters and standing learners that a group is to have, by the metadata group's configuration."""
     placement, members = placement_of(configuration), wanted_members(configuration)
-    observers = {node for node in members if node in placement.labels and placement.labels[node].is_observer}
+    observers = members.intersection(_observers(configuration))
     voters = members - observers
     listed = {NodeId(node) for node in placement.replicas.get(shard, ()) if node in members}
     if listed:
@@ -260,36 +358,53 @@ def wanted_group(configuration: Configuration, shard: int) -> Configuration:
 
 
 def wanted_voters(configuration: Configuration) -> set[NodeId]:
-    """The voters to be."""
-    goal = notes_of(configuration).goal
-    return {NodeId(node) for node in goal} if goal else {*configuration.voters}
+    """A group's voters to be, by its own configuration."""
+    notes = notes_of(configuration)
+    if notes.placement is not None:
+        return {*wanted_group(configuration, METADATA).voters}
+    return {NodeId(node) for node in notes.goal or configuration.voters}
+
+
+def _observers(configuration: Configuration) -> list[NodeId]:
+    return [NodeId(node) for node, each in placement_of(configuration).labels.items() if each.is_observer]
+
+
+def _check_data_kept(current: Configuration, goal: set[NodeId]) -> None:
+    if not goal.difference(current.witnesses, _observers(current)):
+        raise ClientError("ERR no node would be left to store the data; add a node first")
 
 
 def preferred_leader(configuration: Configuration, shard: int, *, is_spread: bool) -> NodeId | None:
-    """Who shall lead a shard: whom somebody has named; or the first node, or the nodes in turn if spread.
+    """Who shall lead a group: whom an operator or else the placement names; or the first node, or the nodes in turn.
 
     A lone shard stays where it was elected, and the metadata group follows it (`membership`).
     """
-    able = _able_to_lead(configuration)
-    named = notes_of(configuration).pinned.get(shard)
-    if named is not None and named in able:
-        return NodeId(named)
-    shard_set = notes_of(configuration).shard_set
-    if not able or shard == METADATA or (shard_set is not None and len(shard_set.shards) == 1):
+    able, notes = _able_to_lead(configuration), notes_of(configuration)
+    placed = placement_of(configuration).leaders.get(shard, 0) if notes.shard is None else notes.shard.leader
+    for named in (notes.pinned.get(shard, 0), placed):
+        if named in able:
+            return NodeId(named)
+    rank = _rank(configuration, shard)
+    if placed or not able or shard == METADATA or rank is None:
         return None
-    return able[_rank(configuration, shard) % len(able) if is_spread else 0]
+    return able[rank % len(able) if is_spread else 0]
 
 
 def spread_pins(configuration: Configuration, shards: Collection[int]) -> dict[int, int]:
-    """Who shall lead which of these shards so that every node leads about as many."""
-    able = _able_to_lead(configuration)
-    return {shard: int(able[_rank(configuration, shard) % len(able)]) for shard in shards if able}
+    """Who shall lead which of these shards so that every node leads about as many. Placed shards need no pin."""
+    able, placed = _able_to_lead(configuration), placement_of(configuration).replicas
+    ranks = {shard: _rank(configuration, shard) or 0 for shard in shards if able and shard not in placed}
+    return {shard: int(able[rank % len(able)]) for shard, rank in ranks.items()}
 
 
-def _rank(configuration: Configuration, shard: int) -> int:
-    """How many shards have a lower number."""
-    shard_set = notes_of(configuration).shard_set
-    return shard - 1 if shard_set is None else bisect_left(shard_set.shards, shard)
+def _rank(configuration: Configuration, shard: int) -> int | None:
+    """See `ShardNotes.rank`."""
+    notes = notes_of(configuration)
+    if notes.shard is not None:
+        return notes.shard.rank
+    if notes.shard_set is None:
+        return shard - 1
+    return None if len(notes.shard_set.shards) == 1 else bisect_left(notes.shard_set.shards, shard)
 
 
 def _able_to_lead(configuration: Configuration) -> list[NodeId]:

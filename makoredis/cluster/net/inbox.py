@@ -10,8 +10,11 @@ from makoredis.cluster.net.messages import (
     Consensus,
     Followed,
     Links,
+    OwnedSlots,
     PeerMessage,
     QuiescedGroup,
+    Released,
+    ReleaseRequest,
     ReportRequest,
     ReportResponse,
     ShardPeerMessage,
@@ -52,7 +55,13 @@ class Inbox:
         elif type(message) in _SHARD_MESSAGES:
             node.shards.peer_message(sender, message, self._came_since())  # type: ignore[arg-type]
         elif type(message) is Followed:
-            node.membership.followed(ShardId(message.shard), message.number)
+            node.membership.followed(message)
+        elif type(message) is ReleaseRequest:
+            node.resizer.hosting.asked(sender, message)
+        elif type(message) is Released:
+            node.resizer.hosting.released(message)
+        elif type(message) is OwnedSlots:
+            node.shards.slots.learn(message.runs)
         elif type(message) is ReportRequest:
             if self.on_report_request is not None:
                 self.on_report_request(sender, message.since)
@@ -94,6 +103,9 @@ class Inbox:
                 # It has everything, or would not have fallen silent.
                 self.recency.hear(node.metadata.applied_index, at, node.metadata.applied_index)
             node.shards.leaders.note_quiesced(shard, at)
+        for group in quiesced:
+            if group.leader == peer:
+                node.shards.leaders.hear_quiesced(peer, group, self._came_since())
 
     def _came_since(self) -> float:
         assert self.node.transport is not None
@@ -103,6 +115,7 @@ class Inbox:
 
     def peer_connected(self, peer: NodeId) -> None:
         self.node.wake()
+        self.node.slot_gossip.peer_connected(peer)
         self.node.clients.peer_connected(peer)
 
     def peer_called(self, peer: NodeId, incarnation: int) -> None:

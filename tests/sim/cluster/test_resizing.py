@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.directory.resizing import Resizer
+from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.directory.shard_set import first_set, grown
 from makoredis.cluster.net.messages import ShardSetNews
 from makoredis.cluster.shards import Shards
@@ -169,7 +169,7 @@ MUTATIONS: dict[str, tuple[Scenario, type, str, object]] = {
     ),
     "found-from-old-set": (
         replay_an_old_set_to_a_node_that_has_not_caught_up,
-        Resizer,
+        Hosting,
         "_is_founder",
         lambda self, known, shard: shard in known.founding,
     ),

@@ -104,7 +104,7 @@ def test_refusals() -> None:
 
 def follow(shard: Configuration, leading: Configuration, caught_up: tuple[NodeId, ...]) -> Configuration:
     """What a shard's group comes to, step by step."""
-    while (target := following(shard, leading) or step_to_goal(shard, caught_up)) is not None:
+    while (target := following(shard, leading, 1) or step_to_goal(shard, caught_up)) is not None:
         step = next_configuration(shard, target)
         shard = without_outgoing(step) if step.is_joint else step
     return shard
@@ -113,9 +113,9 @@ def follow(shard: Configuration, leading: Configuration, caught_up: tuple[NodeId
 def test_a_shard_follows_an_addition_and_says_when_it_is_there() -> None:
     leading = numbered(THREE, added(THREE, at(4)))
     learning = follow(THREE, leading, ids(1, 2, 3))
-    assert (learning.voters, learning.learners, has_followed(learning, leading)) == (ids(1, 2, 3), ids(4), False)
+    assert (learning.voters, learning.learners, has_followed(learning, leading, 1)) == (ids(1, 2, 3), ids(4), False)
     voting = follow(learning, leading, ids(1, 2, 3, 4))
-    assert (voting.voters, voting.learners, has_followed(voting, leading)) == (ids(1, 2, 3, 4), (), True)
+    assert (voting.voters, voting.learners, has_followed(voting, leading, 1)) == (ids(1, 2, 3, 4), (), True)
     assert notes_of(voting).addresses[4] == ("host", 4)
 
 
@@ -123,9 +123,9 @@ def test_a_removed_node_stays_a_member_until_the_shards_do_without_it() -> None:
     leading = numbered(THREE, leaving(THREE, NodeId(3)))
     assert leading.voters == ids(1, 2, 3) and notes_of(leading).goal == [1, 2]
     assert leaving(leading, NodeId(3)) == leading, "asking again changes nothing"
-    assert not has_followed(THREE, leading)
+    assert not has_followed(THREE, leading, 1)
     shard = follow(THREE, leading, ids(1, 2, 3))
-    assert shard.members() == {1, 2} and has_followed(shard, leading)
+    assert shard.members() == {1, 2} and has_followed(shard, leading, 1)
     done = step_to_goal(leading, ids(1, 2))
     assert done is not None and (done.members(), notes_of(done).goal) == ({1, 2}, [])
 
@@ -135,9 +135,9 @@ def test_an_addition_is_taken_back_from_the_shards_too() -> None:
     shard = follow(THREE, asked, ids(1, 2, 3))
     taken_back = numbered(asked, leaving(asked, NodeId(4)))
     assert notes_of(taken_back).goal == [1, 2, 3]
-    assert not has_followed(shard, taken_back)
+    assert not has_followed(shard, taken_back, 1)
     shard = follow(shard, taken_back, ids(1, 2, 3))
-    assert shard.members() == {1, 2, 3} and has_followed(shard, taken_back)
+    assert shard.members() == {1, 2, 3} and has_followed(shard, taken_back, 1)
     done = step_to_goal(taken_back, ids(1, 2, 3))
     assert done is not None and done.members() == {1, 2, 3}
 
@@ -149,15 +149,15 @@ def test_what_a_shard_did_for_an_earlier_configuration_does_not_count_for_an_equ
     assert notes_of(again).goal == [1, 2, 3]
     shard_again = follow(shard, again, ids(1, 2, 3))
     once_more = numbered(again, leaving(again, NodeId(3)))
-    assert has_followed(shard_again, again)
-    assert not has_followed(shard, once_more) and not has_followed(shard_again, once_more)
+    assert has_followed(shard_again, again, 1)
+    assert not has_followed(shard, once_more, 1) and not has_followed(shard_again, once_more, 1)
 
 
 def test_a_joint_configuration_is_not_followed() -> None:
     waiting = replaced(THREE, ids(1, 2, 3), at(4, 5, 6))
     target = step_to_goal(waiting, ids(4, 5, 6))
     assert target is not None
-    assert following(THREE, numbered(waiting, next_configuration(waiting, target))) is None
+    assert following(THREE, numbered(waiting, next_configuration(waiting, target)), 1) is None
 
 
 def test_shards_prefer_the_nodes_in_turn_except_where_somebody_has_named_one() -> None:
