@@ -16,6 +16,7 @@ from makoredis.cluster.directory.resizing import Resizer
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slot_gossip import SlotGossip
 from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.directory.summaries import ShardSummaries
 from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.loader import GroupLoader, stored_shards
@@ -111,6 +112,7 @@ class Node:
         self._config = config
         self._definitions = CommittedDefinitions(self._make_space())
         self.shards: Shards
+        self.summaries: ShardSummaries
         self.metadata: ShardReplica
         self.membership: Membership
         self.resizer: Resizer
@@ -130,6 +132,7 @@ class Node:
         if self.durability is Durability.MEMORY:
             check_volatile(len(stored))
         shards = self.shards = self._make_shards(len(stored) or settings.shards, disk)
+        self.summaries = ShardSummaries(shards)
         table = StateTable(engine, METADATA)
         loaded = loader.shard(shards, table, disk, self._make_space(), self._run_part, progress, None)
         self.metadata = loaded.replica
@@ -437,6 +440,7 @@ class Node:
         if self.transport is not None:
             self._state()
             self.slot_gossip.tick(self.now())
+            self.summaries.tick(self.now())
             self.long_values.tick()
             self.transport.tick()
         if self.now() >= self._look_due:

@@ -155,7 +155,7 @@ class Shards:
         self.leaders = Leaders(node, self.groups)
         self.announcer = Announcer(self.groups, self._tell)
         self.mover = Mover(self.replicas, self.submit_own, slots)
-        self.replicated = Replicated(node, self.replicas, self.leaders.of, send, rng)
+        self.replicated = Replicated(node, self.replicas, self._held, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
         self.freshness = Freshness(self)
         self.set_news: dict[NodeId, ShardSetNews] = {}
@@ -261,6 +261,9 @@ class Shards:
         if node in members.witnesses or not (members.votes(node) or node in members.learners):
             return False
         return self.snapshot.local[shard].complete_to >= self.snapshot.ts
+
+    def _held(self) -> dict[ShardId, bool]:
+        return {shard: self.holds(shard) for shard in self.slots.shards}
 
     def holders(self, shard: int) -> list[NodeId]:
         """The nodes with a shard's data, ascending. While a replica moves, its target may be among them too early."""

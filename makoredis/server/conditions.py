@@ -9,6 +9,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
 from makoredis.data import events
+from makoredis.data.keyspace import Keyspace
 from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
 from makoredis.server.net.session import Session
@@ -79,16 +80,26 @@ class Conditions:
             return OUT_OF_MEMORY
         return None
 
-    def leader_refusal(self) -> str | None:
-        """Why the shards that are led here take no writes now, from any node's clients."""
-        return self.node.full_disk.refusal or (NO_REPLICAS.text if self.lacks_replicas() else None)
+    def leader_refusal(self, space: Keyspace) -> str | None:
+        """Why the shard that is led here on a keyspace takes no writes now, from any node's clients."""
+        lacks = self.replicas_min > 0 and any(is_short for led, is_short in self._led_shards() if led is space)
+        return self.node.full_disk.refusal or (NO_REPLICAS.text if lacks else None)
 
     def lacks_replicas(self) -> bool:
-        """Whether a shard that is led here has fewer live followers than `min-replicas-to-write` asks for."""
-        if not self.replicas_min:
+        """Whether every shard is known to lack replicas. Otherwise the leaders of those that do refuse writes."""
+        shards = self.node.shards
+        if not self.replicas_min or not all(map(shards.holds, shards.slots.shards)):
             return False
-        led = [replica for replica in self.node.shards.replicas.values() if replica.is_leader]
-        return any(live_peers(replica) < self.replicas_min for replica in led)
+        return {is_short for _, is_short in self._led_shards()} == {True}
+
+    def _led_shards(self) -> list[tuple[Keyspace, bool]]:
+        """Their keyspaces, and whether they have fewer live followers than `min-replicas-to-write` asks for."""
+        shards = self.node.shards
+        return [
+            (shards.snapshot.local[shard].space, live_peers(replica) < self.replicas_min)
+            for shard, replica in shards.replicas.items()
+            if replica.is_leader
+        ]
 
     def _leads_all(self) -> bool:
         """Whether every write is known to go to this node's disk. Otherwise the shards' leaders refuse it."""

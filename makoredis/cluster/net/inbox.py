@@ -18,6 +18,7 @@ from makoredis.cluster.net.messages import (
     ReportRequest,
     ReportResponse,
     ShardPeerMessage,
+    Summaries,
 )
 from makoredis.cluster.watermark.recency import Recency
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
@@ -68,6 +69,8 @@ class Inbox:
         elif type(message) is ReportResponse:
             if self.on_report is not None:
                 self.on_report(sender, message.encoded)
+        elif type(message) is Summaries:
+            node.summaries.hear(message)
         elif type(message) is Links:
             node.connectivity.hear(sender, message, node.now())
         else:
@@ -114,6 +117,7 @@ class Inbox:
     # -- connections
 
     def peer_connected(self, peer: NodeId) -> None:
+        self.node.summaries.peer_connected(peer)
         self.node.wake()
         self.node.slot_gossip.peer_connected(peer)
         self.node.clients.peer_connected(peer)

@@ -222,6 +222,25 @@ class ReplicaCount(Wire, tag=43):
     term: int
     index: int
     count: int
+    is_synced: bool = False
+    """Whether the leader's own disk has it, whatever happens."""
+
+
+class ShardSummary(Wire):
+    """A shard as its leader has it (`cluster.directory.summaries`)."""
+
+    shard: int
+    term: int
+    applied_index: int
+    voters: int
+    databases: dict[int, tuple[int, int, int]]
+    """By number, of those with keys: the keys, those with a deadline, and an estimate of the mean deadline."""
+
+
+class Summaries(Wire, tag=64):
+    """Of shards that the sender leads."""
+
+    shards: list[ShardSummary]
 
 
 class CloseSessions(Wire, tag=44):
@@ -304,6 +323,7 @@ PeerMessage = (
     | ReleaseRequest
     | Released
     | OwnedSlots
+    | Summaries
     | ShardPeerMessage
 )
 

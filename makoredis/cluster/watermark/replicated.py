@@ -7,7 +7,7 @@ says anew up to where it goes.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
@@ -29,6 +29,8 @@ class _Mark:
     term: int
     index: int
     count: int
+    is_synced: bool = False
+    """Whether the leader's own disk has it."""
 
 
 @dataclass(slots=True)
@@ -47,17 +49,20 @@ class Replicated:
         self,
         node: NodeId,
         replicas: Mapping[ShardId, Group],
+        shards: Callable[[], Mapping[ShardId, bool]],
         leader_of: Callable[[ShardId], tuple[int, int]],
         send: Callable[[NodeId, AskReplicas | ReplicaCount], None],
         rng: Random,
     ) -> None:
         """
         Args:
-            replicas: this node's, of every shard.
+            replicas: this node's.
+            shards: all shards, and whether this node holds each.
             leader_of: who leads a shard (0: unknown), and its term.
         """
         self.node = node
         self.replicas = replicas
+        self.shards = shards
         self.leader_of = leader_of
         self.send = send
         self._questions: dict[int, _Question] = {}
@@ -83,12 +88,16 @@ class Replicated:
         question = self._questions[number]
         self._look(question)
         marks = question.marks
-        return min((marks[shard].count if shard in marks else 0) for shard in self.replicas)
+        return min((marks[shard].count if shard in marks else 0) for shard in self.shards())
 
     def is_synced_here(self, number: int) -> bool:
-        """Whether this node's disk has all of that, whatever happens."""
+        """Whether this node's disk has all of that for good; of a shard that it does not hold, the leader's."""
         marks = self._questions[number].marks
-        return all(shard in marks and each.synced.index >= marks[shard].index for shard, each in self.replicas.items())
+        return all(
+            shard in marks
+            and (self.replicas[shard].synced.index >= marks[shard].index if is_held else marks[shard].is_synced)
+            for shard, is_held in self.shards().items()
+        )
 
     def tick(self) -> None:
         """One heartbeat has passed: asks again."""
@@ -104,10 +113,11 @@ class Replicated:
 
     def _ask(self, number: int, question: _Question) -> None:
         """Asks the leaders of the other shards."""
-        for shard in self.replicas:
+        for shard, is_held in self.shards().items():
             mark = question.marks.get(shard)
             leader, _ = self.leader_of(shard)
-            if leader in (0, self.node) or (mark is not None and mark.count >= question.wanted):
+            needs_disk = question.are_synced and not is_held and not (mark is not None and mark.is_synced)
+            if leader in (0, self.node) or (mark is not None and mark.count >= question.wanted and not needs_disk):
                 continue
             term, index = (0, 0) if mark is None else (mark.term, mark.index)
             self.send(NodeId(leader), AskReplicas(shard, number, term, index, question.are_synced))
@@ -120,7 +130,8 @@ class Replicated:
         status = replica.core.status()
         is_known = mark is not None and mark.term == status.term
         index = mark.index if mark is not None and is_known else status.last_index
-        return _Mark(status.term, index, count_replicas(status, index, are_synced=are_synced))
+        count = count_replicas(status, index, are_synced=are_synced)
+        return _Mark(status.term, index, count, replica.synced.index >= index)
 
     @staticmethod
     def _note(question: _Question, shard: int, found: _Mark) -> None:
@@ -129,6 +140,7 @@ class Replicated:
             question.marks[shard] = found
         elif (found.term, found.index) == (mark.term, mark.index):
             mark.count = max(mark.count, found.count)
+            mark.is_synced |= found.is_synced
 
     # -- messages
 
@@ -137,10 +149,10 @@ class Replicated:
         shard = ShardId(message.shard)
         found = self._found(shard, _Mark(message.term, message.index, 0), message.are_synced)
         if found is not None:
-            self.send(sender, ReplicaCount(shard, message.number, found.term, found.index, found.count))
+            self.send(sender, ReplicaCount(shard, message.number, *astuple(found)))
 
     def answered(self, message: ReplicaCount) -> None:
         """A leader says what it knows."""
         question = self._questions.get(message.number)
         if question is not None:
-            self._note(question, message.shard, _Mark(message.term, message.index, message.count))
+            self._note(question, message.shard, _Mark(message.term, message.index, message.count, message.is_synced))

@@ -25,6 +25,7 @@ from makoredis.cluster.net.batch_messages import (
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
+from makoredis.data.keyspace import Keyspace
 from makoredis.server.batching.execute import Execution
 from makoredis.server.batching.request import SCRIPT, Request, batchable_commands
 from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
@@ -163,7 +164,7 @@ class Leader:
     def run(self, batch: Batch) -> None:
         """Runs a batch. Each request gets a result, or is turned away."""
         participant = self.serving(batch.shard)
-        if participant is None or self._needs_jobs():
+        if participant is None or self._needs_jobs(participant.space):
             self._submit(batch, batch.requests)
             return
         if participant.awaited.ready:
@@ -196,10 +197,10 @@ class Leader:
         if alone:
             self._submit(batch, alone)
 
-    def _needs_jobs(self) -> bool:
+    def _needs_jobs(self, space: Keyspace) -> bool:
         """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
         return (
-            self.conditions.leader_refusal() is not None
+            self.conditions.leader_refusal(space) is not None
             or self.conditions.notes_misses
             or self.conditions.oversize.is_measured()
         )
@@ -213,7 +214,7 @@ class Leader:
     def run_alone(self, access: Access, operation: RunRequest) -> bytes:
         """Runs a submitted request, which has its locks."""
         [request] = self._requests_in(operation.batch)
-        if self._needs_jobs():
+        if self._needs_jobs(access.space):
             return wire_encode(Result(b"", 0, [], Stop.DECLINED))
         access.is_replica = not request.is_write
         participant = self.shards.leader_on(access.space)
@@ -388,7 +389,7 @@ class Leader:
             participant = waiters.participant
             if not participant.awaited.ready:
                 continue
-            if self.serving(shard) is participant and not self._needs_jobs():
+            if self.serving(shard) is participant and not self._needs_jobs(participant.space):
                 self._serve_waiters(participant)
                 continue
             while participant.awaited.ready:

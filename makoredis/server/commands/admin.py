@@ -253,7 +253,7 @@ def memory_stats(server: "Server", session: Session) -> Reply:
             b"db.%d" % number,
             Map([(b"overhead.hashtable.main", 0), (b"overhead.hashtable.expires", 0)]),
         )
-        for number in range(len(spaces[0].databases))
+        for number in range(server.config.databases)
         if any(space.databases[number].size for space in spaces)
     ]
     return Map(

@@ -10,8 +10,16 @@ from makoredis.commands.arguments import int64
 from makoredis.commands.help import help_reply
 from makoredis.data.slots import slot_of
 from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
-from makoredis.server.topology import ShownShard, alive_nodes, shown_shards, shows_cluster
+from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.topology import (
+    ShownShard,
+    alive_nodes,
+    applied_index,
+    shard_of_slot,
+    shown_shard,
+    shown_shards,
+    shows_cluster,
+)
 from resp.replies import OK, Map, Reply, Verbatim
 
 if TYPE_CHECKING:
@@ -25,10 +33,23 @@ def node_name(server: "Server", node: int) -> bytes:
     return sha1(f"{server.node.settings.cluster}/{node}".encode(), usedforsecurity=False).hexdigest().encode()
 
 
+def _forwards(server: "Server", session: Session, slot: int, *words: bytes) -> bool:
+    """Has the leader of a slot run a CLUSTER subcommand, unless this node holds the slot. Raises: ClientError."""
+    shard = shard_of_slot(server.node, slot).id
+    if session is server.scripting.nobody or server.node.shards.holds(shard):
+        return False
+    if server.scripting.answers_within(session):
+        raise ClientError(f"ERR this node does not hold slot {slot}; send the command outside MULTI and scripts")
+    server.router.jobs.administer(session, shard, [b"CLUSTER", *words], is_change=False)
+    return True
+
+
 def _keys_of_slot(server: "Server", slot: int) -> list[bytes]:
     """The keys of a slot in database 0. While it moves they are in two shards, of which this node may see one at a
-    later moment than the other."""
-    found = [list(space.databases[0].slots[slot]) for space in server.node.spaces()]
+    later moment than the other, or hold only one."""
+    shards = server.node.shards
+    spaces = [local.space for shard, local in shards.snapshot.local.items() if shards.holds(shard)]
+    found = [list(space.databases[0].slots[slot]) for space in spaces]
     parts = [keys for keys in found if keys]
     return parts[0] if len(parts) == 1 else list(dict.fromkeys(key for keys in parts for key in keys))
 
@@ -54,13 +75,12 @@ def _nodes(server: "Server", session: Session, leader: NodeId | None) -> list[tu
 def _nodes_of(
     server: "Server", session: Session, shard: ShownShard, shards: list[ShownShard]
 ) -> list[tuple[NodeId, str, int]]:
-    """A shard's leader, and those that lead no shard: in a Redis Cluster a node is a master or a replica, and redis-py
-    takes one that is named as both for whatever it was called last."""
-    nodes = _nodes(server, session, shard.leader)
-    if shard.leader is None:
-        return nodes
-    others = {each.leader for each in shards} - {shard.leader}
-    return [each for each in nodes if each[0] not in others]
+    """A shard's leader, and those of its holders that lead no shard: in a Redis Cluster a node is a master or a
+    replica, and redis-py takes one that is named as both for whatever it was called last."""
+    shown: set[NodeId | None] = {*server.node.shards.holders(shard.id)}
+    if shard.leader is not None:
+        shown = shown - {each.leader for each in shards} | {shard.leader}
+    return [each for each in _nodes(server, session, shard.leader) if each[0] in shown]
 
 
 def _zone(server: "Server", node: NodeId) -> list[tuple[bytes, bytes]]:
@@ -107,6 +127,8 @@ def cluster_keyslot(server: "Server", session: Session, key: bytes) -> Reply:
 def cluster_countkeysinslot(server: "Server", session: Session, slot: bytes) -> Reply:
     _need_cluster(server)
     number = _slot(slot)
+    if _forwards(server, session, number, b"COUNTKEYSINSLOT", slot):
+        return NO_REPLY
     return len(_keys_of_slot(server, number))
 
 
@@ -117,6 +139,8 @@ def cluster_getkeysinslot(server: "Server", session: Session, slot: bytes, count
     if limit < 0:
         raise ClientError("ERR Invalid number of keys")
     number = _slot(slot)
+    if _forwards(server, session, number, b"GETKEYSINSLOT", slot, count):
+        return NO_REPLY
     return _keys_of_slot(server, number)[:limit]
 
 
@@ -153,23 +177,22 @@ def cluster_info(server: "Server", session: Session) -> Reply:
 
 @session_command("CLUSTER|SLOTS", "Returns the mapping of cluster slots to nodes.")
 def cluster_slots(server: "Server", session: Session) -> Reply:
-    """Nodes that are down are left out. During an election a shard's first node stands for its leader, and holds
+    """Nodes that are down are left out. During an election the first node stands for a shard's leader, and holds
     requests until there is one: redis-py gives up when not all slots are covered."""
     _need_cluster(server)
     alive = alive_nodes(server.node)
-    shards = [shard if shard.leader in alive else shard._replace(leader=None) for shard in shown_shards(server.node)]
-    return [
-        [
-            first,
-            last,
-            *(
-                [host.encode(), port, node_name(server, node), Map(_zone(server, node))]
-                for node, host, port in _nodes_of(server, session, shard, shards)
-                if node in alive
-            ),
+    stand_in = min(alive.difference(server.node.settings.witnesses), default=server.node.settings.id)
+    shards = [each if each.leader in alive else each._replace(leader=stand_in) for each in shown_shards(server.node)]
+    nodes = {
+        shard.id: [
+            [host.encode(), port, node_name(server, node), Map(_zone(server, node))]
+            for node, host, port in _nodes_of(server, session, shard, shards)
+            if node in alive
         ]
-        for first, last, shard in sorted((*run, shard) for shard in shards for run in shard.slots)
-    ]
+        for shard in shards
+    }
+    runs = sorted((*run, shard.id) for shard in shards for run in shard.slots)
+    return [[first, last, *nodes[shard]] for first, last, shard in runs]
 
 
 @session_command("CLUSTER|SHARDS", "Returns the mapping of cluster slots to shards.")
@@ -194,7 +217,7 @@ def _shard_node(server: "Server", shard: ShownShard, node: NodeId, host: str, po
             (b"ip", host.encode()),
             (b"endpoint", host.encode()),
             (b"role", b"master" if node == shard.leader else b"replica"),
-            (b"replication-offset", shard.applied_index),
+            (b"replication-offset", applied_index(server.node, shard.id)),
             (b"health", b"online" if is_up else b"fail"),
             *_zone(server, node),
         ]
@@ -227,7 +250,7 @@ def cluster_slaves(server: "Server", session: Session, master: bytes) -> Reply:
 def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, bytes | None]]:
     """For each node the line that describes it, its name, and that of its master.
 
-    A node that leads some shard is shown as a master (None) with its slots, any other one as the first leader's slave.
+    A node that leads some shard is shown as a master (None) with its slots, any other as a slave (`shown_shard`).
     """
     shards, me = shown_shards(server.node), server.node.settings.id
     first = next((shard.leader for shard in shards if shard.leader is not None), None)
@@ -239,7 +262,8 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
         led = [shard for shard in shards if shard.leader == node]
         is_up = node in alive
         flags = ("myself," if node == me else "") + ("master" if led else "slave") + ("" if is_up else ",fail")
-        master = None if led or first is None else node_name(server, first)
+        leader = shown_shard(server.node, node)[1]
+        master = None if led or leader is None else node_name(server, leader)
         link = "connected" if is_up else "disconnected"
         slots = "".join(f" {first}-{last}" if first < last else f" {first}" for first, last in _runs(led))
         name = node_name(server, node)

@@ -4,19 +4,21 @@ The master is called as the cluster (`cluster` in the configuration file). The o
 sentinels: they elect a leader among themselves, whatever their clients think of them.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
 from makoredis.commands.help import help_reply
 from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.info.cluster import leads_any
 from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
-from makoredis.server.topology import alive_nodes, shown_leader, shows_cluster
+from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.topology import alive_nodes, shown_leader, shown_shard, shows_cluster
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 
 if TYPE_CHECKING:
@@ -84,37 +86,43 @@ def sentinel_sentinels(server: "Server", session: Session, name: bytes) -> Reply
 def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
     nodes = _nodes(server, session)[1]
-    there = len(nodes.keys() & alive_nodes(server.node))
-    if 2 * there <= len(nodes):
+    shards, alive = server.node.shards, nodes.keys() & alive_nodes(server.node)
+    there, groups = len(alive), [wanted_group(shards.cluster(), group).voters for group in shards.all_groups()]
+    if shows_cluster(server.node) and any(2 * len(alive.intersection(voters)) <= len(voters) for voters in groups):
         raise ClientError(f"NOQUORUM {there} usable Sentinels. Not enough available Sentinels to reach the majority")
     return Simple(f"OK {there} usable Sentinels. Quorum and failover authorization can be reached")
 
 
 @session_command("SENTINEL|FAILOVER", "Transfers leadership to another node.")
 def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
-    """MAKO TRANSFER to a node that is up and may lead. Of several shards it moves the one that the master leads, or
-    all if it leads several, so that it is no master afterwards."""
+    """MAKO TRANSFER of each shard that the master leads, so that it is no master afterwards."""
     _need_name(server, name)
     leader, addresses = _nodes(server, session)
     if leader is None:
         raise ClientError("INPROG Failover already in progress")
-    node = server.node
-    status = node.main_group().core.status()
-    able = [
-        each
-        for each in sorted(
-            addresses.keys() & alive_nodes(server.node) - {leader, *notes_of(status.configuration).drained}
-        )
-        if status.configuration.may_lead(each)
-    ]
-    if not able:
+    node, shards = server.node, server.node.shards
+    alive = addresses.keys() & alive_nodes(node) - {leader, *notes_of(shards.cluster()).drained}
+    caught_up = node.membership.successors(node.main_group().core.status())
+    order = sorted(alive, key=lambda each: (each not in caught_up, each != node.settings.id, each))
+    transfers = []
+    for shard in shards.slots.shards:
+        if shards.leaders.of(shard)[0] == leader:
+            successor = next(filter(wanted_group(shards.cluster(), shard).may_lead, order), None)
+            if successor is None:
+                raise ClientError("NOGOODSLAVE No suitable replica to promote")
+            transfers.append([b"%d" % successor, b"SHARD", b"%d" % shard])
+    if not transfers:
         raise ClientError("NOGOODSLAVE No suitable replica to promote")
-    caught_up = node.membership.successors(status)
-    successor = b"%d" % min(able, key=lambda each: (each not in caught_up, each != node.settings.id))
-    if len(node.shards.replicas) == 1:
-        return mako_transfer(server, session, successor)
-    led = [shard for shard in node.shards.replicas if node.shards.leaders.of(shard)[0] == leader]
-    return mako_transfer(server, session, successor, b"SHARD", b"%d" % led[0] if len(led) == 1 else b"ALL")
+    if len(shards.slots.shards) == 1:
+        return mako_transfer(server, session, transfers[0][0])
+    _transfer(server, session, transfers)
+    return NO_REPLY
+
+
+def _transfer(server: "Server", session: Session, transfers: list[list[bytes]]) -> None:
+    """One after the other. The reply is that of the last, or the first error."""
+    then = partial(_transfer, server, session, transfers[1:]) if transfers[1:] else None
+    server.router.jobs.administer(session, METADATA, [b"MAKO", b"TRANSFER", *transfers[0]], is_change=True, then=then)
 
 
 @session_command("SENTINEL|MYID", "Returns the ID of this node.")
@@ -172,8 +180,9 @@ def _master(server: "Server", session: Session) -> Map:
     leader, addresses = _nodes(server, session)
     others = b"%d" % (len(addresses) - 1)
     place = ("?", 0) if leader is None else addresses[leader]
+    _, term = server.node.shards.leaders.of(shown_shard(server.node, server.node.settings.id)[0])
     facts = [
-        (b"config-epoch", b"%d" % server.node.main_group().term),
+        (b"config-epoch", b"%d" % term),
         (b"num-slaves", b"%d" % sum(_is_replica(server, node, leader) for node in addresses)),
         (b"num-other-sentinels", others),
         (b"quorum", b"%d" % (len(addresses) // 2 + 1)),

@@ -8,11 +8,10 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.replica import ShardReplica
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.server.info.shards import shards
-from makoredis.server.topology import shown_group, shown_leader, shows_cluster
+from makoredis.server.topology import applied_index, shown_leader, shown_shard, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
 
@@ -27,14 +26,15 @@ _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send
 
 def replication(server: "Server", *, has_tls: bool = False) -> Lines:
     """Roles as Redis shows them; offsets are log indexes. `has_tls`: the client is told the ports for TLS."""
-    group, leader = shown_group(server.node)
-    lines = _follower(server, group, leader, has_tls) if is_slave(server) else _leader(server, group, has_tls)
+    shard, leader = shown_shard(server.node, server.node.settings.id)
+    offset = applied_index(server.node, shard)
+    lines = _follower(server, offset, leader, has_tls) if is_slave(server) else _leader(server, shard, has_tls)
     return {
         **lines,
         "master_failover_state": "no-failover",
         "master_replid": server.run_id,
         "master_replid2": "0" * 40,
-        "master_repl_offset": group.applied_index,
+        "master_repl_offset": offset,
         "second_repl_offset": -1,
         "repl_backlog_active": int(server.node.is_replicated),
         "repl_backlog_size": server.config.table["repl-backlog-size"],
@@ -46,7 +46,7 @@ def replication(server: "Server", *, has_tls: bool = False) -> Lines:
 def leads_any(server: "Server", node: NodeId) -> bool:
     """Whether a node calls itself a master."""
     shards = server.node.shards
-    return any(shards.leaders.of(shard)[0] == node for shard in shards.replicas)
+    return any(shards.leaders.of(shard)[0] == node for shard in shards.slots.shards)
 
 
 def warnings(server: "Server") -> list[str]:
@@ -66,9 +66,9 @@ def is_slave(server: "Server") -> bool:
     return shows_cluster(server.node) and shown_leader(server.node) != server.node.settings.id
 
 
-def _leader(server: "Server", group: ShardReplica, has_tls: bool) -> Lines:
+def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
     """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds."""
-    peers, transport = _shown_peers(server, group), server.node.transport
+    peers, transport = _shown_peers(server, shard), server.node.transport
     lines: Lines = {"role": "master", "connected_slaves": _live(peers)}
     for number, (node, peer) in enumerate(sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0]))):
         host, port = _address(server, node, has_tls)
@@ -78,11 +78,12 @@ def _leader(server: "Server", group: ShardReplica, has_tls: bool) -> Lines:
     return lines
 
 
-def _shown_peers(server: "Server", group: ShardReplica) -> dict[NodeId, PeerStatus]:
-    return group.core.status().peers if shows_cluster(server.node) else {}
+def _shown_peers(server: "Server", shard: ShardId) -> dict[NodeId, PeerStatus]:
+    replica = server.node.shards.replicas.get(shard)
+    return replica.core.status().peers if replica is not None and shows_cluster(server.node) else {}
 
 
-def _follower(server: "Server", group: ShardReplica, leader: NodeId | None, has_tls: bool) -> Lines:
+def _follower(server: "Server", offset: int, leader: NodeId | None, has_tls: bool) -> Lines:
     node = server.node
     host, port = _address(server, leader, has_tls)
     return {
@@ -92,8 +93,8 @@ def _follower(server: "Server", group: ShardReplica, leader: NodeId | None, has_
         "master_link_status": "up" if _reaches(server, leader) else "down",
         "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
         "master_sync_in_progress": int(node.keepers.is_installing()),
-        "slave_read_repl_offset": group.applied_index,
-        "slave_repl_offset": group.applied_index,
+        "slave_read_repl_offset": offset,
+        "slave_repl_offset": offset,
         "slave_priority": 100,
         "slave_read_only": 1,
         "replica_announced": 1,
@@ -198,7 +199,9 @@ def unserved_groups(server: "Server") -> list[ShardId]:
 
     def is_served(shard: ShardId) -> bool:
         leader = NodeId(leaders[shard])
-        return _may_serve(node.cores()[shard]) if leader == node.settings.id else node.is_connected(leader)
+        if leader != node.settings.id:
+            return node.is_connected(leader)
+        return shard in node.shards.groups and _may_serve(node.shards.groups[shard].core)
 
     return [shard for shard in leaders if not is_served(shard)]
 
@@ -210,19 +213,20 @@ def _may_serve(core: Raft) -> bool:
 
 def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     """ROLE's reply."""
-    group, leader = shown_group(server.node)
+    shard, leader = shown_shard(server.node, server.node.settings.id)
+    offset = applied_index(server.node, shard)
     if is_slave(server):
         host, port = _address(server, leader, has_tls)
         state = b"connected" if _reaches(server, leader) else b"connect"
         if server.node.keepers.is_installing():
             state = b"sync"
-        return [b"slave", host.encode(), port, state, group.applied_index]
+        return [b"slave", host.encode(), port, state, offset]
     slaves = []
-    for peer, status in sorted(_shown_peers(server, group).items()):
+    for peer, status in sorted(_shown_peers(server, shard).items()):
         if status.is_live:
             host, port = _address(server, peer, has_tls)
             slaves.append([host.encode(), b"%d" % port, b"%d" % status.match_index])
-    return [b"master", group.applied_index, slaves]
+    return [b"master", offset, slaves]
 
 
 def _live(peers: dict[NodeId, PeerStatus]) -> int:

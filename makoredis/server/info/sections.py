@@ -9,10 +9,8 @@ import resource
 import sys
 import time
 from collections.abc import Callable
-from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from makoredis.data.keyspace import Database
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.latencies import percentile
@@ -347,21 +345,16 @@ def _cluster(server: "Server") -> Lines:
 
 
 def _keyspace(server: "Server") -> Lines:
+    """Of all shards. `avg_ttl` is an estimate, as Redis's is."""
+    node = server.node
+    shards = [summary.databases for shard in node.shards.slots.shards if (summary := node.summaries.of(shard))]
     lines: Lines = {}
-    for number in range(len(server.node.definitions().databases)):
-        databases = [space.databases[number] for space in server.node.spaces()]
-        size = sum(database.size for database in databases)
-        if size:
-            expires = sum(len(database.expires) for database in databases)
-            lines[f"db{number}"] = f"keys={size},expires={expires},avg_ttl={_average_ttl(databases)}"
+    for number in sorted({number for databases in shards for number in databases}):
+        counts = [databases[number] for databases in shards if number in databases]
+        keys, expires = sum(each[0] for each in counts), sum(each[1] for each in counts)
+        deadline = sum(count * mean for _, count, mean in counts) // max(1, expires)
+        lines[f"db{number}"] = f"keys={keys},expires={expires},avg_ttl={max(0, deadline - int(time.time() * 1000))}"
     return lines
-
-
-def _average_ttl(databases: list[Database]) -> int:
-    """Over the first hundred deadlines: an estimate, as Redis's is."""
-    deadlines = chain(*(database.expires.values() for database in databases))
-    sample = list(islice(deadlines, 100))
-    return max(0, sum(sample) // len(sample) - int(time.time() * 1000)) if sample else 0
 
 
 _SECTIONS: dict[str, tuple[str, Callable[["Server"], Lines]]] = {

@@ -6,8 +6,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.consensus.core import Status
+from makoredis.consensus.types import Configuration
+from makoredis.server.topology import applied_index
 from resp.replies import Map
 
 if TYPE_CHECKING:
@@ -21,11 +23,13 @@ def shards(server: "Server") -> Lines:
     router = server.router
     shards, borrowing = router.shards, router.combining.borrowing
     knowledge, snapshot, coordinator = shards.knowledge, shards.snapshot, shards.coordinator
+    numbers = shards.slots.set.replicated()
     lines: Lines = {
-        "shards": len(shards.replicas),
+        "shards": len(numbers),
+        "shards_held": sum(map(shards.holds, numbers)),
         "shards_led": sum(replica.is_leader for replica in shards.replicas.values()),
         "watermark_us": knowledge.global_ts,
-        "watermark_lag_us": _lag_us(server, knowledge.global_ts, shards.replicas.values()),
+        "watermark_lag_us": _lag_us(server, knowledge.global_ts, numbers),
         "snapshot_ts_us": snapshot.ts,
         "snapshot_waiting_transactions": snapshot.waiting_count(),
         "coordinated_transactions": coordinator.begun,
@@ -36,29 +40,33 @@ def shards(server: "Server") -> Lines:
         "large_values_borrowed": borrowing.borrowed,
         "large_values_copied": borrowing.copied,
     }
-    for shard, replica in shards.replicas.items():
-        watermark = knowledge.watermarks.get(shard, (0, 0))[1]
-        lines[f"shard{shard}"] = f"{_replica(replica)},watermark={watermark}"
+    for shard in numbers:
+        replica, (leader, term) = shards.replicas.get(shard), shards.leaders.of(shard)
+        facts = f"role=none,leader={leader},term={term}" if replica is None else _replica(replica)
+        lines[f"shard{shard}"] = f"{facts},watermark={knowledge.watermarks.get(shard, (0, 0))[1]}"
     return lines
 
 
-def _lag_us(server: "Server", watermark: int, replicas: Iterable[ShardReplica]) -> int:
+def _lag_us(server: "Server", watermark: int, shards: Iterable[ShardId]) -> int:
     """How old what is final is; 0 while all that this node knows of these shards is final."""
-    known = server.node.shards.knowledge.watermarks
+    known, replicas = server.node.shards.knowledge.watermarks, server.node.shards.replicas
     is_behind = any(
-        known.get(replica.shard, (0, 0))[1] > watermark
-        or (replica.participant is not None and replica.participant.two_phase.prepared)
-        or (status := replica.core.status()).last_index > status.commit_index
-        for replica in replicas
+        known.get(shard, (0, 0))[1] > watermark or (shard in replicas and _has_open_work(replicas[shard]))
+        for shard in shards
     )
     return max(0, server.clock.wall_us - watermark) if is_behind else 0
 
 
+def _has_open_work(replica: ShardReplica) -> bool:
+    status, participant = replica.core.status(), replica.participant
+    return status.last_index > status.commit_index or (participant is not None and bool(participant.two_phase.prepared))
+
+
 def watermark_lags_us(server: "Server") -> dict[ShardId, int]:
-    """By shard, how old what is final of it is, as this node has heard."""
+    """By shard with a replica here, how old what is final of it is, as this node has heard."""
     shards = server.node.shards
     known = {shard: shards.knowledge.watermarks.get(shard, (0, 0))[1] for shard in shards.replicas}
-    return {shard: _lag_us(server, ts, (shards.replicas[shard],)) for shard, ts in known.items() if ts}
+    return {shard: _lag_us(server, ts, (shard,)) for shard, ts in known.items() if ts}
 
 
 def _replica(replica: ShardReplica) -> str:
@@ -79,36 +87,42 @@ def shards_status(server: "Server") -> list[Map]:
     """Each shard as this node knows it; how far the other nodes are, its leader alone knows."""
     shards = server.node.shards
     lags_us = watermark_lags_us(server)
-    return [_shard_status(server, shard, replica, lags_us.get(shard)) for shard, replica in shards.replicas.items()]
+    return [_shard_status(server, shard, lags_us.get(shard)) for shard in shards.slots.set.replicated()]
 
 
-def _shard_status(server: "Server", shard: ShardId, replica: ShardReplica, lag_us: int | None) -> Map:
+def _shard_status(server: "Server", shard: ShardId, lag_us: int | None) -> Map:
+    """Without a replica here, the members are those that the placement wants."""
     shards = server.node.shards
-    status = replica.core.status()
-    configuration = status.configuration
+    replica, (leader, term) = shards.replicas.get(shard), shards.leaders.of(shard)
+    status = None if replica is None else replica.core.status()
+    configuration = wanted_group(shards.cluster(), shard) if status is None else status.configuration
+    is_changing = configuration.is_joint or (status is not None and status.configuration_index > status.commit_index)
+    members = {
+        node: _unknown(configuration, leader, node) if status is None else member_status(status, node)
+        for node in sorted(configuration.members())
+    }
     epoch, watermark = shards.knowledge.watermarks.get(shard, (0, 0))
     return Map(
         [
             (b"id", shard),
             (b"slots", [bound for run in shards.slots.slots_of(shard) for bound in run]),
-            (b"answered_by", status.node),
-            (b"leader", shards.leaders.of(replica.shard)[0] or None),
-            (b"term", status.term),
-            (b"commit_index", status.commit_index),
-            (b"applied_index", replica.applied_index),
+            (b"answered_by", shards.node),
+            (b"leader", leader or None),
+            (b"term", term if status is None else status.term),
+            (b"commit_index", applied_index(server.node, shard) if status is None else status.commit_index),
+            (b"applied_index", applied_index(server.node, shard)),
             (b"epoch", epoch),
             (b"watermark_us", watermark),
             (b"watermark_lag_us", lag_us),
-            (b"is_changing", int(status.configuration_index > status.commit_index or configuration.is_joint)),
+            (b"is_changing", int(is_changing)),
             (b"goal", notes_of(configuration).goal),
-            (b"pinned", notes_of(configuration).pinned.get(shard)),
-            (b"replicas", [_replica_status(status, node) for node in sorted(configuration.members())]),
+            (b"pinned", notes_of(shards.cluster() if status is None else configuration).pinned.get(shard)),
+            (b"replicas", [_replica_status(node, member) for node, member in members.items()]),
         ]
     )
 
 
-def _replica_status(status: Status, node: NodeId) -> Map:
-    member = member_status(status, node)
+def _replica_status(node: NodeId, member: "MemberStatus") -> Map:
     return Map(
         [
             (b"node", node),
@@ -133,19 +147,22 @@ class MemberStatus(NamedTuple):
 
 def member_status(status: Status, node: NodeId) -> MemberStatus:
     """One member's, from the status of its group here."""
-    role = _role(status, node).encode()
     if node == status.node:
         state, live, match = b"self", 1, int(status.persisted_index)
     elif (peer := status.peers.get(node)) is not None:
         state, live, match = peer.state.encode(), int(peer.is_live), int(peer.match_index)
     else:
-        return MemberStatus(role, b"unknown", None, None, None)
+        return _unknown(status.configuration, status.leader, node)
+    role = _role(status.configuration, status.leader, node).encode()
     return MemberStatus(role, state, live, match, max(0, status.commit_index - match))
 
 
-def _role(status: Status, node: NodeId) -> str:
-    configuration = status.configuration
-    if node == status.leader:
+def _unknown(configuration: Configuration, leader: int | None, node: NodeId) -> MemberStatus:
+    return MemberStatus(_role(configuration, leader, node).encode(), b"unknown", None, None, None)
+
+
+def _role(configuration: Configuration, leader: int | None, node: NodeId) -> str:
+    if node == leader:
         return "leader"
     if node in configuration.learners:
         return "learner"

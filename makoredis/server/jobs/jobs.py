@@ -133,12 +133,27 @@ class Jobs:
     def _await_propagation(self, session: Session, ts: int, then: Callable[[], None]) -> None:
         self.propagation.wait(ts, lambda: then() if session.closed_reason is None else None)
 
-    def administer(self, session: Session, group: ShardId, argv: list[bytes], *, is_change: bool) -> None:
-        """Has the leader of a group run a MAKO subcommand; the reply follows."""
+    def administer(
+        self,
+        session: Session,
+        group: ShardId,
+        argv: list[bytes],
+        *,
+        is_change: bool,
+        then: Callable[[], None] | None = None,
+    ) -> None:
+        """Has the leader of a group run a MAKO subcommand. Its reply follows, or `then` unless it is an error."""
+
+        def answered(results: bytes, ts: int) -> None:
+            if then is None or results.startswith(b"-"):
+                self.requests.reply(session, results)
+            else:
+                then()
+
         locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=is_change) if group == METADATA else []
         part = Part(wire_encode(Administer(session.protocol, argv)), locks)
-        again = partial(self.administer, session, METADATA, argv, is_change=is_change)
-        self.requests.ask(session, group, part, lambda results, ts: self.requests.reply(session, results), again)
+        again = partial(self.administer, session, METADATA, argv, is_change=is_change, then=then)
+        self.requests.ask(session, group, part, answered, again)
 
     # -- any commands
 

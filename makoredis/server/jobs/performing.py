@@ -137,12 +137,11 @@ class Performer:
         if type(operation) is Fetch:
             if not operation.no_touch:
                 access.note_uses(operation.keys)
-            return wire_encode(
-                [*fetch(self.node.shards, access, operation.keys, operation.known_ts), *self._refusals(operation)]
-            )
+            rows = fetch(self.node.shards, access, operation.keys, operation.known_ts)
+            return wire_encode([*rows, *self._refusals(access, operation)])
         if type(operation) is Survey:
             found = survey(access.space, operation.walks)
-            found.values.extend([*fetch(self.node.shards, access, operation.keys), *self._refusals(operation)])
+            found.values.extend([*fetch(self.node.shards, access, operation.keys), *self._refusals(access, operation)])
             delta = None if operation.known_ts is None else _delta(self.node.shards, access, operation.known_ts)
             return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
         if type(operation) is Look:
@@ -203,7 +202,7 @@ class Performer:
             caller = self.clients.by_id[session]
         self.scripting.session, access.space.scripting = caller, self.scripting.engine
         with lent(self.node.definitions(), access) as changes:
-            ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal())
+            ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal(access.space))
         if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
             access.rollback()
             return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
@@ -212,7 +211,7 @@ class Performer:
     def _run_locked(self, access: Access, operation: Run) -> Ran:
         """Runs commands, unless they use keys that are not locked."""
         access.unnamed = set()
-        refusal = None if operation.is_on_all_keys else self.conditions.leader_refusal()
+        refusal = None if operation.is_on_all_keys else self.conditions.leader_refusal(access.space)
         ran = run(self.handlers, access, operation, refusal)
         if access.unnamed:
             for number, words in operation.commands:
@@ -244,7 +243,7 @@ class Performer:
             bounds.begin(has_scripts=True)
             try:
                 seconds_max = constants.PIPELINE_SECONDS_MAX if operation.may_cut else inf
-                ran = run(self.handlers, access, operation, self.conditions.leader_refusal(), seconds_max)
+                ran = run(self.handlers, access, operation, self.conditions.leader_refusal(access.space), seconds_max)
             finally:
                 counts = bounds.end()
             if counts:
@@ -253,9 +252,9 @@ class Performer:
         access.rollback()
         return Ran([], missing=[locked])
 
-    def _refusals(self, operation: Fetch | Survey) -> list[Fetched]:
+    def _refusals(self, access: Access, operation: Fetch | Survey) -> list[Fetched]:
         """Beside the values, for whoever runs commands on them: why nothing of it may be written."""
-        text = self.conditions.leader_refusal() if operation.to_write else None
+        text = self.conditions.leader_refusal(access.space) if operation.to_write else None
         return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
 
 
@@ -306,6 +305,9 @@ def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None,
         reply: Any
         if refusal is not None and route.is_write:
             reply, is_refused = handlers.stats.error_reply(ClientError(refusal)), True
+        elif refusal is not None:
+            with handlers.scripting.refusing(refusal):
+                reply = handlers.invoke(access, route, words)
         else:
             reply = handlers.invoke(access, route, words)
         if isinstance(reply, WouldBlock):

@@ -10,7 +10,7 @@ cursor, so leaders and slots may move during the scan.
 from makoredis.cluster.node import Node
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.server.net.session import Session
-from makoredis.server.topology import alive_nodes
+from makoredis.server.topology import alive_nodes, shown_leader
 
 Ranges = tuple[tuple[int, int], ...]
 """First and last positions, in order."""
@@ -43,7 +43,7 @@ class Shares:
             first = min(alive.difference(settings.witnesses), default=shards.node)
             leaders = {shard: leader if leader in alive else first for shard, leader in leaders.items()}
             if session.reads_here and master not in leaders.values():
-                master = next(iter(leaders.values()))  # CLUSTER NODES shows this node as a replica of that one
+                master = shown_leader(self._node) or first  # CLUSTER NODES shows this node as its replica
         elif not settings.redirects or session.reads_here or session.is_internal:
             return list(leaders)
         return [shard for shard, leader in leaders.items() if leader == master]

@@ -57,16 +57,20 @@ class Waits:
 
     def majority(self, *, needs_sync: bool) -> int:
         """How many other replicas have whatever a client was told."""
-        return 0 if needs_sync else len(self.node.metadata.core.status().configuration.voters) // 2
+        if needs_sync:
+            return 0
+        shards, summaries = self.node.shards, self.node.summaries
+        return min(summaries.voters(shard) for shard in shards.slots.shards) // 2
 
     def is_on_disk(self, waiting: Waiting) -> bool:
-        """Whether this node's disk has what the client has written."""
+        """Whether this node's disk has what the client has written; of a shard that it does not hold, the leader's."""
         node = self.node
         if node.durability is not Durability.INTERVAL:
             return node.durability is not Durability.MEMORY
         if waiting.question:
             return self.replicated.is_synced_here(waiting.question)
         is_here = node.shards.snapshot.ts >= waiting.session.seen_ts
+        is_here = is_here and all(map(node.shards.holds, node.shards.slots.shards))
         return is_here and all(each.synced.index >= each.applied_index for each in node.shards.replicas.values())
 
     def reply(self, waiting: Waiting, count: int) -> Reply:

@@ -6,7 +6,8 @@ SHUTDOWN.
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -133,6 +134,15 @@ class Scripting(Surroundings):
     def refusal_here(self) -> str | None:
         """Why this node's disk takes no writes."""
         return self.node.full_disk.refusal
+
+    @contextmanager
+    def refusing(self, refusal: str) -> Iterator[None]:
+        """Scripts get this error for their writes."""
+        before, self.disk_refusal = self.disk_refusal, lambda: refusal
+        try:
+            yield
+        finally:
+            self.disk_refusal = before
 
     # -- a run
 

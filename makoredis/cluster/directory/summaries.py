@@ -1,0 +1,88 @@
+"""What a node knows of the shards that it does not hold: their sizes, for INFO, CLUSTER and WAIT.
+
+A leader sends a shard's summary to the nodes that are not its voters, whenever it has changed and at most every
+`INTERVAL_SECONDS`. An idle shard sends nothing.
+"""
+
+from itertools import islice
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.membership.members import wanted_group
+from makoredis.cluster.net.messages import ShardSummary, Summaries
+from makoredis.cluster.shards import Shards
+from makoredis.consensus.types import Configuration
+from makoredis.data.keyspace import Database
+
+INTERVAL_SECONDS = 0.5
+DEADLINES_SAMPLED = 100
+
+
+class ShardSummaries:
+    """Those that one node sends and has received."""
+
+    def __init__(self, shards: Shards) -> None:
+        self._shards = shards
+        self._heard: dict[int, ShardSummary] = {}
+        self._sent: dict[NodeId, dict[int, ShardSummary]] = {}
+        """On the present connection to each peer."""
+        self._due = 0.0
+
+    def of(self, shard: ShardId) -> ShardSummary | None:
+        """From the replica here, or else from the leader; None before it has been heard."""
+        replica = self._own(shard)
+        if replica is None:
+            return self._heard.get(shard)
+        space = self._shards.snapshot.local[shard].space
+        counts = {number: _counts(database) for number, database in enumerate(space.databases) if database.size}
+        voters = len(replica.core.state.configuration.voters)
+        return ShardSummary(shard, replica.term, replica.applied_index, voters, counts)
+
+    def voters(self, shard: ShardId) -> int:
+        """How many a shard has at least. A summary lags, but the placement shrinks before the shard does."""
+        replica, summary = self._own(shard), self._heard.get(shard)
+        if replica is not None:
+            return len(replica.core.state.configuration.voters)
+        return 0 if summary is None else min(summary.voters, len(wanted_group(self._shards.cluster(), shard).voters))
+
+    def _own(self, shard: ShardId) -> ShardReplica | None:
+        shards, replica = self._shards, self._shards.replicas.get(shard)
+        is_voter = replica is not None and _is_voter(replica.core.state.configuration, shards.node)
+        return replica if is_voter or shards.holds(shard) else None
+
+    def tick(self, now: float) -> None:
+        """Sends what has changed."""
+        if now < self._due:
+            return
+        self._due = now + INTERVAL_SECONDS
+        shards, news = self._shards, dict[NodeId, list[ShardSummary]]()
+        for shard, replica in shards.replicas.items():
+            peers = [peer for peer in shards.peers() if not _is_voter(replica.core.state.configuration, peer)]
+            if peers and replica.is_settled() and (summary := self.of(shard)) is not None:
+                for peer in peers:
+                    sent = self._sent.setdefault(peer, {})
+                    if sent.get(shard) != summary:
+                        sent[shard] = summary
+                        news.setdefault(peer, []).append(summary)
+        for peer, summaries in news.items():
+            shards.send(peer, Summaries(summaries))
+
+    def peer_connected(self, peer: NodeId) -> None:
+        """The peer may have restarted, or missed a message."""
+        self._sent.pop(peer, None)
+
+    def hear(self, message: Summaries) -> None:
+        for summary in message.shards:
+            known = self._heard.get(summary.shard)
+            if known is None or summary.term >= known.term:
+                self._heard[summary.shard] = summary
+
+
+def _is_voter(configuration: Configuration, node: int) -> bool:
+    """Whether a node votes and has the data."""
+    return node in configuration.voters and node not in configuration.witnesses
+
+
+def _counts(database: Database) -> tuple[int, int, int]:
+    sample = list(islice(database.expires.values(), DEADLINES_SAMPLED))
+    return database.size, len(database.expires), sum(sample) // max(1, len(sample))
