@@ -52,7 +52,7 @@ class ActiveExpiry:
 
     def _expire_keys(self) -> None:
         """Deletes keys past their deadline in the shards that are led here."""
-        count = ceil(EXPIRE_KEYS_PER_TICK / len(self.node.shards.replicas))
+        count = ceil(EXPIRE_KEYS_PER_TICK / max(1, len(self.node.shards.replicas)))
         for shard, replica in self.node.shards.replicas.items():
             participant = replica.participant
             if participant is None or not replica.is_serving():
