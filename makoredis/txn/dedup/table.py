@@ -23,7 +23,7 @@ class LatestAnswers:
         self.sequences: dict[int, int] = {}
         """By session, the number of its last request."""
         self.replies: dict[int, bytes] = {}
-        """Without those that were rolled back."""
+        """A checkpoint of an earlier release may lack some."""
 
 
 class RequestTable:
@@ -58,41 +58,41 @@ class RequestTable:
             return sequence < latest.sequences[session]
         return (incarnation, session) in self.gone
 
-    def add(self, request: RequestRecord) -> "ForgetRequest":
+    def add(self, request: RequestRecord) -> "ForgetAnswers":
         """Records an answer in place of the session's last one. Returns what takes the record back."""
-        return ForgetRequest(self, request, self.record(request))
+        undo = ForgetAnswers(self, request.incarnation, [request.session], [request.sequence])
+        self.record(request)
+        return undo
 
     def add_all(self, answers: JointAnswers) -> "ForgetAnswers":
         """The same for requests of several clients."""
-        return ForgetAnswers(self, answers, self.record_all(answers))
+        undo = ForgetAnswers(self, answers.incarnation, answers.sessions, answers.sequences)
+        self.record_all(answers)
+        return undo
 
-    def record(self, request: RequestRecord) -> bool:
-        """The same for an answer that will not be taken back. Returns whether it is the client's first."""
-        return self._record(request.incarnation, request.session, request.sequence, request.reply)
+    def record(self, request: RequestRecord) -> None:
+        """The same for an answer that will not be taken back."""
+        self._record(request.incarnation, request.session, request.sequence, request.reply)
 
-    def record_all(self, answers: JointAnswers) -> list[bool]:
+    def record_all(self, answers: JointAnswers) -> None:
         """The same for several clients' answers."""
         incarnation, sessions = answers.incarnation, answers.sessions
         latest = self.latest.get(incarnation)
         if latest is not None and latest.sequences.keys() >= set(sessions):
             latest.sequences.update(zip(sessions, answers.sequences))
             latest.replies.update(zip(sessions, answers.replies))
-            return [False] * len(sessions)
-        return [
+            return
+        for session, sequence, reply in zip(sessions, answers.sequences, answers.replies):
             self._record(incarnation, session, sequence, reply)
-            for session, sequence, reply in zip(sessions, answers.sequences, answers.replies)
-        ]
 
-    def _record(self, incarnation: int, session: int, sequence: int, reply: bytes) -> bool:
+    def _record(self, incarnation: int, session: int, sequence: int, reply: bytes) -> None:
         latest = self.latest.get(incarnation)
-        is_new = False
         if latest is None or session not in latest.sequences:
             if not self._begin((incarnation, session)):
-                return False
-            latest, is_new = self.latest.setdefault(incarnation, LatestAnswers()), True
+                return
+            latest = self.latest.setdefault(incarnation, LatestAnswers())
         latest.sequences[session] = sequence
         latest.replies[session] = reply
-        return is_new
 
     def _begin(self, origin: Origin) -> bool:
         """Makes room for a session that had no answer yet. Returns whether it is to be remembered."""
@@ -102,14 +102,6 @@ class RequestTable:
         if len(self.sessions) > SESSIONS_MAX:
             self.close(next(iter(self.sessions)))
         return True
-
-    def forget(self, incarnation: int, session: int, sequence: int, is_first: bool) -> None:
-        """Rolls back `record`. The answer that it replaced is not needed again: the client has gone on."""
-        latest = self.latest.get(incarnation)
-        if is_first:
-            self.close((incarnation, session))
-        elif latest is not None and latest.sequences.get(session) == sequence:
-            latest.replies.pop(session, None)
 
     def close(self, origin: Origin) -> None:
         """Forgets a session that is gone."""
@@ -218,28 +210,29 @@ class AskedLast:
             self._by_incarnation.pop(incarnation, None)
 
 
-class ForgetRequest:
-    """Inverse of recording an answer."""
-
-    def __init__(self, table: RequestTable, request: RequestRecord, is_first: bool) -> None:
-        self.table = table
-        self.request = request
-        self.is_first = is_first
-
-    def apply(self, space: object) -> None:
-        request = self.request
-        self.table.forget(request.incarnation, request.session, request.sequence, self.is_first)
-
-
 class ForgetAnswers:
-    """Inverse of recording several clients' answers."""
+    """Inverse of recording answers; made before they are. It restores the sessions' previous requests exactly: by them
+    the fast path's recovery tells what the log has."""
 
-    def __init__(self, table: RequestTable, answers: JointAnswers, are_first: list[bool]) -> None:
+    def __init__(self, table: RequestTable, incarnation: int, sessions: list[int], sequences: list[int]) -> None:
         self.table = table
-        self.answers = answers
-        self.are_first = are_first
+        self.incarnation = incarnation
+        self.sessions = sessions
+        self.sequences = sequences
+        latest = table.latest.get(incarnation) or LatestAnswers()
+        self.earlier = [latest.sequences.get(session) for session in sessions]
+        self.replies = [latest.replies.get(session) for session in sessions]
 
     def apply(self, space: object) -> None:
-        answers = self.answers
-        for session, sequence, is_first in zip(answers.sessions, answers.sequences, self.are_first):
-            self.table.forget(answers.incarnation, session, sequence, is_first)
+        for session, sequence, earlier, reply in zip(self.sessions, self.sequences, self.earlier, self.replies):
+            latest = self.table.latest.get(self.incarnation)
+            if latest is None or latest.sequences.get(session) != sequence:
+                continue  # the session is gone
+            if earlier is None:
+                self.table.close((self.incarnation, session))
+                continue
+            latest.sequences[session] = earlier
+            if reply is None:
+                latest.replies.pop(session, None)
+            else:
+                latest.replies[session] = reply

@@ -6,7 +6,7 @@ import pytest
 
 from makoredis.txn.dedup import table as request_table
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
-from makoredis.txn.dedup.table import AskedLast, ForgetAnswers, ForgetRequest, RequestTable
+from makoredis.txn.dedup.table import AskedLast, ForgetAnswers, RequestTable
 
 SESSIONS = range(8)
 
@@ -66,7 +66,7 @@ def test_what_is_taken_back_was_never_there(seed: int) -> None:
     for session in SESSIONS[:4]:
         newest[session] = 1
         table.record(RequestRecord(7, session, 1, 0, b"kept"))
-    taken_back: list[ForgetRequest | ForgetAnswers] = []
+    taken_back: list[ForgetAnswers] = []
     for _ in range(rng.randint(1, 6)):
         together = rng.sample(SESSIONS, rng.randint(1, len(SESSIONS)))
         for session in together:
