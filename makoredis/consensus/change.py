@@ -76,6 +76,8 @@ def _check_idle(state: RaftState) -> None:
         raise ChangeRefused("a configuration change is in progress")
     if not state.has_committed_in_term:
         raise ChangeRefused("the leader has not committed an entry of its term yet")
+    if state.are_changes_held:
+        raise ChangeRefused("the leader has not finished its recovery yet")
     if state.transfer_to is not None:
         raise ChangeRefused("a leadership transfer is in progress")
 

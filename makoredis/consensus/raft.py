@@ -170,6 +170,19 @@ class Raft:
         quiesce.wake(self.state)
         return change.propose(self.state, target)
 
+    def hold_changes(self, is_held: bool) -> None:
+        """Whether `propose_configuration` refuses, because the driver has something to propose before any change."""
+        self.state.are_changes_held = is_held
+
+    def plain_voters(self) -> tuple[NodeId, ...]:
+        """The voters, unless the configuration is joint or has log witnesses."""
+        configuration = self.state.configuration
+        return () if configuration.outgoing or configuration.witnesses else configuration.voters
+
+    def is_changing(self) -> bool:
+        """Whether the configuration in force is not known to be committed."""
+        return self.state.membership.index > self.state.log.commit_index
+
     def read_index(self, context: int) -> None:
         """Asks for a linearizable read; `Ready.read_states` or `Ready.failed_reads` answers with the context.
 

@@ -172,6 +172,8 @@ class RaftState:
         """A reader outside the group needs the entries behind this one, as a live follower would."""
         self.is_commit_deferred = False
         """The driver is about to propose: followers hear of the commit index with that entry."""
+        self.are_changes_held = False
+        """See `Raft.hold_changes`."""
         self.is_far = False
         """The driver finds the followers far away: they are told what lets them know by themselves what is chosen."""
         self.supported_index = Index(0)

@@ -3,8 +3,8 @@
 An entry is chosen once a majority has it on disk. Where followers are far away, the leader learns that a round trip
 after it has written the entry itself, and they hear of it one trip later. But a follower knows its own disk. If it is
 told how far the log is on the disks of *enough others* (with three voters: on the leader's own), it can count itself,
-and the client of a follower has its answer after one round trip, not two. Why there is no fast path beside the log, as
-CURP and Jetpack have one: docs/adr/0056.
+and the client of a follower has its answer after one round trip, not two. Larger groups need `makoredis.fastpath` for
+that (docs/adr/0106).
 
 This is the leader's own rule (Raft §5.4.2), with one of the disks counted elsewhere: an entry of the leader's term on
 the disks of a majority. What the leader says of other disks stays true whatever becomes of it. And an entry of its term

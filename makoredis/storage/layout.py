@@ -17,6 +17,7 @@ unsigned, so byte order is number order:
     h shard                                              hard state of the consensus core
     t shard                                              log base: index and term of the last entry truncated away
     l shard index(8)                                     log entry
+    f shard incarnation(8) session(8) sequence(8)        request that was accepted on the fast path
     m shard                                              checkpoint: index, generation, transaction layer's blob
     s shard generation db(2) slot(2) key                 state row
     p shard generation db(2) slot(2) key index(8) piece  piece of a large value, or part of a large collection
@@ -47,6 +48,7 @@ SHARD_SET_KEY = b"v" + bytes(4)
 
 _SHARD_KEY = struct.Struct(">cI")
 _NUMBERED_KEY = struct.Struct(">cIQ")
+_POOL_KEY = struct.Struct(">cIQQQ")
 _CRC = struct.Struct(">I")
 
 
@@ -68,6 +70,11 @@ def log_key(shard: ShardId, index: int) -> bytes:
 def log_key_index(key: bytes) -> Index:
     """The index in a log entry's key."""
     return Index(int.from_bytes(key[-8:], "big"))
+
+
+def pool_key(shard: ShardId, incarnation: int, session: int, sequence: int) -> bytes:
+    """Where a record of the fast path is."""
+    return _POOL_KEY.pack(b"f", shard, incarnation, session, sequence)
 
 
 def checkpoint_key(shard: ShardId) -> bytes:
@@ -120,6 +127,7 @@ _TABLE_NAMES = {
     b"h": "hard state",
     b"t": "log base",
     b"l": "log entry",
+    b"f": "fast path record",
     b"m": "checkpoint",
     b"s": "state row",
     b"p": "piece of a large value",

@@ -13,6 +13,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner, nothing
 from makoredis.cluster.membership.members import set_version_of
 from makoredis.cluster.state.loading import ShardLoader
@@ -66,6 +67,8 @@ class ShardReplica(LogOwner):
         self.notice_ts = 0
         """Of the last followed transaction with notices, while this node's clients listen."""
         self.participant: Participant | None = None
+        self.fast: FastReplica | None = None
+        """None in the metadata group."""
         self.in_progress: set[Hashable] = set()
         """Tickets that the participant owes an answer."""
         self.serving: Participant | None = None
@@ -182,6 +185,8 @@ class ShardReplica(LogOwner):
         """So many ticks of the core have passed."""
         self.serving = None
         self.core.tick(elapsed)
+        if self.fast is not None:
+            self.fast.tick()
 
     def look(self) -> Participant | None:
         """The participant if transactions may run in place now: nobody else can have been elected."""
@@ -214,7 +219,7 @@ class ShardReplica(LogOwner):
 
     def is_at_rest(self) -> bool:
         """Whether neither the core nor the participant wants anything, or not yet."""
-        if self.core.has_ready():
+        if self.core.has_ready() or (self.fast is not None and self.fast.is_stirred):
             return False
         participant = self.participant
         if participant is None:
@@ -231,7 +236,11 @@ class ShardReplica(LogOwner):
         """Does everything that the core has ready."""
         while self.core.has_ready():
             self._perform(self.core.take_ready())
-        if self.is_leader and self.participant is None and self.applied_index >= self._serves_from:
+        fast = self.fast
+        if fast is not None:
+            fast.is_stirred = False
+        is_due = self.is_leader and self.participant is None and self.applied_index >= self._serves_from
+        if is_due and (fast is None or fast.is_prepared()):
             self._take_over()
 
     def defer_commit(self) -> None:
@@ -281,6 +290,8 @@ class ShardReplica(LogOwner):
         self._payload = None
         self.gathering.end()
         participant.proposed(index)
+        if self.fast is not None and self.fast.executed:
+            self.fast.proposed()
         return True
 
     def propose_empty(self) -> None:
@@ -337,6 +348,8 @@ class ShardReplica(LogOwner):
         if self.is_leader and (not was_leader or self.term != old_term):
             self._serves_from = self.core.status().last_index
             self.elections_won += 1
+        if self.fast is not None:
+            self.fast.change_role()
 
     def _stand_down(self) -> None:
         """What was executed and not chosen is forgotten; whether it is chosen after all, the next leader finds out."""
@@ -363,6 +376,8 @@ class ShardReplica(LogOwner):
         participant.held.may_ask = True
         participant.reports = participant.replica.reports
         self.participant = self.snapshot.local[self.shard] = participant
+        if self.fast is not None:
+            self.fast.repropose(participant)
 
     def _following(self) -> Replica:
         replica = self.snapshot.local[self.shard]
@@ -384,6 +399,8 @@ class ShardReplica(LogOwner):
         self.applied_index = ready.committed[-1].index
         before = participant.pending.request_count
         participant.chosen(self.applied_index)
+        if self.fast is not None:
+            self.fast.applied(ready.committed, is_serving=participant.is_serving)
         answered = before - participant.pending.request_count
         self.gathering.answered(answered, participant.turn_count())
         self.core.applied(self.applied_index)
@@ -402,6 +419,8 @@ class ShardReplica(LogOwner):
             if entry.kind == EntryKind.NORMAL:
                 payload = decode_payload(entry.payload)
                 replica.take(entry.index, payload, self.snapshot.knowledge)
+                if self.fast is not None and self.fast.pool.records:
+                    self.fast.committed(payload)
                 if self.knows_early:
                     self.early += [each for each in payload.transactions if each.cross is None]
                 if replica.reports:

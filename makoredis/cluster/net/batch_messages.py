@@ -6,6 +6,7 @@ They belong to `messages.PeerMessage`, and the same rule holds: append fields, n
 from enum import IntEnum
 
 from makoredis.base.record import Wire, field
+from makoredis.fastpath.pool import Record
 from makoredis.txn.commit.messages import WatchedKey
 
 
@@ -35,6 +36,8 @@ class SubmitBatch(Wire, tag=28):
     """Texts by the SHA1 that EVALSHA names; each node has its own script cache."""
     libraries: list[bytes] | None = None
     """If functions are called, the sorted SHA1 of the sender's libraries. The leader must have the same."""
+    now_ms: int = 0
+    """If the other voters get the requests too (`RecordBatch`), the time in their records."""
 
 
 class Blocked(Wire):
@@ -117,4 +120,39 @@ class ForgetWaiter(Wire, tag=32):
     sequence: int
 
 
-BatchMessage = SubmitBatch | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter
+class RecordBatch(Wire, tag=110):
+    """Fast path: requests for a voter's pool."""
+
+    shard: int
+    records: list[Record]
+
+
+class BatchRecorded(Wire, tag=111):
+    """A vote: these requests are in the sender's pool, on its disk. A refusal is not sent."""
+
+    incarnation: int
+    sessions: list[int]
+    sequences: list[int]
+    voters: list[int] = field(default_factory=list)
+    """This and the rest only from the leader: whose votes count."""
+    ts: int = 0
+    results: list[Result] = field(default_factory=list)
+
+
+class FreezePool(Wire, tag=112):
+    """The prepare of a new leader's recovery."""
+
+    shard: int
+    term: int
+
+
+class PoolFrozen(Wire, tag=113):
+    """The response: the sender's records of earlier terms. It accepts no more of those."""
+
+    shard: int
+    term: int
+    records: list[Record]
+
+
+FastPathMessage = RecordBatch | BatchRecorded | FreezePool | PoolFrozen
+BatchMessage = SubmitBatch | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter | FastPathMessage

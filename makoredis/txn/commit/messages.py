@@ -70,6 +70,8 @@ class Part(Wire):
     watches: list[WatchedKey] = field(default_factory=list)
     after_ts: int = 0
     """The client has seen what has this timestamp, in whichever shard: what it does now gets a higher one."""
+    is_logged: bool = False
+    """Whether its result is logged even if nothing changes: the fast path's recovery must not run it again."""
 
 
 class Prepare(Wire, tag=1):

@@ -399,6 +399,10 @@ class Participant:
         self.clock.observe(entry.closed_ts)
         self.closed_ts = entry.closed_ts
 
+    def logged_ts(self) -> int:
+        """Before a new leader has executed anything: the highest timestamp in its log."""
+        return max(self.replica.closed_ts, latest_ts(self.pending.items))
+
     def _open(self) -> None:
         self.knowledge.learn(self._own)
         self.is_serving = True
@@ -439,7 +443,7 @@ class Participant:
             return
         redirection = elsewhere(self.space, self.shard, part.locks)
         if redirection:  # so it never happens here
-            self._reply_reading(submission, self.pending.seen_by(part.locks), redirection)
+            self._conclude(submission, self.new_access(), self.pending.seen_by(part.locks), redirection)
             return
         if not self.watches_hold(part.watches):
             self._reply(submission, self.pending.seen_by(part.locks), b"")
@@ -452,10 +456,13 @@ class Participant:
         locks = part.locks
         if access.unnamed:
             locks = [*locks, *(KeyLock(*name, True) for name in access.unnamed)]
-        seen = self.pending.seen_by(locks)
-        if not access.effects and not access.notices:
+        self._conclude(submission, access, self.pending.seen_by(locks), results)
+
+    def _conclude(self, submission: Submission, access: Access, seen: list[PendingTransaction], results: bytes) -> None:
+        if not access.effects and not access.notices and not submission.part.is_logged:
             self._reply_reading(submission, seen, results)
             return
+        request = submission.request
         item = self.execute(access, seen, None if request is None else request.answered(results))
         if self.is_synchronous:
             item.lock_owner = submission
@@ -468,15 +475,20 @@ class Participant:
         request: RequestRecord | None,
         others: JointAnswers | None = None,
         count: int = 0,
+        ts: int = 0,
     ) -> PendingTransaction:
         """Makes a transaction of what was done on the keyspace, on top of what was seen there.
 
         Args:
             others, count: see `InPlace.commit`.
+            ts: in place of the clock's, for the epoch's first entry; above `logged_ts`.
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
         cross = CrossShard(None, to_wire(vector)) if vector else None
-        ts = self.clock.tick(self.wall_us)
+        if ts:
+            self.clock.observe(ts)
+        else:
+            ts = self.clock.tick(self.wall_us)
         record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
         item = PendingTransaction(record_, vector, origin=access.origin)
         item.request_count = count or item.request_count

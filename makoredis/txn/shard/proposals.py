@@ -106,6 +106,10 @@ class Proposals:
         """Whether an entry is still to be chosen."""
         return bool(self._entries)
 
+    def has_uncommitted_facts(self) -> bool:
+        """Whether a successor might not know of an epoch's end, and so keep a transaction that is void here."""
+        return bool(self.facts) or any(entry.facts for entry in self._entries)
+
     def is_under_way(self) -> bool:
         """Whether there is more to be chosen."""
         return bool(self._entries or self.turn)
