@@ -1,5 +1,6 @@
 """Which node this is, and how it works with the others: what the configuration says, as the cluster layer wants it."""
 
+from collections.abc import Callable
 from dataclasses import field
 
 from makoredis.base.ids import NodeId
@@ -24,6 +25,22 @@ class Announced:
     host: str = ""
     port: int = 0
     tls_port: int = 0
+
+
+SharedKeys = dict[str, str | int | bool]
+"""Keys of the configuration file that are the same on all nodes."""
+
+
+@record
+class Invitation:
+    """What a node needs to let others join (`membership.joining`)."""
+
+    keys: SharedKeys = field(default_factory=dict)
+    secret: str = ""
+    """The one that a standalone node will have as a member."""
+    cluster_id: str = ""
+    as_member: "Callable[[str, int], NodeSettings] | None" = None
+    """Makes it durable that a standalone node is a member at this host and client port. Raises: ClientError."""
 
 
 @record
@@ -92,6 +109,11 @@ class NodeSettings:
     """With less free space writes are refused."""
     disk_ballast_bytes: int = BALLAST_BYTES
     """Reserved for the moment when there is none."""
+    has_joined: bool = False
+    """Whether the node has its id and settings from another one, and not from a file."""
+    invitation: Invitation = field(default_factory=Invitation)
+    last_client_id: int = 0
+    """Client ids begin above it, so that those of workers behind one port differ."""
 
     @property
     def quiesce_ticks(self) -> int:

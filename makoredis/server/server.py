@@ -77,7 +77,7 @@ class Server:
         self.copies = FullCopies()
         self.backups: dict[int, Backup] = {}
         """Being read, by session."""
-        self._last_session_id = 0
+        self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
         self._build_shared(config, node)
         self._build_request_path(config, node)

@@ -64,6 +64,10 @@ class Notes(Wire):
     """Of the change that set the goal. Every shard takes that one over, whether or not it is concerned."""
     shard: ShardNotes | None = None
     """In a shard's configuration, in place of `shard_set` and `placement`."""
+    last_node: int = 0
+    """The highest id that a member has ever had."""
+    cluster_id: str = ""
+    """Random, from the first join on: it tells clusters of the same name apart."""
 
 
 _NO_NOTES = Notes()
@@ -202,6 +206,11 @@ def pinned(current: Configuration, pins: Mapping[int, int]) -> Configuration:
     return _noted(current, changed(notes, pinned=dict(pins)))
 
 
+def with_notes(current: Configuration, notes: Notes) -> Configuration:
+    """With other notes."""
+    return _noted(current, notes)
+
+
 def in_format(current: Configuration, format: int) -> Configuration:
     """With another format of the data."""
     return _noted(current, changed(notes_of(current), format=format))
@@ -265,7 +274,9 @@ def numbered(current: Configuration, target: Configuration) -> Configuration:
     before, notes = notes_of(current), notes_of(target)
     number = before.number + 1
     goal_number = number if notes.goal and notes.goal != before.goal else before.goal_number
-    return _noted(target, changed(notes, number=number, goal_number=goal_number), current.members())
+    last_node = max((before.last_node, *current.members(), *target.members()))
+    notes = changed(notes, number=number, goal_number=goal_number, last_node=last_node)
+    return _noted(target, notes, current.members())
 
 
 def first_group(cluster: Configuration, shard: int) -> Configuration:

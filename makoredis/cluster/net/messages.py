@@ -52,6 +52,8 @@ class Hello(Wire, tag=1):
     cluster_client_ports: tuple[int, int] = (0, 0)
     """Where cluster clients reach it, without and with TLS; 0: at the ordinary port."""
     zone: str = ""
+    called: int = 0
+    """The node that the caller expects at this address; 0: any."""
 
 
 class Consensus(Wire, tag=2):

@@ -553,7 +553,7 @@ class Transport:
         link.lanes = Lanes(self._numbers)
         link.out = []
         link.is_held = False
-        hello = changed(self.hello, clock_us=self.clocks.wall_us())
+        hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node)
         link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
         self._write(link)
         self.receiver.peer_connected(link.node)

@@ -325,6 +325,8 @@ def mako_help(server: "Server", session: Session) -> Reply:
         "ADD <id> <host:peer-port>",
         "    Add a node that was started with `join: true`. It gets the data first and votes once it has caught up.",
         "    For a member: correct its address.",
+        "JOIN OFFER|ROSTER|ADD ...",
+        "    Let a new node join; `makoredis --join HOST:PORT` sends it.",
         "REMOVE <id>",
         "    Remove a node.",
         "REPLACE <old-id> [<old-id> ...] <new-id>=<host:peer-port> [<new-id>=<host:peer-port> ...]",

@@ -53,7 +53,8 @@ def warnings(server: "Server") -> list[str]:
     """What an operator should change, for the log at the start and for MAKO STATUS."""
     settings = server.node.settings
     needs_certificate = settings.tls is not None and not settings.is_tls_optional
-    if settings.listen is None or server.acl.is_open() or server.config.table["masterauth"] or needs_certificate:
+    transport = server.node.transport
+    if transport is None or server.acl.is_open() or transport.hello.secret or needs_certificate:
         return []
     return [
         "clients need a password, but the peer port does not: any node that connects there can read and write all "
