@@ -17,6 +17,7 @@ LAYERS = {
     "base": 0,
     "data": 1,
     "consensus": 1,
+    "fastpath": 1,
     "placement": 1,
     "search": 2,
     "commands": 3,
@@ -33,7 +34,7 @@ LAYERS = {
 }
 """Imports point to lower numbers, or stay within the package. Packages of one number never import each other."""
 
-PURE = ("data", "consensus", "placement", "search", "txn", "commands")
+PURE = ("data", "consensus", "fastpath", "placement", "search", "txn", "commands")
 IMPURE_MODULES = {
     "asyncio",
     "datetime",

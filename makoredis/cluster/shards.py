@@ -20,6 +20,7 @@ from makoredis.cluster.directory.leaders import SILENT_SECONDS_MIN, Leaders
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
 from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.group.fast_path import FastNode
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import wanted_group
@@ -157,6 +158,7 @@ class Shards:
         self.mover = Mover(self.replicas, self.submit_own, slots)
         self.replicated = Replicated(node, self.replicas, self._held, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
+        self.fast_path = FastNode(node, send)
         self.freshness = Freshness(self)
         self.set_news: dict[NodeId, ShardSetNews] = {}
         """The last from each peer, for `resizing`."""

@@ -35,7 +35,7 @@ from makoredis.storage.log import hard_state_op
 from makoredis.storage.state import DELETE_ROWS, StateTable
 from makoredis.txn.shard.slot_migration import Program
 
-_TABLES = (b"t", b"l", b"s", b"p", b"g")
+_TABLES = (b"t", b"l", b"f", b"s", b"p", b"g")
 """Where a shard has rows beside its checkpoint and hard state (`storage.layout`)."""
 SWEEP_BYTES_MAX = 4 << 20
 """Read in one tick to find the rows to delete."""

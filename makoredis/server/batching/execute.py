@@ -75,6 +75,10 @@ class Execution:
         self._clock = perf_counter_ns()
         self._deadline = self._clock + int(limits.SECONDS_MAX * 1e9)
 
+    def lift_time_limit(self) -> None:
+        """For a request that has run to its end before, and must do so again."""
+        self._deadline += 1 << 60
+
     def is_full(self) -> bool:
         """Whether further requests belong in another transaction."""
         return self.reply_bytes > limits.REPLY_BYTES_MAX or self._clock > self._deadline
