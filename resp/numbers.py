@@ -17,6 +17,12 @@ import math
 import re
 from typing import Final
 
+from mypy_extensions import i64
+
+_SHORT_DIGITS: Final = 18
+"""So many digits cannot overflow 64 bits."""
+_MINUS: Final = 45
+_ZERO: Final = 48
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _DECIMAL: Final = re.compile(rb"([+-]?)(?:([0-9]+)\.?([0-9]*)|\.([0-9]+))(?:[eE]([+-]?[0-9]+))?")
 _HEXADECIMAL: Final = re.compile(
@@ -44,8 +50,26 @@ _DIGITS_AT_ONCE: Final = 4000
 _POWER_AT_ONCE: Final[int] = 10**_DIGITS_AT_ONCE
 
 
+def _parse_short(text: bytes) -> int | None:
+    size: i64 = len(text)
+    is_negative = text[0] == _MINUS
+    at: i64 = 1 if is_negative else 0
+    if at == size or (text[at] == _ZERO and size > 1):
+        return None
+    value: i64 = 0
+    while at < size:
+        digit: i64 = text[at] - _ZERO
+        if not 0 <= digit <= 9:
+            return None
+        value = 10 * value + digit
+        at += 1
+    return int(-value if is_negative else value)
+
+
 def parse_integer(text: bytes | bytearray) -> int | None:
     """Reads a 64-bit signed integer in its one spelling; None if it is not one."""
+    if isinstance(text, bytes) and 0 < len(text) <= _SHORT_DIGITS:
+        return _parse_short(text)
     if not _INTEGER.fullmatch(text):
         return None
     value = int(text)

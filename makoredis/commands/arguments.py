@@ -21,15 +21,10 @@ NO_KEYS: Final = ClientError("ERR numkeys should be greater than 0")
 _NO_COUNT: Final = ClientError("ERR count should be greater than 0")
 NAN_OR_INFINITY: Final = ClientError("ERR increment would produce NaN or Infinity")
 
-_DIGITS_SAFE: Final = 19
-"""A number of fewer digits fits into 64 bits."""
-_ZERO: Final = ord("0")
 
 
 def int64(raw: bytes | bytearray, error: ClientError = NOT_AN_INTEGER) -> int:
     """Raises: ClientError `ERR value is not an integer or out of range`, or the one given."""
-    if raw.isdigit() and len(raw) < _DIGITS_SAFE and (raw[0] != _ZERO or len(raw) == 1):
-        return int(raw)
     value = parse_integer(raw)
     if value is None:
         raise error
