@@ -14,6 +14,7 @@ from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
+from makoredis.data.values.document import Document
 
 _SAMPLES_DEFAULT = 5
 _DICT_ENTRY = 24
@@ -63,6 +64,19 @@ def memory_usage(access: Access, key: bytes, *options: bytes) -> int | None:
         return None
     size = _value_bytes(value, samples or len(value), access.space.config)
     return string_bytes(len(key)) + _DICT_ENTRY + size
+
+
+def rough_bytes(key: bytes, value: Value, config: DataConfig) -> int:
+    """About the same figure, in a time that does not grow with a string, a document or a stream."""
+    if isinstance(value, bytes | bytearray):
+        size = _OBJECT + len(value)
+    elif isinstance(value, Document):
+        size = _OBJECT + 2 * value.text_bytes
+    elif isinstance(value, Stream):
+        size = _STREAM + sum(node.listpack_bytes() * len(value.nodes) for node in islice(value.nodes.values(), 1))
+    else:
+        size = _value_bytes(value, _SAMPLES_DEFAULT, config)
+    return len(key) + _DICT_ENTRY + size
 
 
 def _value_bytes(value: Value, samples: int, config: DataConfig) -> int:

@@ -44,6 +44,11 @@ def outlook(cluster: Cluster) -> tuple[list[Step], Cluster]:
     return [*steps, *transfers], completed(cluster, transfers)
 
 
+def even_leaders(cluster: Cluster) -> list[Step]:
+    """All transfers that spread the leaders, whether or not the balancer is on."""
+    return _transfers(replace(cluster, placement=changed(cluster.placement, is_balancing=True)), UNLIMITED)
+
+
 def check_removal(cluster: Cluster, node: int) -> None:
     """Raises: ClientError if a node's replicas could not all be moved away or spared."""
     placement = cluster.placement

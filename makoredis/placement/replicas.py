@@ -189,9 +189,11 @@ class Round:
         return [node for node in self._able if node not in self._observers]
 
     def _healthy(self) -> list[int]:
-        """The groups that may be moved without need. There is none while a repair waits for its turn."""
+        """The groups that may be moved without need: none while a repair waits, or a size is unknown."""
+        if self._is_repair_waiting or not self._wanted.keys() <= self.cluster.groups.keys():
+            return []
         unwell = self.cluster.down | self._leaving
-        return [shard for shard in self._free if unwell.isdisjoint(self._wanted[shard]) and not self._is_repair_waiting]
+        return [shard for shard in self._free if unwell.isdisjoint(self._wanted[shard])]
 
     def _live(self, nodes: Collection[int]) -> list[int]:
         return [node for node in nodes if node not in self.cluster.down]

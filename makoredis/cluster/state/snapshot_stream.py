@@ -16,7 +16,7 @@ import msgspec
 
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.storage.errors import Damaged
-from makoredis.storage.state import Row, decode_row
+from makoredis.storage.state import NEXT_PART, TOMBSTONE, Row, decode_row
 
 STREAM_VERSION = 1
 
@@ -38,9 +38,16 @@ class StreamWriter:
     """Gives out a snapshot's bytes in pieces of any size, each once."""
 
     def __init__(self, blob: bytes, rows: Iterable[Row]) -> None:
-        self._frames = _frames(blob, rows)
+        self.key_count = 0
+        """Of the keys that have been read so far."""
+        self._frames = _frames(blob, self._counted(rows))
         self._buffer = bytearray()
         self._is_exhausted = False
+
+    def _counted(self, rows: Iterable[Row]) -> Iterator[Row]:
+        for row in rows:
+            self.key_count += row[5] not in (TOMBSTONE, NEXT_PART)
+            yield row
 
     def read(self, bytes_max: int) -> tuple[bytes, bool]:
         """The next bytes, and whether they are the last ones."""

@@ -55,7 +55,8 @@ class _Outgoing:
         self.offset = 0
         self.data = b""
         self.is_last = False
-        self._stream = StreamWriter(table.checkpoint.blob, table.rows(snapshot))
+        self.to = 0
+        self.stream = StreamWriter(table.checkpoint.blob, table.rows(snapshot))
 
     def read(self, offset: int, bytes_max: int) -> bool:
         """Makes `data` the chunk at an offset; False if it is not the last one again nor the one behind it."""
@@ -64,7 +65,7 @@ class _Outgoing:
         if offset != self.offset + len(self.data) or self.is_last:
             return False
         self.offset = offset
-        self.data, self.is_last = self._stream.read(bytes_max)
+        self.data, self.is_last = self.stream.read(bytes_max)
         return True
 
 
@@ -85,6 +86,10 @@ class SnapshotSender:
     def active_count(self) -> int:
         """Transfers under way or waiting."""
         return len(self._outgoing) + len(self._waiting)
+
+    def keys_sent(self, node: int) -> int:
+        """Of the snapshot that is on its way to a node."""
+        return sum(transfer.stream.key_count for transfer in self._outgoing.values() if transfer.to == node)
 
     def request(self, request: ChunkRequest) -> None:
         """The core wants the next bytes of a transfer; perhaps it has to wait for a checkpoint or for others."""
@@ -121,6 +126,7 @@ class SnapshotSender:
             self._waiting.append(request)
         else:
             self._outgoing[request.transfer] = transfer
+            transfer.to = request.to
             self._supply(request, transfer)
 
     def _freeze(self, index_min: Index) -> _Outgoing | None:

@@ -1,0 +1,155 @@
+"""The planner's driver: at the metadata leader, turns the nodes' reports into changes of the placement.
+
+All that it decides is in the metadata group's configuration, so a move outlives the leader that ordered it. Reports
+only guide the planner; no safety property depends on them. Each group's own leader keeps a replica until its
+replacement has caught up (`membership.driver`).
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from makoredis.base.errors import Busy, ClientError, NotLeader
+from makoredis.base.ids import NodeId
+from makoredis.base.record import changed
+from makoredis.cluster.balancer.reporter import Reporter
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.membership.connectivity import Connectivity
+from makoredis.cluster.membership.driver import Membership
+from makoredis.cluster.membership.members import leaving, notes_of, placement_of, wanted_members, with_placement
+from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.shards import Shards
+from makoredis.cluster.state.keepers import Keepers
+from makoredis.consensus.core import ChangeRefused
+from makoredis.consensus.types import Configuration
+from makoredis.placement.model import Labels, Placement
+from makoredis.placement.planner import plan
+from makoredis.placement.reports import GroupReport, NodeReport, latest_groups
+from makoredis.placement.silence import Silence
+from makoredis.placement.spread import Preference
+from makoredis.placement.steps import Cluster, Group, Step, applied
+
+PLAN_SECONDS = 0.5
+"""At least between two plans."""
+DOUBT_SECONDS = 1.0
+"""Nothing is planned while a node has been silent for less: it may be starting, or about to be dialled again."""
+
+
+class Balancer:
+    """Every node reports, every voter of the metadata group keeps track of silent nodes, and its leader plans."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        shards: Shards,
+        keepers: Keepers,
+        membership: Membership,
+        connectivity: Connectivity,
+        log: Callable[[str, str], None],
+    ) -> None:
+        self.settings = settings
+        self.shards = shards
+        self.membership = membership
+        self.connectivity = connectivity
+        self.reporter = Reporter(settings, shards, keepers)
+        self.silence = Silence()
+        self._log = log
+        self._at_rest: Cluster | None = None
+        """The last state for which the planner had no step."""
+        self._plan_due = 0.0
+
+    def tick(self, now: float, *, is_full: bool) -> None:
+        """Reports and plans. The statuses of `membership` have to be current."""
+        connectivity, status = self.connectivity, self.membership.statuses[METADATA]
+        connectivity.tick(self.membership, now, self.reporter.report(self.membership.statuses, is_full=is_full))
+        configuration = status.configuration
+        silent = connectivity.unlinked(configuration.members()) if status.node in configuration.voters else ()
+        self.silence.observe(silent, now, has_majority=connectivity.reaches_majority(configuration.voters))
+        if not self.membership.group.is_settled() or now < self._plan_due:
+            return
+        status = self.membership.group.core.status()
+        is_steady = status.configuration_index <= status.commit_index and not status.configuration.is_joint
+        if is_steady and all(seconds >= DOUBT_SECONDS for seconds in self.silence.seconds.values()):
+            with suppress(ChangeRefused, NotLeader, Busy, ClientError):  # the next tick tries again
+                self._plan(status.configuration, now)
+
+    def _plan(self, current: Configuration, now: float) -> None:
+        cluster = self.cluster(current)
+        if cluster == self._at_rest:
+            return
+        self._plan_due = now + PLAN_SECONDS
+        steps = plan(cluster)
+        target = self.ordering(current, cluster, steps)
+        for node in cluster.placement.leaving:
+            if not steps and _is_empty(cluster, node):
+                target = leaving(target, NodeId(node))
+        if target == current:
+            self._at_rest = cluster
+            return
+        self.membership.change(target)
+        for step in steps:
+            self._log("info", f"planner: {step}")
+
+    def ordering(self, current: Configuration, cluster: Cluster, steps: list[Step]) -> Configuration:
+        """The metadata group's configuration that orders these steps, and records what the nodes have reported."""
+        recorded, new = placement_of(current), applied(cluster, steps)
+        if not new.replication_factor:  # such a cluster records no label that says nothing
+            labels = {node: each for node, each in new.labels.items() if node in recorded.labels or each != Labels()}
+            new = changed(new, labels=labels, leaving=[])
+        return current if new == recorded else with_placement(current, new)
+
+    def knows_every_node(self) -> bool:
+        """Whether every member has reported, or is down. A plan without a new node's labels leaves it out."""
+        members = self.membership.group.core.status().configuration.members()
+        return members <= {*self.connectivity.node_reports(), *self.silence.at_least(DOUBT_SECONDS)}
+
+    def groups(self) -> dict[int, tuple[int, GroupReport]]:
+        """By group, its leader and that leader's report. A node that is not the metadata leader knows only its own."""
+        return latest_groups(self.connectivity.node_reports().values())
+
+    def cluster(self, configuration: Configuration) -> Cluster:
+        """What the planner is given."""
+        notes, reports, settings = notes_of(configuration), self.connectivity.node_reports(), self.settings
+        placement = _updated(configuration, reports)
+        shards = [int(shard) for shard in self.shards.all_groups() if shard != METADATA]
+        if notes.shard_set is not None:
+            shards = [int(shard) for shard in notes.shard_set.replicated()]
+        groups = {
+            shard: Group(frozenset(each.voters), leader, each.size_bytes, each.is_joint, frozenset(each.witnesses))
+            for shard, (leader, each) in latest_groups(reports.values()).items()
+            if shard == METADATA or shard in shards
+        }
+        return Cluster(
+            placement,
+            shards,
+            groups,
+            down=self.silence.at_least(0.0),
+            dead=self.silence.at_least(settings.dead_after_seconds) if placement.replication_factor else frozenset(),
+            full=frozenset(node for node, report in reports.items() if report.is_full),
+            drained=frozenset({*notes.drained, *self.connectivity.at_cut_links()}),
+            pinned=notes.pinned,
+            preference=Preference(settings.leader_region, settings.preferred_leader or 0),
+        )
+
+
+def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) -> Placement:
+    """The recorded placement, with the labels that nodes report, and with a factor that all of them report."""
+    placement, members = placement_of(configuration), configuration.members()
+    factors = {reports[node].replication_factor if node in reports else -1 for node in members}
+    factor = min(factors) if len(factors) == 1 and -1 not in factors else placement.replication_factor
+    labels: dict[int, Labels] = {}
+    for node in sorted(members.difference(configuration.witnesses)):
+        recorded, report = placement.labels.get(node), reports.get(node)
+        if report is not None:  # a promotion goes before the node's file
+            labels[node] = changed(report.labels, is_observer=(recorded or report.labels).is_observer)
+        elif recorded is not None or not factor or any(node in nodes for nodes in placement.replicas.values()):
+            labels[node] = recorded or Labels()
+    gone = members - wanted_members(configuration)
+    return changed(placement, replication_factor=factor, labels=labels, leaving=sorted(gone.union(placement.leaving)))
+
+
+def _is_empty(cluster: Cluster, node: int) -> bool:
+    """Whether no group has a replica on a node, or is to have one."""
+    return not any(
+        node in cluster.wanted(shard) or shard not in cluster.groups or node in cluster.groups[shard].voters
+        for shard in (METADATA, *cluster.shards)
+    )

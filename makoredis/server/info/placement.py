@@ -1,0 +1,124 @@
+"""The placement in MAKO STATUS and MAKO PLAN. Only the metadata leader knows every size and every move."""
+
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from makoredis.placement.model import Labels
+from makoredis.placement.reports import GroupReport
+from makoredis.placement.spread import METADATA
+from makoredis.placement.steps import Cluster, Move, Step, Transfer
+from resp.replies import Map, Reply
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+Pairs = list[tuple[Reply, Reply]]
+
+
+class PlacementView:
+    """Of one node, at one moment."""
+
+    def __init__(self, server: "Server") -> None:
+        node = server.node
+        self.cluster: Cluster = node.balancer.cluster(node.metadata.core.status().configuration)
+        self._is_leader = node.metadata.is_leader
+        self._reports: dict[int, GroupReport] = {shard: each for shard, (_, each) in node.balancer.groups().items()}
+        self._held = Counter(each for shard in self.cluster.shards for each in self.cluster.wanted(shard))
+
+    def node(self, node: int) -> Pairs:
+        """A node's further keys in MAKO STATUS."""
+        cluster = self.cluster
+        labels = cluster.placement.labels.get(node, Labels())
+        health = b"dead" if node in cluster.dead else b"down" if node in cluster.down else b"up"
+        return [
+            (b"region", labels.region.encode() or None),
+            (b"machine", labels.machine.encode() or None),
+            (b"health", health if self._is_leader else None),
+            (b"leaving", int(node in cluster.placement.leaving)),
+            (b"replicas", len(cluster.shards) if labels.is_observer else self._held[node]),
+        ]
+
+    def standing_role(self, node: int) -> bytes | None:
+        """The role of a learner of the metadata group that is not about to become a voter."""
+        placement = self.cluster.placement
+        if placement.labels.get(node, Labels()).is_observer:
+            return b"observer"
+        return b"member" if placement.replication_factor else None
+
+    def status(self) -> Map:
+        cluster, placement = self.cluster, self.cluster.placement
+        shards: list[Reply] = [
+            Map(
+                [
+                    (b"id", shard),
+                    (b"nodes", [*cluster.wanted(shard)]),
+                    (b"leader", cluster.pinned.get(shard) or placement.leaders.get(shard)),
+                    (b"bytes", self._size(shard)),
+                ]
+            )
+            for shard in cluster.shards
+        ]
+        return Map(
+            [
+                (b"replication_factor", placement.replication_factor or None),
+                (b"balancer", int(placement.is_balancing)),
+                (b"leader_region", cluster.preference.region.encode() or None),
+                (b"preferred_leader", cluster.preference.node or None),
+                (b"shards", shards),
+                (b"moves", self._moves()),
+            ]
+        )
+
+    def plan(self, steps: list[Step], *, is_at_rest: bool) -> Map:
+        """MAKO PLAN.
+
+        Args:
+            is_at_rest: whether the planner orders nothing now; with the balancer off it may still have steps.
+        """
+        cluster, placement = self.cluster, self.cluster.placement
+        is_settled = (
+            is_at_rest
+            and not placement.leaving
+            and all(cluster.is_settled(shard) for shard in (METADATA, *cluster.shards))
+            and all(cluster.groups[shard].leader == node for shard, node in placement.leaders.items())
+        )
+        return Map(
+            [
+                (b"balancer", int(placement.is_balancing)),
+                (b"is_settled", int(is_settled)),
+                (b"moves", self._moves()),
+                (b"steps", [_step(step) for step in steps]),
+            ]
+        )
+
+    def _size(self, shard: int) -> int | None:
+        report = self._reports.get(shard)
+        return report.size_bytes if report is not None and self.cluster.placement.replication_factor else None
+
+    def _moves(self) -> list[Reply]:
+        """Those in progress."""
+        moves: list[Reply] = []
+        for shard in (METADATA, *self.cluster.shards):
+            report, wanted = self._reports.get(shard), {*self.cluster.wanted(shard)}
+            if report is not None and wanted != {*report.voters}:
+                targets = sorted(wanted.difference(report.voters))
+                pairs: Pairs = [
+                    (b"shard", shard),
+                    (b"to", [*targets]),
+                    (b"from", [*sorted({*report.voters} - wanted)]),
+                    (b"bytes", self._size(shard)),
+                    (b"percent", min((report.percent_copied.get(node, 0) for node in targets), default=100)),
+                ]
+                moves.append(Map(pairs))
+        return moves
+
+
+def _step(step: Step) -> Map:
+    pairs: Pairs
+    if isinstance(step, Move):
+        pairs = [(b"kind", b"move"), (b"shard", step.shard), (b"to", [*step.added]), (b"from", [*step.removed])]
+    elif isinstance(step, Transfer):
+        pairs = [(b"kind", b"transfer"), (b"shard", step.shard), (b"node", step.node or None)]
+    else:
+        pairs = [(b"kind", b"promote"), (b"node", step.node)]
+    return Map([*pairs, (b"text", str(step).encode())])
