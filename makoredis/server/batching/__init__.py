@@ -5,4 +5,5 @@
 
 Read `request`, `batcher`, `leader`, `execute`, `multi_shard`, and for blocking commands `waiting` and `waiters`. What
 does not fit into a batch becomes a job (`makoredis.server.jobs`). Why: docs/adr/0043.
+`fast_path` brings the result of a `replayable` request forward (docs/adr/0106).
 """

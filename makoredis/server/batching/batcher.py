@@ -13,6 +13,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.server.batching import request as limits
+from makoredis.server.batching.fast_path import FastPath
 from makoredis.server.batching.leader import Batch, Leader, message_of
 from makoredis.server.batching.multi_shard import MultiShard
 from makoredis.server.batching.request import (
@@ -67,6 +68,7 @@ class Batcher:
         self.requests = requests
         self.pipelines = pipelines
         self.multi_shard = MultiShard(node, requests)
+        self.fast_path = FastPath(node, conditions, requests, leader.send)
         self.batches: dict[int, list[Outstanding]] = {}
         """This turn's requests by shard."""
         self._on_result: Callable[[Outstanding, Result, int], None] = self._finish
@@ -265,6 +267,12 @@ class Batcher:
             self.leader.run(self._batch_of(shard, members, asked))
             return
         shards.wake(shard)  # the leader may be gone unnoticed
+        if self.fast_path.is_on and (recorded := self.fast_path.choose(shard, term, members)):
+            batch = self._batch_of(shard, recorded, asked)
+            self.fast_path.record(batch, leader, term)
+            shards.send(NodeId(leader), message_of(self.node, batch, term))
+            self.requests.forwarded_count += 1
+            members = [each for each in members if each.tally is None]
         portions: list[list[Outstanding]] = [[]]
         size = 0
         for outstanding in members:

@@ -5,6 +5,7 @@ A batch falls into transactions so that no request waits on another's account:
 * Reads of keys on which nothing is pending are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
 * A request that meets a lock, or keys that have moved, is submitted alone, like a retry. It runs through `run_alone`.
+* Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,6 +28,7 @@ from makoredis.cluster.shards import Shards, Ticket
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.batching.execute import Execution
+from makoredis.server.batching.replayable import is_independent, is_whole, record_of
 from makoredis.server.batching.request import SCRIPT, Request, batchable_commands
 from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
 from makoredis.server.clock import TurnClock
@@ -35,7 +37,7 @@ from makoredis.server.jobs.operations import RunRequest
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import locks_on
+from makoredis.server.request.keys import Name, locks_on
 from makoredis.server.scripts.bounds import library_digests
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
@@ -59,6 +61,8 @@ class Batch:
         self.shard = shard
         self.requests = requests
         self.after_ts = after_ts
+        self.now_ms = 0
+        """See `SubmitBatch`."""
 
 
 def message_of(node: Node, batch: Batch, term: int) -> SubmitBatch:
@@ -74,13 +78,14 @@ def message_of(node: Node, batch: Batch, term: int) -> SubmitBatch:
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
     libraries = library_digests(node) if is_compared else None
-    return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries)
+    return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries, batch.now_ms)
 
 
 def part_of(node: Node, request: Request, after_ts: int) -> Part:
     """A request as a transaction of its own."""
     operation = RunRequest(message_of(node, Batch(NodeId(0), 0, ShardId(0), [request], 0), 0))
-    return Part(wire_encode(operation), locks_on(request.names, is_exclusive=request.is_write), after_ts=after_ts)
+    locks = locks_on(request.names, is_exclusive=request.is_write)
+    return Part(wire_encode(operation), locks, after_ts=after_ts, is_logged=request.is_recorded)
 
 
 class Answer:
@@ -145,6 +150,9 @@ class Leader:
         """Runs another node's batch."""
         shard = ShardId(message.shard)
         batch = Batch(sender, message.incarnation, shard, self._requests_in(message), message.after_ts)
+        batch.now_ms = message.now_ms
+        for request in batch.requests if batch.now_ms else ():
+            request.is_recorded = request.is_write = True  # also if this node knows none of its commands
         replica = self.shards.replicas.get(shard)
         if replica is not None and replica.term == message.term:
             self.run(batch)
@@ -164,7 +172,7 @@ class Leader:
     def run(self, batch: Batch) -> None:
         """Runs a batch. Each request gets a result, or is turned away."""
         participant = self.serving(batch.shard)
-        if participant is None or self._needs_jobs(participant.space):
+        if participant is None or self._needs_jobs(participant.space) or (batch.now_ms and participant.is_synchronous):
             self._submit(batch, batch.requests)
             return
         if participant.awaited.ready:
@@ -175,7 +183,7 @@ class Leader:
         alone: list[Request] = []
         reads: list[Request] = []
         writes: list[Request] = []
-        for request in batch.requests:
+        for request in self._run_fast(participant, batch) if batch.now_ms else batch.requests:
             if not in_place.is_free(request.names, is_exclusive=request.is_write):
                 alone.append(request)
             elif not request.is_write and not pending.shows_on(request.names):
@@ -196,6 +204,37 @@ class Leader:
             self._run_group(participant, batch, groups[is_write, shards], alone, is_write=is_write)
         if alone:
             self._submit(batch, alone)
+
+    def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
+        """Runs the recorded requests that a successor would repeat exactly, and votes for them. Returns the others."""
+        if participant.proposals.has_uncommitted_facts() or participant.space.config.notify_events:
+            return batch.requests
+        execution = self._begin(participant, is_write=True)
+        execution.access.now_ms = batch.now_ms
+        requests: list[Request] = []
+        results: list[Result] = []
+        others: list[Request] = []
+        touched: set[Name] = set()
+        for request in batch.requests:
+            is_full = bool(requests) and execution.is_full()
+            if is_full or not touched.isdisjoint(request.names) or not is_independent(participant, request.names):
+                others.append(request)
+            elif participant.in_place.admit(batch.incarnation, request.session, request.sequence):
+                touched.update(request.names)
+                requests.append(request)
+                results.append(execution.run(request))
+        if requests:
+            self._commit(execution, batch, requests, results, {})
+            replica = self.shards.replicas[batch.shard]
+            assert replica.fast is not None
+            votes = [
+                (record_of(request, batch.incarnation, participant.epoch, batch.after_ts, batch.now_ms), result)
+                for request, result in zip(requests, results)
+                if is_whole(request, result)
+            ]
+            replica.fast.executed.append((batch.node, participant.clock.last, votes))
+            replica.gathering.end()  # the votes wait for the entry
+        return others
 
     def _needs_jobs(self, space: Keyspace) -> bool:
         """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
@@ -296,7 +335,7 @@ class Leader:
         participant = execution.participant
         in_place, names = participant.in_place, execution.names
         gate: Gate | None
-        if execution.access.effects or execution.access.notices:
+        if execution.access.effects or execution.access.notices or batch.now_ms:
             participant.clock.observe(batch.after_ts)
             # On a standalone node a transaction that depends on no other shard is committed or not, and never retried.
             may_retry = execution.is_write and (self.node.is_replicated or participant.pending.has_bound)
@@ -433,7 +472,7 @@ def _logged(batch: Batch, requests: list[Request], results: list[Result]) -> Joi
     sequences: list[int] = []
     replies: list[bytes] = []
     for request, result in zip(requests, results):
-        if result.count:
+        if result.count or request.is_recorded:
             sessions.append(request.session)
             sequences.append(request.sequence)
             replies.append(request.logged(result))

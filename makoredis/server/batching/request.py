@@ -119,6 +119,8 @@ class Request:
         """See `SubmitBatch.scripts`."""
         self.shards: list[int] | None = None
         """By command, if they are for several shards."""
+        self.is_recorded = False
+        """Whether it may be in the fast path's pools. Then every result is logged, so that no recovery repeats it."""
 
     @staticmethod
     def of_message(sent: BatchedRequest, batchable: Mapping[bytes, Batchable]) -> "Request":

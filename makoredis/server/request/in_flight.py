@@ -18,6 +18,7 @@ from makoredis.cluster.net.batch_messages import BatchAnswered, Result
 from makoredis.cluster.net.messages import Submit
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
+from makoredis.fastpath.quorum import Tally
 from makoredis.server.batching.leader import part_of
 from makoredis.server.batching.request import PARKED, Request
 from makoredis.server.config.config import Config
@@ -81,6 +82,8 @@ class Outstanding:
         """Whether an earlier step of the same command has taken effect."""
         self.is_parked = False
         """Whether it waits for keys at its leader."""
+        self.tally: Tally[tuple[Result, int]] | None = None
+        """On the fast path: the votes for its first attempt."""
 
     def own_request(self) -> Request:
         """`request`, where it is known to have one."""
@@ -236,12 +239,12 @@ class Requests:
             else:
                 self.answered(result)
         for ticket in self.shards.take_turned():
-            outstanding = self._find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
+            outstanding = self.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
             if outstanding is not None:
                 outstanding.asked = None
         return bool(results)
 
-    def _find(self, incarnation: int, session: int, sequence: int, attempt: int) -> Outstanding | None:
+    def find(self, incarnation: int, session: int, sequence: int, attempt: int) -> Outstanding | None:
         """The request that waits for the result of this attempt."""
         outstanding = self.waiting.get(session)
         if outstanding is None or outstanding.sequence != sequence or incarnation != self.shards.incarnation:
@@ -254,7 +257,7 @@ class Requests:
         incarnation, ts, sequences, results = message.incarnation, message.ts, message.sequences, message.results
         self._answered_at = self.node.now()
         for at, session in enumerate(message.sessions):
-            outstanding = self._find(incarnation, session, sequences[at], 1)
+            outstanding = self.find(incarnation, session, sequences[at], 1)
             if outstanding is not None:
                 self.resolve(outstanding, results[at], ts)
         self._answered_at = 0.0
@@ -281,7 +284,7 @@ class Requests:
         """Hands over one answer."""
         ticket = result.ticket
         assert isinstance(ticket, Ticket)
-        outstanding = self._find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
+        outstanding = self.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
         if outstanding is None:
             return
         if isinstance(result, Finished):

@@ -11,7 +11,11 @@ from makoredis.cluster.net.batch_messages import (
     AwaitKeys,
     BatchAnswered,
     BatchMessage,
+    BatchRecorded,
     ForgetWaiter,
+    FreezePool,
+    PoolFrozen,
+    RecordBatch,
     SubmitBatch,
     WakeWaiter,
 )
@@ -24,6 +28,7 @@ from makoredis.data.slots import slot_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.batching.batcher import Batcher
 from makoredis.server.batching.leader import Leader
+from makoredis.server.batching.replayable import Replay
 from makoredis.server.batching.waiting import Waiting
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
@@ -100,6 +105,8 @@ class Router:
         self.waiting = Waiting(
             node, clock, timer, self.stats, conditions, clients, tracking, requests, jobs, self.batcher, self.send
         )
+        shared = self.shards.fast_path
+        shared.send, shared.replay, shared.is_used = self.send, Replay(handlers).run, self.batcher.fast_path.is_on
         requests.on_give_up = self.waiting.forget
 
     def is_waiting(self) -> bool:
@@ -189,6 +196,12 @@ class Router:
             self.requests.batch_answered(message)
         elif type(message) is SubmitBatch:
             self.leader.take(sender, message)
+        elif type(message) is BatchRecorded:
+            self.batcher.fast_path.count(sender, message)
+        elif isinstance(message, RecordBatch | FreezePool | PoolFrozen):
+            replica = self.shards.replicas.get(ShardId(message.shard))
+            if replica is not None and replica.fast is not None and not replica.is_silent:
+                replica.fast.step(sender, message)
         elif type(message) is AwaitKeys:
             self.leader.register(sender, message)
         elif type(message) is WakeWaiter:
@@ -263,6 +276,7 @@ class Router:
         self.requests.tick()
         self.combining.bundles.tick()
         self.batcher.multi_shard.begin_due()
+        self.batcher.fast_path.tick()
         self.leader.tick()
         self.waiting.tick()
         if self.searching.unknown:
