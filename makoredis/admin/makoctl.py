@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from makoredis.admin import backup_tool, resharding
+from makoredis.admin import backup_tool, balancing, resharding
 from makoredis.admin.options import parse
 from makoredis.admin.tls_options import tls_of
 from makoredis.admin.wire import Address, Failed, Refused, plain
@@ -35,11 +35,13 @@ READ_BYTES = 64 * 1024
 LEADER_SECONDS = 3.0
 """For the leader of a shard to say how its shard is, and for a node to hear of the cluster's leader."""
 NO_PASSWORD = "the cluster requires a password: set MAKOREDIS_PASSWORD, and --user unless it is the default user"
-_ON_MEMBERS = ("remove", "drain", "undrain", "transfer")
+_ON_MEMBERS = ("remove", "drain", "undrain", "transfer", "promote")
+_PLANNED = ("add", "replace", "promote", "spread")
+"""These are done when the planner has given the nodes their share."""
 _ON_FILES = ("backup", "check", "restore")
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
 _LAGGING = "not caught up"
-_LOOKS = ("STATUS", "SLOTS")
+_LOOKS = ("STATUS", "SLOTS", "PLAN")
 """What MAKO commands change nothing."""
 
 Status = dict[str, Any]
@@ -198,6 +200,8 @@ def run(client: Client, options: argparse.Namespace) -> Any:
         return _each(client, options)
     if command in resharding.COMMANDS:
         return resharding.run(client, options)
+    if command in balancing.COMMANDS:
+        return balancing.run(client, options)
     before: Status = client.call("MAKO", "STATUS")
     _check_members(options, before)
     words = [command.upper(), *_arguments(options)]
@@ -205,7 +209,23 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     if command == "snapshot" or options.no_wait:
         return answer
     condition, what = _goal(options, before)
-    return with_leaders_view(client, client.wait(condition, what))
+    progress = balancing.Progress(is_shown=not options.json)
+
+    def is_done(status: Status) -> bool:
+        progress.show(status["placement"]["moves"] if _is_planned(status) else [])
+        return condition(status)
+
+    status = client.wait(is_done, what)
+    if command in _PLANNED and _is_planned(before):
+        balancing.wait_until_settled(client, progress)
+        status = client.call("MAKO", "STATUS")
+    return with_leaders_view(client, status)
+
+
+def _is_planned(status: Status) -> bool:
+    """Whether the planner decides where replicas or leaders are. An earlier release has none."""
+    placement = status.get("placement") or {}
+    return any(placement.get(name) for name in ("replication_factor", "leader_region", "preferred_leader"))
 
 
 def _request_change(client: Client, words: list[str]) -> Any:
@@ -311,12 +331,17 @@ def _goal(options: argparse.Namespace, before: Status) -> tuple[Callable[[Status
     if command == "replace":
         old = {int(word) for word in options.words if "=" not in word}
         new = {int(word.partition("=")[0]) for word in options.words if "=" in word}
-        return lambda status: new <= voters(status) and not old & members(status), f"{sorted(new)} do not vote yet"
+        return (
+            lambda status: all(_has_joined(status, node) for node in new) and not old & members(status),
+            f"{sorted(new)} do not vote yet",
+        )
     if command == "spread":
-        return is_spread, "the shard leaders are not spread yet"
+        return (lambda status: True) if _is_planned(before) else is_spread, "the shard leaders are not spread yet"
     node: int = options.id
     if command == "add":
-        return lambda status: node in voters(status) and not status["is_changing"], f"node {node} is not a voter yet"
+        return lambda status: _has_joined(status, node), f"node {node} is not a voter yet"
+    if command == "promote":
+        return lambda status: _votes_everywhere(status, node), f"node {node} is not a voter yet"
     if command == "remove":
         return lambda status: node not in members(status) and not status["is_changing"], f"node {node} is leaving"
     if command == "transfer" and options.shard is not None:
@@ -329,8 +354,24 @@ def _goal(options: argparse.Namespace, before: Status) -> tuple[Callable[[Status
     return lambda status: True, ""
 
 
+def _has_joined(status: Status, id: int) -> bool:
+    """Whether a node votes, or follows the cluster in a role that has no vote."""
+    is_standing = any(
+        node["id"] == id and node["role"] in ("member", "observer") and node["live"] for node in status["nodes"]
+    )
+    return (id in voters(status) or (is_standing and not status["goal"])) and not status["is_changing"]
+
+
+def _votes_everywhere(status: Status, node: int) -> bool:
+    """With a replication factor, the planner decides where it votes."""
+    return _is_planned(status) or (node in voters(status) and not status["placement"]["moves"])
+
+
 def _leads_all(status: Status, node: int, shards: set[str]) -> bool:
-    return all(shard["leader"] == node for shard in status["shards"] if str(shard["id"]) in shards)
+    """Whether a node leads those of these shards that it has a replica of."""
+    elsewhere = {each["id"] for each in status.get("placement", {}).get("shards", ()) if node not in each["nodes"]}
+    named = [shard for shard in status["shards"] if str(shard["id"]) in shards and shard["id"] not in elsewhere]
+    return all(shard["leader"] == node for shard in named)
 
 
 def _leads_nothing(status: Status, node: int) -> bool:
@@ -362,19 +403,25 @@ def voters(status: Status) -> set[int]:
 def table(status: Status) -> str:
     """The status for people."""
     titles = ("NODE", "ROLE", "CLIENTS", "PEERS", "LIVE", "STATE", "INDEX", "LAG")
-    has_zones = any(node.get("zone") for node in status["nodes"])
-    rows: list[tuple[str, ...]] = [titles + ("ZONE",) * has_zones]
+    placement = status.get("placement")
+    has_factor = bool(placement and placement["replication_factor"])
+    extras = [name for name in ("region", "zone", "machine") if any(node.get(name) for node in status["nodes"])]
+    leaders = [shard["leader"] for shard in status["shards"]]
+    rows: list[tuple[str, ...]] = [(*titles, *map(str.upper, extras), *("REPLICAS", "LEADS") * has_factor)]
     for node in status["nodes"]:
-        role = node["role"] + (" (drained)" if node["drained"] else "")
-        live = {None: "?", 0: "no", 1: "yes"}[node["live"]]
+        role = node["role"] + "".join(f" ({state})" for state in ("drained", "leaving") if node.get(state))
+        live = "dead" if node.get("health") == "dead" else {None: "?", 0: "no", 1: "yes"}[node["live"]]
         if node["clock_refused"]:
             live = f"no: its clock is {node['clock_offset_us'] // 1000} ms ahead"
         shown = (node["client_address"], node["peer_address"], live, node["state"], node["match_index"], node["lag"])
         cells = (str(node["id"]), role, *("?" if value is None else str(value) for value in shown))
-        rows.append(cells + (node.get("zone") or "-",) * has_zones)
+        counts = (str(node["replicas"]), str(leaders.count(node["id"]))) if has_factor else ()
+        rows.append((*cells, *(node.get(name) or "-" for name in extras), *counts))
     lines = _aligned(rows)
     if status["shards"]:
         lines += ["", *_shard_lines(status)]
+    if placement and (more := balancing.status_lines(placement)):
+        lines += ["", *more]
     for text in status.get("warnings", ()):
         lines += ["", f"warning: {text}"]
     goal = f", changing voters to {status['goal']}" if status["goal"] else ""
@@ -388,6 +435,9 @@ def table(status: Status) -> str:
 def _shard_lines(status: Status) -> list[str]:
     """A line per shard. FINAL: all is, or how old what is; LAG: entries that each other member misses (?: unknown)."""
     rows: list[tuple[str, ...]] = [("SHARD", "SLOTS", "LEADER", "TERM", "INDEX", "APPLIED", "FINAL", "MEMBERS", "LAG")]
+    placement = status.get("placement") or {}
+    sizes = {each["id"]: each["bytes"] for each in placement["shards"]} if placement.get("replication_factor") else {}
+    rows[0] += ("SIZE",) * bool(sizes)
     for shard in status["shards"]:
         leader = "none" if shard["leader"] is None else str(shard["leader"])
         pinned = " (pinned)" if shard["pinned"] is not None else ""
@@ -404,6 +454,7 @@ def _shard_lines(status: Status) -> list[str]:
                 final,
                 " ".join(replicas),
                 " ".join(lags),
+                *(balancing.size_text(sizes.get(shard["id"])),) * bool(sizes),
             )
         )
     return _aligned(rows)

@@ -9,7 +9,7 @@ import math
 import os
 from collections.abc import Sequence
 
-from makoredis.admin import resharding
+from makoredis.admin import balancing, resharding
 from makoredis.admin.tls_options import add_options
 from makoredis.base.addresses import PORT_MAX, read_address
 from makoredis.base.config import DEFAULT_PORT
@@ -51,7 +51,8 @@ def _parser() -> argparse.ArgumentParser:
     nodes = "the nodes to remove and the nodes to add, for example: 1 4=10.0.0.4:16380"
     replace.add_argument("words", nargs="+", type=_replacement, metavar="ID|ID=HOST:PEER_PORT", help=nodes)
     node = "the node's id, as `makoctl status` shows it"
-    commands.add("remove", "remove a node from the cluster").add_argument("id", type=_node, help=node)
+    commands.add("remove", "move a node's replicas away, then remove it").add_argument("id", type=_node, help=node)
+    commands.add("promote", "make an observer a voter").add_argument("id", type=_node, help=node)
     drain = "move all leadership off a node, for example before maintenance"
     commands.add("drain", drain).add_argument("id", type=_node, help=node)
     commands.add("undrain", "let a drained node lead again").add_argument("id", type=_node, help=node)
@@ -60,6 +61,7 @@ def _parser() -> argparse.ArgumentParser:
     which = "pin this shard, or all shards, to the node (default: transfer the metadata group or the only shard)"
     transfer.add_argument("--shard", type=_shard, metavar="N|all", help=which)
     commands.add("spread", "unpin the shard leaders and spread them evenly over the nodes")
+    balancing.add_parsers(commands.add)
     resharding.add_parsers(commands.add)
     commands.add("snapshot", "write a checkpoint on the node at --host and --port")
     each = commands.add("each", "run a Redis command on every node, to change per-node settings such as users")

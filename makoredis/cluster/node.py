@@ -11,6 +11,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
+from makoredis.cluster.balancer.driver import Balancer
 from makoredis.cluster.data_format import DataFormat
 from makoredis.cluster.directory.resizing import Resizer
 from makoredis.cluster.directory.shard_set import METADATA
@@ -115,6 +116,7 @@ class Node:
         self.summaries: ShardSummaries
         self.metadata: ShardReplica
         self.membership: Membership
+        self.balancer: Balancer
         self.resizer: Resizer
         self.slot_gossip: SlotGossip
 
@@ -144,6 +146,7 @@ class Node:
         self.membership = Membership(
             settings.id, self.metadata, settings.addresses, self._dial, self._report, self._formats, settings.labels
         )
+        self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
         replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
@@ -460,7 +463,7 @@ class Node:
         self.membership.tick()
         self._record_databases()
         if self.transport is not None:
-            self.connectivity.tick(self.membership, self.now(), can_lead=self.full_disk.refusal is None)
+            self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
             self.format.follow(self.membership.statuses[METADATA], is_alone=False)
             self.transport.callers.format = self.format.number
             connected = [node for node in self.transport.links if self.transport.is_up(node)]

@@ -9,10 +9,12 @@ A shard's replicas are those of its own configuration. Nothing assumes that ever
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import field
 from typing import Any
 
 from makoredis.admin.web.reports import NodeState, ReplicaState, ShardState
 from makoredis.base.record import record
+from makoredis.placement.model import Labels
 
 NAMES_MAX = 6
 """Of shards or nodes in one reason."""
@@ -36,6 +38,8 @@ class Member:
     zone: str
     address: str | None
     is_drained: bool
+    labels: Labels = field(default_factory=Labels)
+    is_leaving: bool = False
 
 
 @record
@@ -56,13 +60,18 @@ class Layout:
     node: int
     members: list[Member]
     shards: list[ShardSlots]
+    voters: dict[int, list[int]] = field(default_factory=dict)
+    """By group, the voters that it is to have."""
+    replication_factor: int = 0
+    is_balancing: bool = True
 
 
 def overview(layout: Layout, states: States) -> Facts:
     """The verdict, the nodes and the shards; the metadata group is shard 0."""
     best = _best_views(states)
     health = {member.id: _node_health(member.id, states, best) for member in layout.members}
-    shards = [_shard(each, best.get(each.id), health, states) for each in (ShardSlots(0, 0, None), *layout.shards)]
+    groups = (ShardSlots(0, 0, None), *layout.shards)
+    shards = [_shard(each, best.get(each.id), layout.voters.get(each.id), health, states) for each in groups]
     nodes = [_node(member, health[member.id], states.get(member.id), shards) for member in layout.members]
     outages = list(_outages(layout, shards))
     reasons = [*outages, *_defects(nodes, shards, states)]
@@ -70,6 +79,8 @@ def overview(layout: Layout, states: States) -> Facts:
     return {
         "cluster": layout.cluster,
         "node": layout.node,
+        "replication_factor": layout.replication_factor,
+        "is_balancing": layout.is_balancing,
         "verdict": verdict,
         "reasons": reasons or ["all nodes are up, and every shard has a leader and all its replicas"],
         "nodes": nodes,
@@ -104,6 +115,10 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
     facts: Facts = {
         "id": member.id,
         "zone": member.zone,
+        "region": member.labels.region,
+        "machine": member.labels.machine,
+        "is_observer": member.labels.is_observer,
+        "is_leaving": member.is_leaving,
         "address": member.address,
         "is_drained": member.is_drained,
         "health": health,
@@ -115,7 +130,9 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
     return facts
 
 
-def _shard(shard: ShardSlots, view: ShardState | None, health: Mapping[int, str], states: States) -> Facts:
+def _shard(
+    shard: ShardSlots, view: ShardState | None, wanted: list[int] | None, health: Mapping[int, str], states: States
+) -> Facts:
     view = view or ShardState(shard.id, 0, 0, [], 0, 0, [])
     is_led = view.leader in states and any(
         own.shard == shard.id and own.leader == view.leader for own in states[view.leader].shards
@@ -123,6 +140,7 @@ def _shard(shard: ShardSlots, view: ShardState | None, health: Mapping[int, str]
     leader = view.leader if is_led or health.get(view.leader) == "unreachable" else None
     replicas = [_replica(each, leader, health.get(each.node, "down")) for each in view.replicas]
     voters = [each for each in replicas if each["role"] != "learner"]
+    unwanted = [each["node"] for each in replicas if wanted and each["node"] not in wanted]
     alive = [each for each in voters if each["health"] != "down"]
     writers = [states.get(each["node"]) for each in alive if each["role"] != "witness"]
     if shard.phase == "starting":
@@ -148,6 +166,13 @@ def _shard(shard: ShardSlots, view: ShardState | None, health: Mapping[int, str]
         "voters": len(voters),
         "voters_up": complete,
         "replicas": replicas,
+        "standing": [each["node"] for each in replicas if each["node"] in unwanted and each not in voters],
+        "outgoing": [each["node"] for each in voters if each["node"] in unwanted],
+        "incoming": [
+            {"node": each.node, "percent": each.percent_copied or 0}
+            for each in view.replicas
+            if each.role == "learner" and each.node not in unwanted
+        ],
         "moves": [
             {"first": move.first, "last": move.last, "to": move.target, "slots_left": move.slots_left}
             for move in view.moves

@@ -49,7 +49,7 @@ Page = Callable[[Request], Awaitable[Response]]
 
 def _group_names(groups: list[ShardId], server: Server) -> str:
     """As `makoctl status` knows them: it shows no shard 0."""
-    return "the cluster" if len(server.node.shards.replicas) == 1 else ", ".join(map(group_name, groups))
+    return "the cluster" if len(server.node.shards.slots.shards) == 1 else ", ".join(map(group_name, groups))
 
 
 class Pages:

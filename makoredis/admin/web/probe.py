@@ -10,10 +10,11 @@ from makoredis.base.ids import ShardId
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
-from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.membership.members import notes_of, placement_of, wanted_group
 from makoredis.consensus.core import Status
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import HASH_BITS
+from makoredis.placement.model import Labels
 from makoredis.server.info.latencies import Latencies
 from makoredis.server.info.shards import member_status, watermark_lags_us
 from makoredis.server.routes import FLUSHES
@@ -79,16 +80,19 @@ def layout(server: Server) -> Layout:
     addresses, drained = node.client_addresses(), notes_of(configuration).drained
     if node.transport is None:
         addresses = {node.settings.id: server.listeners.bound_address()[:2]}
-    members = [
-        Member(id, node.zone_of(id), address_text(*addresses[id]) if id in addresses else None, id in drained)
-        for id in sorted(configuration.members())
-    ]
+    placement, members = placement_of(configuration), []
+    for id in sorted(configuration.members()):
+        address = address_text(*addresses[id]) if id in addresses else None
+        labels, is_leaving = placement.labels.get(id, Labels()), id in placement.leaving
+        members.append(Member(id, node.zone_of(id), address, id in drained, labels, is_leaving))
     counts = dict.fromkeys(slots.set.replicated(), 0)
     for first, last, shard in slots.table.slot_runs():
         counts[ShardId(shard)] += last - first + 1
     phases = {slots.set.leaving: "removing", **dict.fromkeys(slots.set.founding, "starting")}
     shards = [ShardSlots(shard, count, phases.get(shard)) for shard, count in counts.items()]
-    return Layout(node.settings.cluster, node.settings.id, members, shards)
+    voters = {int(shard): [*map(int, wanted_group(configuration, shard).voters)] for shard in (METADATA, *counts)}
+    factor, is_balancing = placement.replication_factor, placement.is_balancing
+    return Layout(node.settings.cluster, node.settings.id, members, shards, voters, factor, is_balancing)
 
 
 def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> NodeState:
@@ -110,11 +114,13 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> Node
 
 def _shard_state(server: Server, shard: ShardId, status: Status) -> ShardState:
     shards, store = server.node.shards, server.node.store
-    replicas = []
+    replicas, report = [], server.node.balancer.groups().get(shard)
+    copied = {} if report is None else report[1].percent_copied
     for node in sorted(status.configuration.members()):
         member = member_status(status, node)
         is_live = None if member.live is None else bool(member.live)
-        replicas.append(ReplicaState(node, member.role.decode(), is_live, member.state == b"snapshot", member.lag))
+        is_copying = member.state == b"snapshot"
+        replicas.append(ReplicaState(node, member.role.decode(), is_live, is_copying, member.lag, copied.get(node)))
     if shard == METADATA:
         return ShardState(shard, status.leader or 0, status.term, replicas, 0, 0, [])
     space = shards.snapshot.local[shard].space

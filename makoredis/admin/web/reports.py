@@ -45,6 +45,8 @@ class ReplicaState(Wire):
     """Whether it is receiving a snapshot."""
     lag: int | None = None
     """In log entries."""
+    percent_copied: int | None = None
+    """Of a learner."""
 
 
 class SlotMove(Wire):

@@ -21,12 +21,14 @@ from contextlib import suppress
 
 from makoredis.base.errors import Busy, ClientError, NotLeader
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed
 from makoredis.cluster.full_disk import Successors
 from makoredis.cluster.membership.driver import GroupMembership, Membership
 from makoredis.cluster.membership.members import wanted_voters
 from makoredis.cluster.net.messages import Links, PeerMessage
 from makoredis.cluster.reports import group_name
 from makoredis.cluster.settings import NodeSettings
+from makoredis.placement.reports import NodeReport
 
 REPORT_SECONDS = 0.5
 """Between two reports while nothing changes. A node whose groups are quiesced looks only once a second."""
@@ -58,6 +60,8 @@ class Connectivity:
         """The last one of each peer."""
         self._heard_at: dict[NodeId, float] = {}
         self._own = Links([], [], can_lead=False)
+        self._own_report: tuple[NodeId | None, NodeReport | None] = (None, None)
+        """The metadata leader, and what this node has reported to it last."""
         self._report_due = 0.0
         self._lesser_since: dict[NodeId, float] = {}
         """The nodes that have a lesser reach than another one."""
@@ -75,15 +79,15 @@ class Connectivity:
         if peer in self._reports:
             self._heard_at[peer] = now
 
-    def tick(self, membership: Membership, now: float, *, can_lead: bool) -> None:
+    def tick(self, membership: Membership, now: float, own: NodeReport) -> None:
         """Reports, tells `membership` which preferred leaders to avoid, and hands over what is led at a cut link.
 
         Args:
-            can_lead: whether this node would accept a leadership, as far as the configuration does not say so.
+            own: goes to the metadata leader with the report on the links.
         """
         peers = membership.statuses[ShardId(0)].configuration.members() - {self.node}
         heard = sorted(peer for peer in peers if peer in self._reports and not self._is_silent(peer, now))
-        self._report(peers, heard, now, can_lead=can_lead)
+        self._report(peers, heard, now, membership.group.leader, own)
         reports = {self.node: self._own, **{peer: self._reports[peer] for peer in heard}}
         self._compare({node: len(report.linked) for node, report in reports.items()}, now)
         membership.avoided = {*self._lesser_since, *self._avoided_until}
@@ -104,15 +108,41 @@ class Connectivity:
             if each.group.is_leader:
                 self._hand_over(shard, each, better, now)
 
+    def node_reports(self) -> dict[NodeId, NodeReport]:
+        """This node's own, and at the metadata leader those of the members that it hears."""
+        found = [self._own_report[1], *(self._reports[NodeId(peer)].report for peer in self._own.heard)]
+        return {NodeId(report.node): report for report in found if report is not None}
+
+    def unlinked(self, members: Iterable[NodeId]) -> set[NodeId]:
+        """The members that are linked neither with this node nor with any that it hears."""
+        nodes = {*members}.difference([self.node], self._own.linked)
+        for peer in self._own.heard if nodes else ():
+            nodes.difference_update(self._reports[NodeId(peer)].linked)
+        return nodes
+
+    def reaches_majority(self, voters: Collection[NodeId]) -> bool:
+        return 2 * sum(node == self.node or node in self._own.linked for node in voters) > len(voters)
+
+    def at_cut_links(self) -> Collection[NodeId]:
+        """The nodes at the ends of a link that is cut, or was lately."""
+        return self._avoided_until.keys()
+
     def _is_silent(self, peer: NodeId, now: float) -> bool:
         return now - self._heard_at[peer] > self._silent_seconds
 
-    def _report(self, peers: Iterable[NodeId], heard: Collection[NodeId], now: float, *, can_lead: bool) -> None:
+    def _report(
+        self, peers: Iterable[NodeId], heard: Collection[NodeId], now: float, leader: NodeId | None, report: NodeReport
+    ) -> None:
         linked = [peer for peer in heard if self.node in self._reports[peer].heard and self._is_connected(peer)]
-        own = Links([*heard], [*linked], can_lead)
-        if own != self._own or now >= self._report_due:
-            self._own, self._report_due = own, now + REPORT_SECONDS
-            for peer in sorted(peers):
+        own = Links([*heard], [*linked], can_lead=not report.is_full)
+        is_due, is_news = own != self._own or now >= self._report_due, (leader, report) != self._own_report
+        self._own, self._own_report = own, (leader, report)
+        if is_due:
+            self._report_due = now + REPORT_SECONDS
+        for peer in sorted(peers) if is_due or is_news else ():
+            if peer == leader:
+                self._send(peer, changed(own, report=report))
+            elif is_due:
                 self._send(peer, own)
 
     def _compare(self, reaches: dict[NodeId, int], now: float) -> None:

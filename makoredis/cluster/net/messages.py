@@ -14,6 +14,7 @@ from makoredis.cluster.net.chunked_stream import LONG_BEGINS
 from makoredis.cluster.net.feed_messages import FeedMessage
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
+from makoredis.placement.reports import NodeReport
 from makoredis.txn.commit.messages import Part, Watermark
 
 PROTOCOL_VERSION = 7
@@ -112,6 +113,8 @@ class Links(Wire, tag=50):
     """Those of them that also hear the sender."""
     can_lead: bool
     """False while the sender's disk is full."""
+    report: NodeReport | None = None
+    """For the metadata leader only (`balancer`)."""
 
 
 class ReportRequest(Wire, tag=70):

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.addresses import address_text, read_address
 from makoredis.base.errors import Busy, ClientError, NotLeader, printable
-from makoredis.base.ids import NODE_ID_MAX, NodeId
+from makoredis.base.ids import NODE_ID_MAX, NodeId, ShardId
+from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, draining, grown
 from makoredis.cluster.membership.members import (
     Address,
@@ -20,14 +21,20 @@ from makoredis.cluster.membership.members import (
     need_member,
     notes_of,
     pinned,
+    placement_of,
     replaced,
     spread_pins,
+    wanted_group,
+    with_placement,
     with_shards,
 )
+from makoredis.cluster.reports import group_name
 from makoredis.commands.help import help_reply
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
+from makoredis.placement.planner import check_removal, even_leaders, outlook, plan
 from makoredis.server.info.cluster import is_link_up, warnings
+from makoredis.server.info.placement import PlacementView
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
@@ -55,7 +62,12 @@ def local_status(server: "Server") -> Map:
     shown = replace(main, configuration=status.configuration)
     addresses = server.node.membership.addresses(status.configuration)
     clients, with_tls = server.node.client_addresses(), server.node.client_addresses(has_tls=True)
-    notes = notes_of(status.configuration)
+    notes, view = notes_of(status.configuration), PlacementView(server)
+    nodes: list[Reply] = []
+    for node in sorted(status.configuration.members()):
+        seen = shown if node in main.peers or node not in status.peers else replace(status, leader=main.leader)
+        places = (addresses.get(node), clients.get(node), with_tls.get(node))
+        nodes.append(_node_status(server, seen, view, node, places))
     return Map(
         [
             (b"cluster", server.node.settings.cluster.encode()),
@@ -66,16 +78,11 @@ def local_status(server: "Server") -> Map:
             (b"configuration_index", status.configuration_index),
             (b"is_changing", int(status.configuration_index > status.commit_index or status.configuration.is_joint)),
             (b"goal", notes.goal),
-            (
-                b"nodes",
-                [
-                    _node_status(server, shown, node, (addresses.get(node), clients.get(node), with_tls.get(node)))
-                    for node in sorted(status.configuration.members())
-                ],
-            ),
+            (b"nodes", nodes),
             (b"shards", shards_status(server)),
             (b"warnings", [text.encode() for text in warnings(server)]),
             (b"shard_set", None if notes.shard_set is None else _set_status(notes.shard_set)),
+            (b"placement", view.status()),
         ]
     )
 
@@ -93,7 +100,7 @@ def _set_status(known: ShardSet) -> Map:
 
 
 def _node_status(
-    server: "Server", status: Status, node: NodeId, addresses: tuple[Address | None, Address | None, Address | None]
+    server: "Server", status: Status, view: PlacementView, node: NodeId, addresses: tuple[Address | None, ...]
 ) -> Map:
     """
     Args:
@@ -104,7 +111,7 @@ def _node_status(
     return Map(
         [
             (b"id", node),
-            (b"role", member.role),
+            (b"role", (member.role == b"learner" and view.standing_role(node)) or member.role),
             (b"drained", int(node in notes_of(status.configuration).drained)),
             (b"client_address", _address_text(client)),
             (b"client_tls_address", _address_text(None if with_tls == client else with_tls)),
@@ -116,6 +123,7 @@ def _node_status(
             (b"clock_offset_us", clocks.offsets_us.get(node)),
             (b"clock_refused", int(node in clocks.ahead)),
             (b"zone", server.node.zone_of(node).encode() or None),
+            *view.node(node),
         ]
     )
 
@@ -127,6 +135,10 @@ def mako_add(server: "Server", session: Session, id: bytes, address: bytes) -> R
     def target_of(current: Configuration) -> Configuration:
         for node, at in new.items():
             _check_move(server, current, node, at)
+        placement = placement_of(current)
+        if not new.keys().isdisjoint(placement.leaving):  # the removal is called off
+            staying = changed(placement, leaving=[node for node in placement.leaving if node not in new])
+            current = with_placement(current, staying)
         return added(current, new)
 
     return _change(server, session, [b"MAKO", b"ADD", id, address], target_of)
@@ -159,6 +171,12 @@ def mako_remove(server: "Server", session: Session, id: bytes) -> Reply:
 def _without(server: "Server", current: Configuration, node: NodeId) -> Configuration:
     if node not in current.members():
         return current
+    placement = placement_of(current)
+    if node in placement.leaving:
+        return current
+    if placement.replication_factor and node not in current.witnesses:
+        check_removal(server.node.balancer.cluster(current), node)
+        return with_placement(current, changed(placement, leaving=sorted([*placement.leaving, node])))
     _check_majority(server, current, node)
     return leaving(current, node)
 
@@ -184,7 +202,8 @@ def mako_replace(server: "Server", session: Session, *words: bytes) -> Reply:
 
 
 def _with_others(current: Configuration, old: list[NodeId], new: dict[NodeId, Address]) -> Configuration:
-    is_done = not current.members() & set(old) and new.keys() <= set(current.voters)
+    full_members = current.members() if placement_of(current).replication_factor else set(current.voters)
+    is_done = not current.members() & set(old) and new.keys() <= full_members
     return current if is_done else replaced(current, old, new)
 
 
@@ -206,53 +225,107 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     _need_cluster(server)
     node = _node_id(id)
     argv = [b"MAKO", b"TRANSFER", id, *shard]
-    main, members = server.node.main_group(), server.node.metadata.core.status().configuration
-    if shard or main.shard in notes_of(members).pinned:
-        pins = dict.fromkeys(_shard_numbers(server, shard) if shard else [int(main.shard)], int(node))
-        return _change(server, session, argv, lambda current: _led_by(current, node, pins))
+    numbers, members = server.node.shards.slots.set.replicated(), server.node.metadata.core.status().configuration
+    main = numbers[0] if len(numbers) == 1 else METADATA
+    if shard or main in notes_of(members).pinned or main in placement_of(members).leaders:
+        shards = _shard_numbers(server, shard) if shard else [main]
+        return _change(server, session, argv, lambda current: _led_by(current, node, shards))
     if session is not server.scripting.nobody:
-        server.router.jobs.administer(session, main.shard, argv, is_change=True)
+        server.router.jobs.administer(session, main, argv, is_change=True)
         return NO_REPLY
-    status = replace(main.core.status(), configuration=members)  # a shard takes over a change a moment later
-    need_member(members, node)
-    if node != status.node and node in status.peers and node not in server.node.membership.successors(status):
-        reason = "is drained" if node in notes_of(members).drained else "is not caught up"
-        raise ClientError(f"ERR node {node} cannot lead: it {reason}")
-    _try(lambda: main.transfer_leadership(node))
+    group = server.node.main_group()
+    peer = group.core.status().peers.get(node)
+    if node != server.node.settings.id:
+        _led_by(members, node, [main])
+        if peer is None or not (peer.is_live and peer.is_caught_up):
+            raise ClientError(f"ERR node {node} cannot lead: it is not caught up")
+    _try(lambda: group.transfer_leadership(node))
     return OK
 
 
-def _led_by(current: Configuration, node: NodeId, pins: dict[int, int]) -> Configuration:
-    """With shards that a node shall lead from now on. Raises: ClientError for one that may not."""
+def _led_by(current: Configuration, node: NodeId, shards: list[ShardId]) -> Configuration:
+    """With those of these groups pinned to a node that it votes in. Raises: ClientError if it may lead none."""
     notes = notes_of(current)
     need_member(current, node)
     if node in notes.drained:
         raise ClientError(f"ERR node {node} cannot lead: it is drained")
-    if not current.may_lead(node):
+    pins = {int(shard): int(node) for shard in shards if wanted_group(current, shard).may_lead(node)}
+    if not pins and len(shards) == 1 and placement_of(current).replicas:
+        voters = ", ".join(map(str, wanted_group(current, shards[0]).voters))
+        raise ClientError(f"ERR node {node} may not lead {group_name(shards[0])}, whose voters are {voters}")
+    if not pins:
         raise ClientError(f"ERR node {node} may not lead: it is a witness or not a voter")
     return pinned(current, {**notes.pinned, **pins})
 
 
-def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[int]:
+def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[ShardId]:
     """`SHARD <number> | ALL`. Raises: ClientError."""
-    shards = server.node.shards
+    shards = server.node.shards.slots.set.replicated()
     if len(words) != 2 or words[0].upper() != b"SHARD":
         raise ClientError("ERR syntax error")
     if words[1].upper() == b"ALL":
-        return [int(shard) for shard in shards.replicas]
-    if not words[1].isdigit() or int(words[1]) not in shards.replicas:
+        return shards
+    if not words[1].isdigit() or int(words[1]) not in shards:
         raise ClientError(f"ERR there is no shard '{printable(words[1][:64])}'")
-    return [int(words[1])]
+    return [ShardId(int(words[1]))]
 
 
 @session_command("MAKO|SPREAD", "Spreads the shard leaders evenly over the nodes.")
 def mako_spread(server: "Server", session: Session) -> Reply:
-    shards = server.node.shards
-    is_automatic = server.node.settings.spreads_leaders or len(shards.replicas) == 1
-    numbers = () if is_automatic else [int(shard) for shard in shards.replicas]
-    return _change(
-        server, session, [b"MAKO", b"SPREAD"], lambda current: pinned(current, spread_pins(current, numbers))
-    )
+    balancer, shards = server.node.balancer, server.node.shards.slots.set.replicated()
+
+    def target_of(current: Configuration) -> Configuration:
+        if placement_of(current).leaders:
+            cluster = balancer.cluster(pinned(current, {}))
+            return balancer.ordering(pinned(current, {}), cluster, even_leaders(cluster))
+        is_automatic = server.node.settings.spreads_leaders or len(shards) == 1
+        return pinned(current, spread_pins(current, () if is_automatic else [int(shard) for shard in shards]))
+
+    return _change(server, session, [b"MAKO", b"SPREAD"], target_of)
+
+
+@session_command("MAKO|PLAN", "Returns the replica moves in progress and the steps that the planner would take.")
+def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
+    if options and (len(options) > 1 or options[0].upper() != b"NEXT"):
+        raise ClientError("ERR syntax error")
+    _need_cluster(server)
+    if session is not server.scripting.nobody:
+        server.router.jobs.administer(session, METADATA, [b"MAKO", b"PLAN", *options], is_change=False)
+        return NO_REPLY
+    view = PlacementView(server)
+    cluster = view.cluster
+    due = plan(cluster)
+    steps = due if options else outlook(replace(cluster, placement=changed(cluster.placement, is_balancing=True)))[0]
+    return view.plan(steps, is_at_rest=not due and server.node.balancer.knows_every_node())
+
+
+@session_command("MAKO|BALANCER", "Starts or stops the automatic balancing and healing of replicas.")
+def mako_balancer(server: "Server", session: Session, state: bytes) -> Reply:
+    if state.upper() not in (b"ON", b"OFF"):
+        raise ClientError("ERR syntax error, MAKO BALANCER ON|OFF")
+
+    def target_of(current: Configuration) -> Configuration:
+        return with_placement(current, changed(placement_of(current), is_balancing=state.upper() == b"ON"))
+
+    return _change(server, session, [b"MAKO", b"BALANCER", state], target_of)
+
+
+@session_command("MAKO|PROMOTE", "Makes an observer a voter.")
+def mako_promote(server: "Server", session: Session, id: bytes) -> Reply:
+    node, balancer = _node_id(id), server.node.balancer
+
+    def target_of(current: Configuration) -> Configuration:
+        need_member(current, node)
+        cluster = balancer.cluster(current)
+        if node in current.witnesses:
+            raise ClientError(f"ERR node {node} is a witness, not an observer")
+        if node not in cluster.placement.labels or not cluster.placement.labels[node].is_observer:
+            return current
+        if node in cluster.down:
+            raise ClientError(f"ERR node {node} is down; start it first")
+        return balancer.ordering(current, cluster, plan(cluster, promoted=node))
+
+    return _change(server, session, [b"MAKO", b"PROMOTE", id], target_of)
 
 
 @session_command("MAKO|ADDSHARD", "Adds a shard without slots to the running cluster.")
@@ -300,7 +373,15 @@ def _change_shards(
 def mako_drain(server: "Server", session: Session, *ids: bytes) -> Reply:
     node = _this_or(server, ids)
     argv = [b"MAKO", b"DRAIN", b"%d" % node]
-    return _change(server, session, argv, lambda current: drained(current, node, is_drained=True))
+
+    def target_of(current: Configuration) -> Configuration:
+        target = drained(current, node, is_drained=True)
+        for shard, nodes in placement_of(current).replicas.items():
+            if node in nodes and {*nodes} <= {*notes_of(target).drained}:
+                raise ClientError(f"ERR no node would be left to lead {group_name(ShardId(shard))}")
+        return target
+
+    return _change(server, session, argv, target_of)
 
 
 @session_command("MAKO|UNDRAIN", "Lets a drained node lead again.")
@@ -328,7 +409,13 @@ def mako_help(server: "Server", session: Session) -> Reply:
         "JOIN OFFER|ROSTER|ADD ...",
         "    Let a new node join; `makoredis --join HOST:PORT` sends it.",
         "REMOVE <id>",
-        "    Remove a node.",
+        "    Remove a node, after its replicas have moved to other nodes. ADD calls that off.",
+        "PROMOTE <id>",
+        "    Make an observer a voter.",
+        "PLAN [NEXT]",
+        "    Return the replica moves in progress, and all steps that the planner would take (NEXT: takes now).",
+        "BALANCER ON|OFF",
+        "    Start or stop the automatic balancing and healing of replicas.",
         "REPLACE <old-id> [<old-id> ...] <new-id>=<host:peer-port> [<new-id>=<host:peer-port> ...]",
         "    Replace voters by other nodes in one change, once these have caught up.",
         "TRANSFER <id> [SHARD <number>|ALL]",

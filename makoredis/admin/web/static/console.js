@@ -27,12 +27,13 @@ function showVerdict(tone, verdict, reasons) {
   byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
 }
 
-function showTotals({ nodes, shards }) {
+function showTotals({ nodes, shards, replication_factor, is_balancing }) {
   const data = shards.filter(shard => shard.id);
   const facts = {
     "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
     "Shards available": `${data.filter(shard => !shard.outage).length} of ${data.length}`,
     "Under-replicated": format.count(data.filter(shard => shard.voters_up < shard.voters).length),
+    ...(replication_factor && { "Replicas per shard": `${replication_factor}, balancer ${is_balancing ? "on" : "off"}` }),
     "Keys": format.count(sum(data.map(shard => shard.keys))),
     "Commands": format.rate(charts.latest("commands")),
     "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
@@ -40,10 +41,11 @@ function showTotals({ nodes, shards }) {
   byId("totals").replaceChildren(...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
 }
 
-/** Pairs of a zone's name and its nodes; nodes without a zone come last. */
+/** Pairs of a heading and the nodes of one region and zone; nodes without either come last. */
 function byZone(nodes) {
-  const names = [...new Set(nodes.map(node => node.zone))].sort((a, b) => !a - !b || a.localeCompare(b));
-  return names.map(name => [name, nodes.filter(node => node.zone === name)]);
+  const place = ({ region, zone }) => [region && `Region ${region}`, zone && `Zone ${zone}`].filter(Boolean).join(" · ");
+  const names = [...new Set(nodes.map(place))].sort((a, b) => !a - !b || a.localeCompare(b));
+  return names.map(name => [name, nodes.filter(node => place(node) === name)]);
 }
 
 function nodeCard(node) {
@@ -51,6 +53,8 @@ function nodeCard(node) {
     element("strong", {}, `node ${node.id}`),
     element("span", { className: "muted" }, node.address),
     element("span", {},
+      node.is_observer && badge("neutral", "observer"),
+      node.is_leaving && badge("moving", "leaving"),
       node.is_drained && badge("neutral", "drained"),
       node.is_disk_full && badge("disk", "disk full"),
       badge(node.health, node.health)));
@@ -60,7 +64,8 @@ function nodeCard(node) {
     fact("Uptime", format.duration(node.uptime_seconds)),
     fact("Memory", format.bytes(node.memory_bytes)),
     fact("Disk free", format.bytes(node.disk_free_bytes)),
-    fact("Version", node.version ?? "–"));
+    fact("Version", node.version ?? "–"),
+    node.machine ? fact("Machine", node.machine) : null);
   return element("article", { id: `node-${node.id}`, className: `card node ${node.health}` }, title, facts);
 }
 
@@ -68,16 +73,19 @@ function showNodes(zones) {
   const hasZones = zones.some(([name]) => name);
   byId("zones").replaceChildren(...zones.map(([name, nodes]) => {
     const zone = element("div", { className: "zone" },
-      hasZones && element("h3", {}, name ? `Zone ${name}` : "No zone"),
+      hasZones && element("h3", {}, name || "No zone"),
       element("div", { className: "nodes" }, ...nodes.map(nodeCard)));
     zone.style.flex = `${nodes.length} 1 ${18 * nodes.length}rem`;
     return zone;
   }));
 }
 
-function replicaCell(replica) {
+function replicaCell(shard, node) {
+  const replica = shard.replicas.find(each => each.node === node.id);
   if (!replica) return element("td", { className: "place" });
-  const { role, health, lag } = replica;
+  const { health, lag } = replica;
+  const standing = shard.standing.includes(node.id) && (node.is_observer ? "observer" : "member");
+  const role = standing || (replica.role === "voter" && shard.outgoing.includes(node.id) ? "leaving" : replica.role);
   const roles = { voter: "follower", learner: "joining" };
   const tone = health === "up" && (role === "learner" || role === "leaving") ? "moving" : health;
   const made = badge(`replica ${role} ${tone}`, health === "up" ? roles[role] ?? role : health);
@@ -92,6 +100,12 @@ function migration({ first, last, to, slots_left }) {
     `slots ${first}–${last} to shard ${to}, ${format.count(slots_left)} left`);
 }
 
+function copy({ node, percent }) {
+  return element("div", { className: "migration" },
+    element("progress", { max: 100, value: percent }),
+    `replica to node ${node}, ${percent} %`);
+}
+
 function shardRow(shard, nodes) {
   const number = (text, title = "") => element("td", { className: "number", title }, shard.id ? text : "");
   const replicas = `${shard.voters_up} of ${shard.voters}`;
@@ -101,11 +115,12 @@ function shardRow(shard, nodes) {
     element("td", {},
       badge(shard.health, states[shard.health] ?? `unavailable: ${shard.outage}`),
       shard.phase && badge("moving", shard.phase),
+      ...shard.incoming.map(copy),
       ...shard.moves.map(migration)),
     number(format.count(shard.slots), `${format.count(100 * shard.slots / SLOTS)} % of all slots`),
     number(format.count(shard.keys)),
     number(format.bytes(shard.disk_bytes), "checkpoint and log of one replica"),
-    ...nodes.map(node => replicaCell(shard.replicas.find(replica => replica.node === node.id))));
+    ...nodes.map(node => replicaCell(shard, node)));
 }
 
 function showShards(shards, nodes) {
