@@ -8,6 +8,7 @@ from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set, first_set
 from makoredis.cluster.group.batched_disk import JointDisk
+from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import first_group, located, preferred_leader, with_placement, with_shards
@@ -143,6 +144,8 @@ class GroupLoader:
         )
         replica.note_configuration(metadata.configuration)
         replica.now = self.now
+        if shard != METADATA:
+            replica.fast = FastReplica(replica, shards.fast_path, self.store.engine)
         replica.is_volatile = self.is_volatile
         replica.is_synchronous = settings.is_synchronous and shard != METADATA
         replica.reads_by_quorum = not settings.lease_reads

@@ -39,6 +39,13 @@ def shards(server: "Server") -> Lines:
         "bundled_requests": router.combining.bundles.committed_jobs,
         "large_values_borrowed": borrowing.borrowed,
         "large_values_copied": borrowing.copied,
+        "fast_path": server.node.settings.fast_path,
+        "fast_path_attempts": router.batcher.fast_path.attempt_count,
+        "fast_path_successes": router.batcher.fast_path.success_count,
+        "fast_path_records": sum(len(each.fast.pool.records) for each in shards.replicas.values() if each.fast),
+        "jetpack_recoveries": shards.fast_path.recovery_count,
+        "jetpack_recovered_requests": shards.fast_path.replayed_count,
+        "jetpack_last_recovery_ms": round(1000 * shards.fast_path.last_recovery_seconds),
     }
     for shard in numbers:
         replica, (leader, term) = shards.replicas.get(shard), shards.leaders.of(shard)
