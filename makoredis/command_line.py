@@ -4,18 +4,22 @@ import argparse
 import os
 import signal
 import sys
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from makoredis.admin import examples, follow, rdb_tool
+from makoredis.admin import demo, examples, follow, rdb_tool
 from makoredis.admin.check_config import describe
 from makoredis.admin.container import volume_or
 from makoredis.admin.data_path import directory_in_use, expanded
+from makoredis.admin.joining import Joiner, read_seeds
 from makoredis.admin.launcher import launch
-from makoredis.admin.repair import Repair, advice
+from makoredis.admin.member import configured, founder
+from makoredis.admin.repair import Repair, advice, put_aside
 from makoredis.admin.serving import serve
-from makoredis.admin.settings import configure, node_settings, with_security
+from makoredis.admin.settings import configure
 from makoredis.admin.survivor import carry_on
+from makoredis.admin.workers import WORKERS_MAX, Workers, prepare_first_worker
 from makoredis.base import console
 from makoredis.base.config import (
     DEFAULT_DIRECTORY,
@@ -23,20 +27,21 @@ from makoredis.base.config import (
     ConfigError,
     FileConfig,
     NodeConfig,
+    checked_key,
     load_config,
     zone_name,
 )
 from makoredis.base.errors import Fatal
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
-from makoredis.cluster.settings import NodeSettings
-from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
+from makoredis.storage.directory import MEMBER_FILE, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.version import VERSION, build_kind
 
 _VERSIONS = f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION})"
+_NODE_KEYS = ("zone", "region", "machine", "announce-host", "peer-port")
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -46,33 +51,21 @@ def main(arguments: list[str] | None = None) -> int:
         return rdb_tool.main(words)
     if words[:1] == ["example"]:
         return examples.main(words[1:])
+    if words[:1] == ["demo"]:
+        return demo.main(words[1:])
     if words[:1] == ["follow"]:
         return follow.main(words[1:])
     # As redis-server: whoever closes the terminal stops nothing by it.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         options, file = _read(words)
-        for name in ("repair", "alone"):
-            if getattr(options, name) and options.node is None:
-                raise ConfigError(f"--{name} needs --node NAME and a configuration file with several nodes")
         if len(file.nodes) > 1 and options.node is None and not options.check_config:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
-        node = _pick_node(file, options.node)
-        _set_zone(options, file, node)
-        _locate_data(options, file, node)
-        config = configure(options, file, node)
-        settings = with_security(node_settings(file, node, options.durability), file, config)
-        if options.check_config:
-            print(f"the configuration is valid\n{describe(file, node, config)}", end="")
-            return 0
-        if options.repair:
-            return _repair(Repair(file, node, config.tls.of_tools()), config, settings)
-        if options.alone:
-            console.log("info", carry_on(file, node, Path(config.directory)))
-        return serve(config, settings, stops_with_stdin=options.stop_with_stdin)
+        return _run_node(options, file)
     except Damaged as error:
-        print(f"makoredis: {error.place}: {error.what}; {advice(file, options.node)}", file=sys.stderr)
+        is_member = any(each.joinpath(MEMBER_FILE).exists() for each in Path(error.place).parents)
+        print(f"makoredis: {error.place}: {error.what}; {advice(file, options.node, is_member)}", file=sys.stderr)
         return 1
     except (ConfigError, Fatal) as error:
         print(f"makoredis: {error}", file=sys.stderr)
@@ -84,6 +77,43 @@ def main(arguments: list[str] | None = None) -> int:
         # Ctrl-C while the data is being loaded; later it is a signal that stops the server in order.
         print("makoredis: interrupted before it was ready", file=sys.stderr)
         return 128 + signal.SIGINT
+
+
+def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
+    """Runs one node, or its workers. Raises: ConfigError, Fatal, OSError."""
+    node = _pick_node(file, options.node)
+    _override(options, file, node)
+    _locate_data(options, file, node)
+    _check_recovery(options)
+    if options.check_config:
+        read_seeds(options.join or ())
+        placeholder = founder(file, node, node.host, node.peer_port) if options.join or options.workers else None
+        config, _ = configured(options, file, node, placeholder)
+        print(f"the configuration is valid\n{describe(file, node, config)}", end="")
+        return 0
+    member = Joiner(options, file, node).run() if options.join else None
+    directory = Path(configure(options, file, node).directory)
+    if options.alone:
+        console.log("info", carry_on(file, node, directory))
+    count = options.workers or max(worker_directories(directory), default=1)
+    has_workers = count > 1 or bool(worker_directories(directory))
+    new = prepare_first_worker(options, file, node) if has_workers and member is None else None
+    config, settings = configured(options, file, node, member or new)
+    before_clients = None
+    if options.repair and not options.join:
+        before_clients = _repair(Repair(file, node, config.tls.of_tools()), directory)
+        settings = replace(settings, members=(), witnesses=())
+    if has_workers:
+        return Workers(config, settings, count, new).run(before_clients, stops_with_stdin=options.stop_with_stdin)
+    return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
+
+
+def _check_recovery(options: argparse.Namespace) -> None:
+    """Raises: ConfigError."""
+    if options.alone and (options.node is None or options.join):
+        raise ConfigError("--alone needs --node NAME and a configuration file with several nodes")
+    if options.repair and options.node is None and not options.join:
+        raise ConfigError("--repair needs --node NAME and a configuration file with several nodes, or --join HOST:PORT")
 
 
 def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
@@ -122,6 +152,7 @@ def _parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="Redis parameters are accepted as with redis-server, for example --maxmemory 2gb.\n\n"
         "other commands (each has its own --help):\n"
+        "  makoredis demo               run a throw-away cluster on this machine\n"
         "  makoredis import FILE.rdb    load a Redis RDB file into a running server\n"
         "  makoredis export FILE.rdb    write all keys to an RDB file\n"
         "  makoredis follow HOST:PORT   copy a running Redis and replicate its writes\n"
@@ -134,6 +165,23 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--bind", metavar="ADDRESS", help="address to listen on for clients (default: 127.0.0.1)")
     parser.add_argument("--http-port", type=int, metavar="N", help="port for metrics, health checks and the console")
     parser.add_argument("--zone", metavar="NAME", help="where this node runs, such as a rack or an availability zone")
+    parser.add_argument("--region", metavar="NAME", help="the region of its zone")
+    parser.add_argument("--machine", metavar="NAME", help="equal for nodes that fail together")
+    parser.add_argument("--observer", action="store_true", default=None, help="store data, but do not vote")
+    parser.add_argument(
+        "--join",
+        action="append",
+        metavar="HOST:PORT",
+        help="join the cluster of the node at this client port; with several addresses, wait for one of them",
+    )
+    parser.add_argument("--announce-host", metavar="HOST", help="where clients and other nodes reach this one")
+    parser.add_argument("--peer-port", type=int, metavar="N", help="port for other nodes (default: port + 10000)")
+    parser.add_argument(
+        "--workers",
+        type=int,
+        metavar="N",
+        help="run N processes that share the port and the shards (default: as before)",
+    )
     parser.add_argument("--dir", metavar="D", help="data directory (default: ./makoredis-data)")
     parser.add_argument(
         "--durability",
@@ -156,23 +204,32 @@ def _parser() -> argparse.ArgumentParser:
 
 def _refuse_for_all(options: argparse.Namespace) -> None:
     """Raises: ConfigError for an option that means one node when all nodes of a file are started."""
-    names = ("port", "bind", "http-port", "zone", "dir", "durability")
+    _check_recovery(options)
+    names = ("port", "bind", "http-port", "dir", "durability", "join", "workers", "observer", *_NODE_KEYS)
     given = [name for name in names if getattr(options, name.replace("-", "_")) is not None]
     if given:
         raise ConfigError(f"--{given[0]} is for one node; add --node NAME, or set it in {options.config}")
 
 
-def _set_zone(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> None:
-    """Raises: ConfigError."""
+def _override(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> None:
+    """Sets the node's keys that have an option. Raises: ConfigError."""
     stated = file.parameters.get("availability-zone", "")
     try:
         node.zone = node.zone or zone_name(stated)
     except ValueError as error:
         raise ConfigError(f"availability-zone: {stated!r} {error}") from None
-    try:
-        node.zone = node.zone if options.zone is None else zone_name(options.zone)
-    except ValueError as error:
-        raise ConfigError(f"--zone: {options.zone!r} {error}") from None
+    for name in _NODE_KEYS:
+        key = name.replace("-", "_")
+        if (value := getattr(options, key)) is not None:
+            try:
+                setattr(node, key, checked_key(key, value))
+            except ValueError as error:
+                raise ConfigError(f"--{name}{str(error).removeprefix(key)}") from None
+    node.observer = node.observer or bool(options.observer)
+    if options.observer and not (options.join or node.join):
+        raise ConfigError("--observer needs --join HOST:PORT")
+    if options.workers is not None and not 1 <= options.workers <= WORKERS_MAX:
+        raise ConfigError(f"--workers: {options.workers} is not from 1 to {WORKERS_MAX}")
 
 
 def _locate_data(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> None:
@@ -193,12 +250,12 @@ def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:
     return file.nodes[0] if file.nodes else NodeConfig("n1", 1)
 
 
-def _repair(repair: Repair, config: Config, settings: NodeSettings) -> int:
-    """Starts the node as one that was never there."""
-    repair.check(Path(config.directory))
+def _repair(repair: Repair, directory: Path) -> Callable[[], None]:
+    """Makes the node one that was never there. Returns what has it added again."""
+    repair.check(directory)
     repair.remove()
-    console.log("info", f"the other nodes have removed node {settings.id}")
-    aside = repair.put_aside(Path(config.directory))
+    console.log("info", f"the other nodes have removed node {repair.node.id}")
+    aside = put_aside(directory)
     if aside is not None:
         console.log("info", f"the old data is in {aside} now; delete it when you no longer need it")
-    return serve(config, replace(settings, members=(), witnesses=()), repair.add)
+    return repair.add

@@ -1,11 +1,17 @@
-# Three nodes in Kubernetes, each with a disk of its own. Build and push the image first (Dockerfile), then put its name,
-# two secrets and the size of the disks below.
+# A cluster in Kubernetes, each node with a disk of its own. Build and push the image first (Dockerfile), then put its
+# name, two secrets and the size of the disks below.
 #
 #   kubectl apply -f conf/deploy/kubernetes.yml
 #   kubectl exec makoredis-0 -- makoctl status
+#   kubectl scale statefulset makoredis --replicas 6
 #
-# Nodes know each other by name, so it does not matter that a pod gets another address when it starts anew. The names
-# contain the namespace: `default` here.
+# New pods join and get their share of the shards. To scale down, lower `replicas` by one, never below three, and wait
+# until the node's replicas are rebuilt (dead_after_ms); or run `makoctl remove ID` first.
+#
+# A pod with an empty volume joins as a new node, and replaces the one that had its name. Pod 0 founds the cluster only
+# if pods 1 and 2, and all others that exist, answer that they are empty too.
+#
+# The tests run these command lines and files as processes. They do not run Kubernetes.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -15,10 +21,8 @@ stringData:
   password: change-me
   makoredis.yml: |
     cluster: makoredis
-    nodes:
-      makoredis-0: {id: 1, host: makoredis-0.makoredis.default.svc.cluster.local, port: 6380, http_port: 9380, dir: /data}
-      makoredis-1: {id: 2, host: makoredis-1.makoredis.default.svc.cluster.local, port: 6380, http_port: 9380, dir: /data}
-      makoredis-2: {id: 3, host: makoredis-2.makoredis.default.svc.cluster.local, port: 6380, http_port: 9380, dir: /data}
+    shards: 12
+    replication_factor: 3
     parameters:
       requirepass: change-me
       # What nodes have to know to be let in by the others.
@@ -55,7 +59,7 @@ metadata:
 spec:
   serviceName: makoredis
   replicas: 3
-  # All at once: a node needs a second one to be ready. Updates still go from one to the next.
+  # All at once: the first three pods wait for each other. Updates still go from one to the next.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -74,11 +78,22 @@ spec:
       containers:
         - name: makoredis
           image: makoredis
-          args: [--config, /conf/makoredis.yml, --node, $(POD_NAME), --bind, "* -::*"]
+          args:
+            - --config=/conf/makoredis.yml
+            - --dir=/data
+            - --port=6380
+            - --http-port=9380
+            - --bind=* -::*
+            - --announce-host=$(POD_NAME).makoredis.$(POD_NAMESPACE).svc
+            - --join=makoredis-0.makoredis:6380,makoredis-1.makoredis:6380,makoredis-2.makoredis:6380
+            - --join=makoredis:6380
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
             - name: MAKOREDIS_PASSWORD
               valueFrom:
                 secretKeyRef: {name: makoredis, key: password}
@@ -112,7 +127,7 @@ spec:
         resources:
           requests: {storage: 20Gi}
 ---
-# Maintenance takes one machine at a time: two nodes are a majority.
+# Maintenance takes one machine at a time: two of a shard's three replicas are a majority.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

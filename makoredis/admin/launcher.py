@@ -5,10 +5,12 @@ is what they are replicas for. When this process is killed, the nodes notice the
 order: otherwise they would keep their ports, unseen.
 """
 
+import re
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -18,17 +20,29 @@ from makoredis.base.config import FileConfig
 
 STOP_SECONDS_MAX = 15.0
 """For a node to end after SIGTERM; then it is killed."""
+_READY = re.compile(rb" info: makoredis \S+: ready on ")
 
 
-def launch(file: FileConfig, path: Path) -> int:
-    """Runs every node of the file until Ctrl-C or until all have ended. Returns the exit status."""
-    return trio.run(_launch, file, path)
+def launch(file: FileConfig, path: Path, on_ready: Callable[[dict[str, int]], None] | None = None) -> int:
+    """Runs every node of the file until Ctrl-C or until all have ended. Returns the exit status.
+
+    Args:
+        on_ready: gets the process ids by node name, once all nodes are ready.
+    """
+    return trio.run(_launch, file, path, on_ready)
 
 
-async def _launch(file: FileConfig, path: Path) -> int:
+async def _launch(file: FileConfig, path: Path, on_ready: Callable[[dict[str, int]], None] | None) -> int:
     names = [node.name for node in file.nodes]
     width = max(map(len, names))
     stopping = trio.Event()
+    starting = set(names)
+
+    def note_ready(name: str) -> None:
+        starting.discard(name)
+        if not starting and on_ready is not None:
+            on_ready({each: child.pid for each, child in children.items()})
+
     # From before the first node is there: a signal that comes while they are started is for all of them.
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         children = {name: await _start(path, name) for name in names}
@@ -36,7 +50,7 @@ async def _launch(file: FileConfig, path: Path) -> int:
             nursery.start_soon(_stop_on_signal, children, signals, stopping)
             async with trio.open_nursery() as readers:
                 for name, child in children.items():
-                    readers.start_soon(_show_output, name.ljust(width), child, stopping)
+                    readers.start_soon(_show_output, name.ljust(width), child, stopping, partial(note_ready, name))
             nursery.cancel_scope.cancel()
     return max(0 if _was_starting(child, stopping) else abs(child.returncode or 0) for child in children.values())
 
@@ -54,13 +68,15 @@ async def _start(path: Path, name: str) -> trio.Process:
     )
 
 
-async def _show_output(label: str, child: trio.Process, stopping: trio.Event) -> None:
+async def _show_output(label: str, child: trio.Process, stopping: trio.Event, is_ready: Callable[[], None]) -> None:
     assert child.stdout is not None
     rest = b""
     async for chunk in child.stdout:
         *lines, rest = (rest + chunk).split(b"\n")
         for line in lines:
             console.say(f"{label} | {line.decode(errors='replace')}")
+            if _READY.search(line):
+                is_ready()
     status = await child.wait()
     if _was_starting(child, stopping):
         console.say(f"{label} | {console.line('info', 'exited before it was ready')}")

@@ -36,6 +36,8 @@ class Loading:
     def __init__(self, config: Config) -> None:
         self._config = config
         self.progress = "reading the data directory"
+        self.info = ""
+        """More lines for INFO."""
         self._started = int(time.time())
         self._listeners: dict[socket.socket, bool] = {}
         """With whether clients speak TLS there."""
@@ -127,6 +129,7 @@ class Loading:
     def _info(self) -> bytes:
         """What clients look for that wait until a server is ready, such as ioredis."""
         text = b"# Persistence\r\nloading:1\r\nasync_loading:0\r\nloading_start_time:%d\r\n" % self._started
+        text += self.info.encode()
         return b"$%d\r\n%b\r\n" % (len(text), text)
 
 

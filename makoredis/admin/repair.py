@@ -42,7 +42,7 @@ Facts = dict[bytes, Reply]
 
 
 class Repair:
-    """One node's repair: `check`, `remove` and `put_aside` come before its store is opened, `add` after."""
+    """One node's repair: `check` and `remove` come before its store is opened, `add` after."""
 
     def __init__(self, file: FileConfig, node: NodeConfig, tls: ssl.SSLContext | None = None) -> None:
         """
@@ -106,28 +106,6 @@ class Repair:
         if identity is not None:
             check_identity(directory.path, identity, self.cluster, NodeId(self.node.id))
 
-    def put_aside(self, path: Path) -> Path | None:
-        """Renames the data directory, or else moves its content into a folder within it: a mount point cannot be
-        renamed, and a symbolic link or the working directory must go on naming the same place.
-
-        Returns: where the old data is; None if there is none.
-        Raises: Fatal, OSError.
-        """
-        if not path.exists() or is_empty(path):
-            return None
-        stamp = time.strftime("%Y%m%d-%H%M%S")
-        names = [f"{DAMAGED_PREFIX}{stamp}{suffix}" for suffix in ("", "-2", "-3")]
-        directory = DataDirectory(path)
-        try:
-            if not path.is_symlink() and not path.samefile("."):
-                with suppress(OSError):
-                    return path.rename(_unused(path.with_name(f"{path.name}.{name}") for name in names))
-            aside = _unused(path / name for name in names)
-            directory.move_content(aside)
-            return aside
-        finally:
-            directory.close()
-
     def add(self) -> None:
         """Has the others add this node, which is empty and about to run. Raises: Fatal."""
         address = address_text(*self.node.peer_address).encode()
@@ -182,6 +160,29 @@ class Repair:
         time.sleep(RETRY_SECONDS)
 
 
+def put_aside(path: Path) -> Path | None:
+    """Renames the data directory, or else moves its content into a folder within it: a mount point cannot be
+    renamed, and a symbolic link or the working directory must go on naming the same place.
+
+    Returns: where the old data is; None if there is none.
+    Raises: Fatal, OSError.
+    """
+    if not path.exists() or is_empty(path):
+        return None
+    stamp = time.strftime("%Y%m%d-%H%M%S")
+    names = [f"{DAMAGED_PREFIX}{stamp}{suffix}" for suffix in ("", "-2", "-3")]
+    directory = DataDirectory(path)
+    try:
+        if not path.is_symlink() and not path.samefile("."):
+            with suppress(OSError):
+                return path.rename(_unused(path.with_name(f"{path.name}.{name}") for name in names))
+        aside = _unused(path / name for name in names)
+        directory.move_content(aside)
+        return aside
+    finally:
+        directory.close()
+
+
 def _unused(paths: Iterable[Path]) -> Path:
     return next(path for path in paths if not path.exists())
 
@@ -192,8 +193,10 @@ def _facts(reply: Reply) -> Facts:
     return {bytes(key): value for key, value in zip(reply[::2], reply[1::2]) if isinstance(key, bytes)}
 
 
-def advice(file: FileConfig, node: str | None) -> str:
+def advice(file: FileConfig, node: str | None, is_member: bool = False) -> str:
     """What to do about damaged data."""
+    if is_member and len(file.nodes) < 2:
+        return "if other machines have the data, start with --repair --join HOST:PORT; otherwise restore a backup"
     if len(file.nodes) > 1 and node is not None:
         command = f"makoredis --config {file.path} --node {node} --repair"
         return f"the other replicas have the data: {command} fetches it from them"

@@ -5,6 +5,7 @@ import os
 import re
 import resource
 import signal
+import socket
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack
@@ -27,6 +28,7 @@ from makoredis.base.config import (
     ConfigError,
 )
 from makoredis.base.errors import Fatal
+from makoredis.base.record import record
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node, open_node
@@ -47,7 +49,17 @@ STDIN = 0
 READ_BYTES = 4096
 
 
-def _listen(config: Config, loading: Loading) -> Listeners:
+@record
+class Supervision:
+    """What a worker has of its supervisor (`workers`)."""
+
+    channel: socket.socket
+    """Becomes a session that needs no password."""
+    workers: int
+    """How many share the client port; 0: this one does not."""
+
+
+def listen_for_clients(config: Config, loading: Loading) -> Listeners:
     """Opens the ports for clients. Raises: ConfigError."""
     plain, with_tls = config.cluster_client_ports
     places = replace(config.places, cluster_client_port=plain, cluster_client_tls_port=with_tls)
@@ -85,9 +97,7 @@ def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
     if server.node.settings.listen is None:
         return
     host, port = server.node.settings.listen
-    own_address, table = OwnAddress(server.node, server.config.table.values), server.config.table
-    own_address.refresh()
-    table.joint_hooks.update((name, own_address.refresh) for name in table.values if "-announce-" in name)
+    OwnAddress(server.node, server.config.table.values).attach(server.config.table.joint_hooks)
     wait_for_own_name(host, progress)
     try:
         server.node.connect(server.reactor)
@@ -104,7 +114,7 @@ def start(
     Raises: ConfigError, Fatal.
     """
     directory, loading = Path(config.directory), Loading(config)
-    listeners = _listen(config, loading)
+    listeners = listen_for_clients(config, loading)
     with ExitStack() as undo:
         undo.callback(listeners.move, Places((), 0))
         undo.callback(listeners.close_unix)
@@ -112,7 +122,8 @@ def start(
         if web is not None:
             undo.callback(web.close)
         with loading:
-            first_start.load_redis_files(config, settings, loading.report)
+            if settings.members:  # a node that joins gets its data from the cluster
+                first_start.load_redis_files(config, settings, loading.report)
             memory = MemoryMeter()
             node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings)
             undo.callback(node.close, saves=False)
@@ -154,6 +165,7 @@ def serve(
     before_clients: Callable[[], None] | None = None,
     *,
     stops_with_stdin: bool = False,
+    supervision: Supervision | None = None,
 ) -> int:
     """Opens the data, recovers, and serves until told to stop.
 
@@ -166,11 +178,14 @@ def serve(
     is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else _nothing
     begin_log(config)
     _raise_open_files(config)
+    if supervision is not None:
+        config.places = replace(config.places, workers=supervision.workers)
     server, web = _start(config, settings, before_clients)
     addresses = ", ".join(_addresses(config, server))
+    recovered = _recovered(server.node, time.monotonic() - started)
     banner = (
         f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
-        f"{_recovered(server.node, time.monotonic() - started)}"
+        f"{recovered}"
     )
     recorder = Recorder(server)
     if web is not None:
@@ -182,7 +197,11 @@ def serve(
     def announce() -> None:
         for text in (*warnings(server), *_unexpanded_secrets(config)):
             console.log("warning", text)
-        console.announce(banner)
+        if supervision is None:
+            console.announce(banner)
+        else:  # the supervisor says when all are ready
+            console.log("info", f"node {settings.id} has started: {recovered}")
+            server.reactor.adopt(supervision.channel, 0)
         tell_systemd("READY=1")
         is_ready()
 

@@ -74,8 +74,10 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
             cluster=file.cluster,
             members=(NodeId(node.id),),
             announced=announced,
-            labels={NodeId(node.id): _labels(node)},
+            labels={NodeId(node.id): labels_of(node)},
             replication_factor=file.replication_factor,
+            max_staleness_seconds=file.max_staleness_ms / 1000,
+            max_clock_offset_ms=file.max_clock_offset_ms,
             is_synchronous=file.execution == "synchronous",
             log_bytes_per_checkpoint=file.checkpoint_log_bytes,
             disk_free_bytes_min=file.disk_free_bytes_min,
@@ -100,7 +102,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         clients={NodeId(each.id): each.client_address for each in file.nodes},
         cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
         announced=announced,
-        labels={NodeId(each.id): _labels(each) for each in file.nodes},
+        labels={NodeId(each.id): labels_of(each) for each in file.nodes},
         replication_factor=file.replication_factor,
         dead_after_seconds=file.dead_after_ms / 1000,
         leader_region=file.leader_region,
@@ -129,7 +131,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
     )
 
 
-def _labels(node: NodeConfig) -> Labels:
+def labels_of(node: NodeConfig) -> Labels:
     return Labels(node.zone, node.machine, node.region, node.observer)
 
 

@@ -13,6 +13,7 @@ What is missing is what the lost nodes had acknowledged without this one. What w
 from functools import partial
 from pathlib import Path
 
+from makoredis.admin.member import forget_member
 from makoredis.base import console
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
@@ -57,6 +58,7 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
             )
         store.write_ops(ops, sync=True)
         store.rename_cluster(file.cluster)
+        forget_member(path)
     finally:
         store.close()
     return f"this node continues alone as cluster '{file.cluster}', with its data from '{old}'"

@@ -68,19 +68,27 @@ class Address:
 class Wire:
     """One connection."""
 
-    def __init__(self, address: Address, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
-        """Raises: Refused."""
+    def __init__(self, address: Address | socket.socket, timeout_seconds: float = TIMEOUT_SECONDS) -> None:
+        """Connects, or takes over a connection. Raises: Refused."""
+        self._parser = ReplyParser()
+        if isinstance(address, socket.socket):
+            self._socket = address
+            self.set_timeout(timeout_seconds)
+            return
         try:
             self._socket = address.connect(timeout_seconds)
         except OSError as error:
             raise Refused(f"no server at {address.place}: {error.strerror or error}") from None
-        self._parser = ReplyParser()
         if address.logs_in:
             self.ask(b"AUTH", address.user.encode(), address.password.encode())
 
     def set_timeout(self, seconds: float) -> None:
         """For all that is asked from now on."""
         self._socket.settimeout(seconds)
+
+    def local_host(self) -> str:
+        """This machine's address, as the server sees it."""
+        return str(self._socket.getsockname()[0])
 
     def close(self) -> None:
         self._socket.close()

@@ -1,6 +1,7 @@
 """Addresses: how they are written with a port, and where the host behind a name is."""
 
 import socket
+from ipaddress import ip_address
 
 PORT_MAX = 65_535
 Address = tuple[str, int]
@@ -27,8 +28,21 @@ def locate(host: str) -> str:
 
     Raises: OSError, or ValueError for what could be nobody's name.
     """
+    return locate_all(host)[0]
+
+
+def locate_all(host: str) -> list[str]:
+    """All addresses of the kind that `locate` prefers. Raises: the same."""
     found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])
+    return [str(each[4][0]) for each in [each for each in found if each[0] == socket.AF_INET] or found]
+
+
+def is_loopback(host: str) -> bool:
+    """Whether only this machine can reach an address. Names are not resolved."""
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def family_of(address: str) -> socket.AddressFamily:

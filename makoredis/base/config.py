@@ -259,6 +259,14 @@ def _checked(path: Path, key: str, value: object) -> Any:
         raise ConfigError(f"{path}: {key}: {value!r} {error}") from None
 
 
+def checked_key(name: str, value: object) -> Any:
+    """The value of a key that comes from elsewhere than a file. Raises: ValueError, which names the value."""
+    try:
+        return _converted(name, str(value))
+    except ValueError as error:
+        raise ValueError(f"{name}: {str(value)!r} {error}") from None
+
+
 def _converted(name: str, text: str) -> str | int | bool:
     """Raises: ValueError."""
     if name in _CHOICES:

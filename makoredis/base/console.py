@@ -25,6 +25,8 @@ class Console:
 
     file = ""
     """Instead of standard output."""
+    label = ""
+    """Before each text, where several processes share the log."""
     is_quiet = False
     """Whether what is only for information is left out."""
     is_silent = False
@@ -43,7 +45,7 @@ def log(level: str, text: str) -> None:
 
 def line(level: str, text: str) -> str:
     """Something that happens now, in the form that all lines have."""
-    return f"{time_text(time.time())} {level}: {text}"
+    return f"{time_text(time.time())} {level}: {Console.label}{text}"
 
 
 def announce(text: str) -> None:

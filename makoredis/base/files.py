@@ -6,10 +6,10 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def replace_file(path: Path, content: bytes) -> None:
-    """Writes a file in the place of an older one, whose permissions it keeps. Raises: OSError."""
+def replace_file(path: Path, content: bytes, mode: int = 0o666) -> None:
+    """Writes a file in the place of an older one, whose permissions go before `mode`. Raises: OSError."""
     new = path.with_name(path.name + ".new")
-    with new.open("wb") as file:
+    with open(new, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
         with suppress(FileNotFoundError):
             shutil.copymode(path, new)
         file.write(content)

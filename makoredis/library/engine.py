@@ -25,9 +25,9 @@ import numpy
 import redis
 import trio
 
+from makoredis.admin import member
 from makoredis.admin.data_path import directory_in_use, expanded
 from makoredis.admin.serving import start
-from makoredis.admin.settings import configure, node_settings, with_security
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config
@@ -46,7 +46,7 @@ from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Places
 from makoredis.server.server import Server
-from makoredis.storage.directory import DataDirectory
+from makoredis.storage.directory import DataDirectory, worker_directories
 
 StrPath = str | os.PathLike[str]
 
@@ -84,9 +84,10 @@ def configured(
         options = Namespace(
             bind=None, port=port, http_port=None, durability=durability, config=config_path, redis_conf=RedisConf()
         )
-        config = configure(options, file, node)
-        settings = with_security(node_settings(file, node, durability), file, config)
-    except ConfigError as error:
+        config, settings = member.configured(options, file, node)
+        if worker_directories(Path(config.directory)):
+            raise ConfigError(f"{config.directory} has several workers; run makoredis --workers 1 on it first")
+    except (ConfigError, Fatal, OSError) as error:
         raise DatabaseError(str(error)) from None
     if port is None and not file.nodes:
         config.places = Places((), 0)

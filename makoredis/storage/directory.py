@@ -22,6 +22,10 @@ from makoredis.storage.errors import Damaged, DirectoryRefused
 from makoredis.storage.layout import FORMAT_VERSION
 
 IDENTITY_FILE = "identity.json"
+MEMBER_FILE = "member.json"
+"""Written before the directory is initialised, by a node that joins a cluster (`admin.member`)."""
+WORKER_PREFIX = "worker-"
+"""Begins the names of the directories of the second and further workers (`admin.workers`)."""
 _NEW_IDENTITY_FILE = "identity.new"
 _LOCK_FILE = "lock"
 _DATABASE_DIRECTORY = "db"
@@ -34,6 +38,8 @@ _NOT_DATA = re.compile(
     rf"|{DAMAGED_PREFIX}\d{{8}}-\d{{6}}(-\d+)?"
 )
 """What file systems, file managers, version control and repairs leave in a directory. It is never touched."""
+_OF_OTHERS = re.compile(rf"{re.escape(MEMBER_FILE)}(\.new)?|{WORKER_PREFIX}\d+(\.removed)?")
+"""What belongs to the node but not to its store. Initialising leaves it, and a repair moves it."""
 PROCESSES_MAX = 16
 """So many of the latest are known."""
 
@@ -119,7 +125,7 @@ class DataDirectory:
     def begin_initialising(self, identity: Identity) -> None:
         """Notes the identity to be, and clears what an interrupted attempt left."""
         try:
-            for entry in _content(self.path):
+            for entry in _stored(self.path):
                 if entry.is_dir():
                     shutil.rmtree(entry)
                 else:
@@ -194,9 +200,22 @@ def _content(path: Path) -> list[Path]:
     return [each for each in entries if each.absolute() not in ignored and not _NOT_DATA.fullmatch(each.name)]
 
 
+def _stored(path: Path) -> list[Path]:
+    return [each for each in _content(path) if not _OF_OTHERS.fullmatch(each.name)]
+
+
+def worker_directories(path: Path) -> dict[int, Path]:
+    """By number, those in which a worker has run."""
+    found = {
+        each.parent.name.removeprefix(WORKER_PREFIX): each.parent
+        for each in path.glob(f"{WORKER_PREFIX}*/{IDENTITY_FILE}")
+    }
+    return {int(number): each for number, each in found.items() if number.isdigit()}
+
+
 def _refuse_foreign(path: Path) -> None:
     has_identity = (path / IDENTITY_FILE).exists() or (path / _NEW_IDENTITY_FILE).exists()
-    if not has_identity and not is_empty(path):
+    if not has_identity and _stored(path):
         raise DirectoryRefused(
             f"{path}: is not empty and has no {IDENTITY_FILE}, so it is not a makoredis data directory; "
             "set another one, or restore the file if it was lost; on a replica, you can move the directory away "

@@ -99,7 +99,6 @@ class _Caller:
         return None if self.node is None else self._transport.take_back(self.node, number)
 
 
-
 class Callers:
     """All nodes that have called, and strangers."""
 
@@ -348,6 +347,8 @@ class Callers:
             raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")
         if not compare_digest(hello.secret, own.secret):
             raise _BadPeer(f"node {hello.node} has a different masterauth; set the same secret on all nodes")
+        if hello.called not in (0, own.node):
+            raise _BadPeer(f"node {hello.node} is calling node {hello.called}, which had this address before")
 
     def _check_clock(self, node: NodeId, clock_us: int) -> None:
         refusal = self.clocks.refusal(node, clock_us)

@@ -1,12 +1,15 @@
 """Where the server listens, and how that changes while it runs (CONFIG SET bind, port, tls-port)."""
 
+import ctypes
 import errno
 import os
 import socket
+import struct
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol
 
+from makoredis.base import console
 from makoredis.base.addresses import family_of, locate
 from makoredis.base.record import record
 
@@ -32,6 +35,8 @@ class Places:
     cluster_client_port: int = 0
     cluster_client_tls_port: int = 0
     """Each is open only while the ordinary port of its kind is. 0: none."""
+    workers: int = 0
+    """How many processes share the ordinary ports; 0: this one has them to itself."""
 
 
 Endpoint = tuple[str, int, bool]
@@ -68,8 +73,9 @@ class Listeners:
         for endpoint, is_optional in wanted.items():
             if endpoint in self._open:
                 continue
+            workers = places.workers if endpoint[1] in (places.port, places.tls_port) else 0
             try:
-                opened[endpoint] = open_listener(endpoint[0], endpoint[1], self._backlog)
+                opened[endpoint] = open_listener(endpoint[0], endpoint[1], self._backlog, workers)
             except OSError:
                 if is_optional:
                     continue
@@ -186,7 +192,7 @@ def open_listeners(hosts: Sequence[str], port: int, backlog: int) -> list[socket
     return opened
 
 
-def open_listener(host: str, port: int, backlog: int) -> socket.socket:
+def open_listener(host: str, port: int, backlog: int, workers: int = 0) -> socket.socket:
     """A listening socket. Raises: OSError."""
     address = locate(host)
     family = family_of(address)
@@ -195,9 +201,28 @@ def open_listener(host: str, port: int, backlog: int) -> socket.socket:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if workers:
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         listener.bind((address, port))
         listener.listen(backlog)
+        if workers:
+            _steer_by_source(listener, workers)
     except OSError:
         listener.close()
         raise
     return listener
+
+
+def _steer_by_source(listener: socket.socket, workers: int) -> None:
+    """Has the kernel give all connections from one address to one worker (SO_ATTACH_REUSEPORT_CBPF in socket(7)).
+
+    Client ids, tracking redirections and the script cache belong to a worker, and a connection pool relies on them.
+    """
+    attach, network_header, load_word, modulo, return_result = 51, -0x100000, 0x20, 0x94, 0x16
+    source = network_header + (20 if listener.family == socket.AF_INET6 else 12)  # its last four bytes
+    steps = [(load_word, source), (modulo, workers), (return_result, 0)]
+    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBi", code, 0, 0, value) for code, value in steps))
+    try:
+        listener.setsockopt(socket.SOL_SOCKET, attach, struct.pack("HP", len(steps), ctypes.addressof(program)))
+    except OSError as error:
+        console.log("warning", f"a client's connections may reach different workers: {error.strerror}")

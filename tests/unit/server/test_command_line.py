@@ -6,7 +6,6 @@ import sys
 from pathlib import Path
 
 import pytest
-import yaml
 
 from makoredis.command_line import main
 
@@ -30,19 +29,6 @@ def test_an_option_of_one_node_when_all_are_started(
 def test_several_nodes_are_fine_to_check(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--config", str(CLUSTER), "--check-config"]) == 0
     assert capsys.readouterr().out.startswith("the configuration is valid\ncluster: makoredis\n")
-
-
-def test_the_example_for_kubernetes_starts_nodes_that_its_file_has(tmp_path: Path) -> None:
-    text = (CONF / "deploy" / "kubernetes.yml").read_text("utf-8")
-    objects = {each["kind"]: each for each in yaml.safe_load_all(text)}
-    file = tmp_path / "makoredis.yml"
-    file.write_text(objects["Secret"]["stringData"]["makoredis.yml"])
-    name, pods = objects["StatefulSet"]["metadata"]["name"], objects["StatefulSet"]["spec"]
-    (container,) = pods["template"]["spec"]["containers"]
-    assert container["args"][:2] == ["--config", "/conf/makoredis.yml"]
-    for pod in range(pods["replicas"]):
-        words = [word.replace("$(POD_NAME)", f"{name}-{pod}") for word in container["args"]]
-        assert main(["--config", str(file), *words[2:], "--check-config"]) == 0
 
 
 def test_a_node_is_one_of_a_file(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,0 +1,145 @@
+"""MAKO JOIN: a member's side of `makoredis --join` (docs/adr/0103).
+
+    MAKO JOIN OFFER <request> <proof>    checks the new node, and returns the settings for it; changes nothing
+    MAKO JOIN ROSTER                     the members and the next id, from the metadata leader
+    MAKO JOIN ADD <request> <proof>      adds the node; a standalone node opens its peer port first
+
+It is an administrative command on the client port, so passwords, ACLs and protected mode apply.
+"""
+
+from hmac import compare_digest
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from makoredis.base import console
+from makoredis.base.addresses import PORT_MAX, address_text, read_address
+from makoredis.base.config import zone_name
+from makoredis.base.errors import Busy, ClientError, NotLeader, printable
+from makoredis.base.ids import NODE_ID_MAX
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.membership.growth import grow
+from makoredis.cluster.membership.joining import Offer, Request, Roster, founded, joined, proof, roster
+from makoredis.cluster.net.messages import PROTOCOL_VERSION
+from makoredis.cluster.net.own_address import OwnAddress
+from makoredis.cluster.node import Node
+from makoredis.consensus.core import ChangeRefused
+from makoredis.consensus.types import Configuration
+from makoredis.placement.model import Labels
+from makoredis.server.net.session import Session
+from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.storage.disk import Durability
+from resp.replies import Reply
+
+if TYPE_CHECKING:
+    from makoredis.server.server import Server
+
+
+@session_command("MAKO|JOIN", "Lets a new node join the cluster; `makoredis --join` sends it.")
+def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) -> Reply:
+    step = step.upper()
+    if (step, len(words)) not in ((b"OFFER", 2), (b"ROSTER", 0), (b"ADD", 2)):
+        raise ClientError("ERR syntax error")
+    if session is server.scripting.nobody:  # on the metadata leader
+        return msgspec.json.encode(_add(server.node, _decoded(words[0])) if words else _committed_roster(server.node))
+    if words:
+        request = _decoded(words[0])
+        _check_secret(server.config.table["masterauth"], *words)
+        _check_fit(server, request)
+        if step == b"OFFER":
+            return msgspec.json.encode(_offer(server))
+        if not 1 <= request.node <= NODE_ID_MAX or not request.address[0] or not 1 <= request.address[1] <= PORT_MAX:
+            raise ClientError(f"ERR a node needs a peer address and an id from 1 to {NODE_ID_MAX}")
+        if not server.node.is_replicated:
+            _open_peer_port(server, session)
+    server.router.jobs.administer(session, METADATA, [b"MAKO", b"JOIN", step, *words], is_change=bool(words))
+    return NO_REPLY
+
+
+def _decoded(text: bytes) -> Request:
+    try:
+        request = msgspec.json.decode(text, type=Request)
+        for label in (request.labels.zone, request.labels.machine, request.labels.region):
+            zone_name(label)
+    except ValueError as error:
+        raise ClientError(f"ERR invalid join request: {printable(str(error).encode()[:200])}") from None
+    return request
+
+
+def _check_secret(secret: str, request: bytes, shown: bytes) -> None:
+    if not compare_digest(shown, proof(secret, request)):
+        if not secret:
+            raise ClientError("ERR the cluster has no masterauth; start the new node without one")
+        raise ClientError("ERR wrong or missing secret; start the new node with the cluster's masterauth")
+
+
+def _check_fit(server: "Server", request: Request) -> None:
+    """Raises: ClientError for a node that the members would refuse as a peer."""
+    node, tls_cluster = server.node, server.config.table["tls-cluster"]
+    if request.protocol != PROTOCOL_VERSION or request.format < node.format.number:
+        raise ClientError("ERR the new node has another peer protocol or disk format; compare `makoredis --version`")
+    if request.cluster not in ("", node.settings.cluster):
+        wanted = printable(request.cluster.encode()[:64])
+        raise ClientError(f"ERR this is cluster '{node.settings.cluster}', not '{wanted}'")
+    if node.durability is Durability.MEMORY:
+        raise ClientError("ERR durability 'memory' is for a single node; restart it with 'interval' or 'sync'")
+    if {tls_cluster, request.tls_cluster} == {"yes", "no"}:
+        raise ClientError(f"ERR the cluster has tls-cluster {tls_cluster}; set the same on the new node")
+
+
+def _offer(server: "Server") -> Offer:
+    node, table = server.node, server.config.table
+    settings = node.settings
+    secret = settings.invitation.secret if node.transport is None else node.transport.hello.secret.decode("latin-1")
+    return Offer(
+        keys={**settings.invitation.keys, "cluster": settings.cluster, "durability": node.durability.value},
+        databases=server.config.databases,
+        secret="" if table["masterauth"] else secret,
+        preferred_leader=settings.preferred_leader or 0,
+        host="" if settings.peer_address is None else settings.peer_address[0],
+    )
+
+
+def _open_peer_port(server: "Server", session: Session) -> None:
+    """The node becomes a member, at the address where the new one has reached it."""
+    node, as_member = server.node, server.node.settings.invitation.as_member
+    if as_member is None or not server.listeners.bound():
+        raise ClientError("ERR this node has no client port, so it cannot become a member of a cluster")
+    try:
+        host = read_address(session.laddress)[0]
+    except ValueError:  # a Unix socket
+        host = "127.0.0.1"
+    settings = as_member(host, server.listeners.bound_port())
+    grow(node, settings)
+    OwnAddress(node, server.config.table.values).attach(server.config.table.joint_hooks)
+    try:
+        node.connect(server.reactor)
+    except OSError as error:  # taken since `as_member` has tried it
+        raise ClientError(f"ERR cannot listen for other nodes: {error.strerror}; restart the member") from None
+    console.log("info", f"a node joins: listening for other nodes on {address_text(*settings.addresses[settings.id])}")
+
+
+def _roster(node: Node, configuration: Configuration) -> Roster:
+    return roster(configuration, node.membership.addresses(configuration), node.settings.addresses)
+
+
+def _committed_roster(node: Node) -> Roster:
+    status = node.metadata.core.status()
+    if status.configuration_index > status.commit_index:
+        raise ClientError("TRYAGAIN another membership change is in progress")
+    return _roster(node, status.configuration)
+
+
+def _add(node: Node, request: Request) -> Roster:
+    settings, current, transport = node.settings, node.metadata.core.status().configuration, node.transport
+    assert transport is not None and settings.peer_address is not None
+    cluster_id = settings.invitation.cluster_id or f"{node.rng.getrandbits(128):032x}"
+    own, labels = {settings.id: settings.peer_address}, settings.labels.get(settings.id, Labels())
+    answering = {settings.id, *(peer for peer in transport.links if transport.callers.has(peer))}
+    base = founded(current, cluster_id, own, labels, settings.replication_factor)
+    target = joined(base, _roster(node, base), request, answering)
+    try:
+        node.membership.change(target)
+    except (ChangeRefused, Busy, NotLeader):
+        raise ClientError("TRYAGAIN another membership change is in progress") from None
+    return _roster(node, target)
