@@ -102,6 +102,15 @@ class Client:
             self._tell(reason)
             time.sleep(RETRY_SECONDS)
 
+    def log_in(self) -> None:
+        """Connects now if that is possible within seconds. Otherwise the next `call` tries again, and reports it."""
+        deadline, self.deadline = self.deadline, min(self.deadline, time.monotonic() + LEADER_SECONDS)
+        try:
+            self._connect()
+        except (OSError, Failure):
+            self.close()
+        self.deadline = deadline
+
     def _patience(self) -> float:
         """Seconds to wait for the network before something is said."""
         return max(0.1, min(NOTICE_SECONDS, self.deadline - time.monotonic()))
@@ -298,17 +307,24 @@ def _on_node(client: Client, address: str, seconds: float, *words: str) -> Any:
 
 def _each(client: Client, options: argparse.Namespace) -> Any:
     """Sends a command to every member, and returns the answers, and the errors of those that refuse, by node."""
-    answers, errors = {}, {}
+    answers, errors, others = {}, {}, {}
     status = client.call("MAKO", "STATUS", "LOCAL")  # the leader may be busy with the script that is to be ended
     for node in status["nodes"] or client.call("MAKO", "STATUS")["nodes"]:
         name, address = str(node["id"]), _address_for(client, node)
         if address is None:
             errors[name] = "its client address is unknown; check that it is running"
             continue
+        host, port = read_address(address)
+        others[name] = Client(replace(client.address, host=host, port=port), options.timeout)
+        others[name].log_in()  # the command may change the password on all nodes at once
+    for name, other in others.items():
+        other.deadline = time.monotonic() + options.timeout
         try:
-            answers[name] = _on_node(client, address, options.timeout, *options.words)
+            answers[name] = other.call(*options.words)
         except Failure as failure:
             errors[name] = str(failure)
+        finally:
+            other.close()
     text = "\n".join(f"{node}: {answer}" for node, answer in answers.items())
     return {"answers": answers, "errors": errors, "text": text}
 

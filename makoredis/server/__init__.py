@@ -13,5 +13,5 @@ The folders, in the order of a request:
 * `scripts`: the server's side of Lua
 * `commands`: handlers of the commands on the connection and the server
 
-Beside that path: `acl`, `notify`, `config`, `memory`, `transfer` and `info`.
+Beside that path: `acl`, `notify`, `config`, `settings`, `memory`, `transfer` and `info`.
 """

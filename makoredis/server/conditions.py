@@ -3,6 +3,7 @@
 A stage that changes one sets its field and calls `refresh`, so the request path reads one flag.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from makoredis.base.errors import ClientError
@@ -70,13 +71,13 @@ class Conditions:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""
         return session.is_cluster_client or self.node.settings.redirects
 
-    def write_refusal(self, route: Route) -> ClientError | None:
+    def write_refusal(self, route: Route, argv: Sequence[bytes] = ()) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""
         if self.node.full_disk.refusal is not None and route.is_write and self._leads_all():
             return ClientError(self.node.full_disk.refusal)
         if route.is_write and self.lacks_replicas():
             return NO_REPLICAS
-        if self.is_out_of_memory and "denyoom" in route.row.flags:
+        if "denyoom" in route.row.flags and self.lacks_memory(route, argv):
             return OUT_OF_MEMORY
         return None
 
@@ -84,6 +85,10 @@ class Conditions:
         """Why the shard that is led here on a keyspace takes no writes now, from any node's clients."""
         lacks = self.replicas_min > 0 and any(is_short for led, is_short in self._led_shards() if led is space)
         return self.node.full_disk.refusal or (NO_REPLICAS.text if lacks else None)
+
+    def lacks_memory(self, route: Route, argv: Sequence[bytes]) -> bool:
+        """Whether `maxmemory` keeps a command from adding data."""
+        return self.is_out_of_memory
 
     def lacks_replicas(self) -> bool:
         """Whether every shard is known to lack replicas. Otherwise the leaders of those that do refuse writes."""

@@ -9,6 +9,7 @@ import socket
 
 import trio
 
+from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.backup import Backup
 from makoredis.server.acl.control import AccessControl
@@ -49,6 +50,8 @@ from makoredis.server.request.router import Router
 from makoredis.server.request.waits import Waits
 from makoredis.server.routes import Routes
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.settings.admission import Admission
+from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.timer import IDLE_TICK_SECONDS, Timer
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
@@ -121,9 +124,15 @@ class Server:
         self.waits = Waits(node, clock, timer, stats, clients)
         self.long_requests = LongRequests(node, routes, clients, router.batcher)
         self.recovery = Recovery(node, config, clients)
+        self.settings = settings = SharedSettings(node, config, acl, router.requests)
+        self.admission = admission = Admission(node, config, clients, acl, settings)
+        router.receivers.update(dict.fromkeys((SettingsRequest, SettingsNews, HasSettings), settings.peer_message))
+        router.on_connected.append(settings.peer_connected)
+        router.transactions.reply = settings.reply_to_exec
         self.dispatcher = Dispatcher(
-            node, config, stats, routes, acl, conditions, self.pause, feed, self.recovery, handlers, accounts, router
-        )
+            node, config, stats, routes, acl, conditions, self.pause, feed, self.recovery, admission, handlers,
+            accounts, router,
+        )  # fmt: skip
         self.reactor = Reactor(
             self, node, config, clock, timer, stats, clients, self.dispatcher, self.long_requests, self.waits
         )
@@ -141,13 +150,13 @@ class Server:
     def _configure(self, loaded_bytes: int) -> None:
         """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
         config = self.config
-        install_hooks(config, self.node, self.listeners, self.acl)
+        install_hooks(config, self.node, self.listeners)
         Persistence(self.node, config).attach()
         config.name_unused(config.stated)
         config.on_change = self.config_changed
         self.memory.leave_out_since(loaded_bytes)
         self.config_changed()
-        self.acl.start()
+        self.settings.start()
 
     def config_changed(self) -> None:
         """Has the stages take over the parameters."""
@@ -204,6 +213,8 @@ class Server:
         self.feed.ask()
         self.node.shards.gather(self.node.now())
         self.router.end_turn()
+        if self.settings.is_waiting():
+            self.settings.end_turn()
         self.feed.end_turn()
         if self.tracking.sessions:
             self.tracking.end_turn()
@@ -235,6 +246,8 @@ class Server:
         if self.node.is_replicated:
             self.switches.tick()
             self.recovery.tick()
+        self.settings.tick()
+        self.admission.tick()
         self.router.tick()
         self.expiry.run()
         self.answer_saves()
@@ -250,7 +263,7 @@ class Server:
         """Whether nothing waits for time to pass, but deadlines."""
         if self.checkpoint_waiters or self.waits.waiting or self.reclaimer.is_running or not self.node.is_quiesced():
             return False
-        if self.router.is_waiting() or self.conditions.is_paused():
+        if self.router.is_waiting() or self.settings.is_waiting() or self.conditions.is_paused():
             return False
         due_ms = self.expiry.next_due_ms()
         return due_ms is None or due_ms > self.clock.now_ms + 1000 * IDLE_TICK_SECONDS
@@ -282,6 +295,7 @@ class Server:
         self.router.session_closed(session)
         self.pubsub.forget(session)
         self.feed.forget(session)
+        self.admission.forget(session)
         if session.id in self.backups:
             self.backups.pop(session.id).close()
         self.copies.forget(session)

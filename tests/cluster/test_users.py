@@ -22,7 +22,7 @@ def test_scripts_of_a_restricted_user_run_with_its_permissions_on_any_leader(tmp
             admin.set("secret", "hidden")
             admin.set("read:1", "shown")
         with leader.client() as other:
-            assert b"carl" not in other.acl_users(), "users are a node's own"
+            assert "carl" in other.acl_users()
             assert other.eval(CHECKED, 0) == [1, 1]
         with follower.client(username="carl", password="word") as carl:
             assert carl.eval(SET, 1, "mine:1", "x") == b"OK"

@@ -298,6 +298,64 @@ class OwnedSlots(Wire, tag=63):
     runs: list[tuple[int, int, int]]
 
 
+class SettingsRequest(Wire, tag=100):
+    """For the metadata leader: commit these edits, and send the users and parameters (`server.settings`)."""
+
+    incarnation: int
+    number: int
+    version: int
+    """Of those that the sender has."""
+    edits: bytes
+    has_joined: bool
+    """Whether the sender was started with `--join`, and needs the values of the others' files too."""
+
+
+class SettingsNews(Wire, tag=101):
+    """Committed users and parameters."""
+
+    encoded: bytes
+    """Empty if the receiver has them."""
+    wants_ack: bool = False
+    incarnation: int = 0
+    number: int = 0
+    """Of the request that it answers, if any."""
+
+
+class HasSettings(Wire, tag=102):
+    """The acknowledgement."""
+
+    version: int
+
+
+class BackupRequest(Wire, tag=103):
+    """For a node with replicas that a backup needs (`server.transfer.backups`)."""
+
+    backup: int
+    encoded: bytes
+
+
+class BackupResponse(Wire, tag=104):
+    """The response."""
+
+    backup: int
+    encoded: bytes
+
+
+class EvictRequest(Wire, tag=105):
+    """For a shard's leader, from a follower above `maxmemory` (`server.memory.pressure`)."""
+
+    shard: int
+    bytes_wanted: int
+    ts: int
+    """The sender has counted the evictions up to here."""
+
+
+class FullShards(Wire, tag=106):
+    """The shards of the sender while it is above `maxmemory` and cannot evict; none when that is over."""
+
+    shards: list[int]
+
+
 ShardPeerMessage = (
     ToShard
     | ToCoordinator
@@ -317,6 +375,13 @@ PeerMessage = (
     | Consensus
     | AwaitDefinitions
     | HasDefinitions
+    | SettingsRequest
+    | SettingsNews
+    | HasSettings
+    | BackupRequest
+    | BackupResponse
+    | EvictRequest
+    | FullShards
     | Listeners
     | Clock
     | Links

@@ -17,12 +17,10 @@ from makoredis.commands.table import CommandRow
 from makoredis.server.acl import unnamed as acl_unnamed
 from makoredis.server.acl.log import AclLog
 from makoredis.server.acl.selector import BadRule, has_spaces
-from makoredis.server.acl.user import Denied, User, join_selectors
+from makoredis.server.acl.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
-
-DEFAULT = b"default"
 
 REFUSALS = {
     Denied.COMMAND: "User {user} has no permissions to run the '{command}' command",
@@ -53,6 +51,8 @@ class AccessControl:
         self.on_change = on_change
         self.default = _default_user()
         self.users: dict[bytes, User] = {DEFAULT: self.default}
+        self.early_logins: dict[int, bytes] | None = None
+        """By session, the hash of its password, while the users here may be outdated after a start."""
 
     def allows_all_channels(self) -> bool:
         """What users begin with."""
@@ -65,30 +65,22 @@ class AccessControl:
 
     def is_open(self) -> bool:
         """Whether a new connection needs no password."""
-        return self.default.is_enabled and self.default.needs_no_password
+        return self.default.is_open()
 
-    def start(self) -> None:
-        """Takes over what the configuration says of passwords and users.
+    def start(self) -> list[bytes]:
+        """Takes over what the configuration says of passwords and users. Returns the users that it names.
 
         Raises: Fatal.
         """
-        password = self.config.requirepass
-        if password:
-            self.set_default_password(password)
+        for rule in password_rules(self.config.requirepass):
+            self.default.apply(rule, allows_all_channels=False)
         try:
-            if self.file() is not None:
-                self.load(None)
+            named = [] if self.file() is None else self.load(None)
             for name, *rules in self.config.users:
                 self.set_user(name, rules)
         except ClientError as error:
             raise Fatal(error.text.removeprefix("ERR ")) from None
-
-    def set_default_password(self, password: bytes) -> None:
-        """`requirepass`; empty: none is needed."""
-        default = self.default
-        default.apply(b"resetpass", allows_all_channels=False)
-        default.apply(b">" + password if password else b"nopass", allows_all_channels=False)
-        self._refresh_sessions(default)
+        return [*named, *(name for name, *_ in self.config.users)]
 
     # -- changing users
 
@@ -110,8 +102,19 @@ class AccessControl:
             except BadRule as error:
                 shown = printable(word)
                 raise ClientError(f"ERR Error in ACL SETUSER modifier '{shown}': {error}") from None
+        self._install(changed)
+
+    def put_user(self, name: bytes, rules: list[bytes] | None) -> None:
+        """Replaces a user by the cluster's; None deletes it."""
+        if rules is None:
+            self.delete_user(None, name)
+        elif name not in self.users or self.users[name].rules() != rules:
+            self._install(user_from(name, rules))
+
+    def _install(self, changed: User) -> None:
+        user = self.users.get(changed.name)
         if user is None:
-            self.users[name] = changed
+            self.users[changed.name] = changed
         else:
             self._close_listeners(user, changed)
             user.take_over(changed)
@@ -154,8 +157,11 @@ class AccessControl:
 
     # -- files
 
-    def load(self, present: Session | None) -> None:
-        """ACL LOAD: replaces all users by those of the file, or none. Raises: ClientError with all that is wrong."""
+    def load(self, present: Session | None) -> list[bytes]:
+        """ACL LOAD: replaces all users by those of the file, or none. Returns their names.
+
+        Raises: ClientError with all that is wrong.
+        """
         path = self.file()
         assert path is not None
         name = self.config.table["aclfile"]
@@ -169,12 +175,14 @@ class AccessControl:
                 f"ERR {''.join(errors)}WARNING: ACL errors detected, no change to the previously active ACL rules was "
                 "performed"
             )
+        named = list(users)
         self.default.take_over(users.pop(DEFAULT, _default_user()))
         self._refresh_sessions(self.default)
         old, self.users = self.users, {DEFAULT: self.default, **users}
         for user in old.values():
             if user is not self.default:
                 self._close_connections(present, user)
+        return named
 
     def _parse(self, text: bytes, name: str) -> tuple[dict[bytes, User], list[str]]:
         users: dict[bytes, User] = {}
@@ -279,15 +287,31 @@ class AccessControl:
                 word = session.last_command[0] if session.last_command else b"AUTH"
                 self.log.add(session, "auth", context, word, name)
             raise ClientError("WRONGPASS invalid username-password pair or user is disabled.")
+        if self.early_logins is not None:
+            self.early_logins[session.id] = hash_of(password)
         session.user = user
         session.authenticated = session.parser.authenticated = True
         session.refresh_special()
 
     def log_out(self, session: Session) -> None:
         """Back to the state of a new connection."""
+        if self.early_logins:
+            self.early_logins.pop(session.id, None)
         session.user = self.default
         session.authenticated = session.parser.authenticated = self.is_open()
         session.refresh_special()
+
+    def check_early_logins(self) -> None:
+        """The users are current now. Logs out the sessions that only outdated ones have admitted."""
+        for session in self.clients.by_id.values():
+            if session.user is not None and not session.user.is_open() and not self.has_early_password(session):
+                self.log_out(session)
+        self.early_logins = None
+
+    def has_early_password(self, session: Session) -> bool:
+        """Whether a session has logged in, before the users were current, with a password that is valid here now."""
+        user = session.user
+        return user is not None and user.is_enabled and (self.early_logins or {}).get(session.id) in user.passwords
 
     def has_passwords(self) -> bool:
         """Whether the default user needs one."""

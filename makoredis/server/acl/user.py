@@ -2,7 +2,7 @@
 
 import hashlib
 import hmac
-from collections.abc import Iterator
+from contextlib import suppress
 from enum import IntEnum
 
 from makoredis.base.errors import printable
@@ -10,6 +10,7 @@ from makoredis.commands.table import CommandRow
 from makoredis.server.acl.arguments import channels_of, keys_of, sort_options_by_other_keys
 from makoredis.server.acl.selector import READ, BadRule, Selector
 
+DEFAULT = b"default"
 _HASH_LETTERS = frozenset(b"0123456789abcdef")
 
 
@@ -24,6 +25,18 @@ class Denied(IntEnum):
 def hash_of(password: bytes) -> bytes:
     """How passwords are kept and shown: SHA-256 in hexadecimal."""
     return hashlib.sha256(password).hexdigest().encode()
+
+
+def password_rules(password: bytes) -> list[bytes]:
+    """What `requirepass` does to the default user; empty: no password is needed."""
+    return [b"resetpass", b"#" + hash_of(password) if password else b"nopass"]
+
+
+def hashed_rule(rule: bytes) -> bytes:
+    """The same rule without a password in clear text."""
+    if rule[:1] not in (b">", b"<"):
+        return rule
+    return (b"#" if rule[:1] == b">" else b"!") + hash_of(rule[1:])
 
 
 class User:
@@ -116,6 +129,10 @@ class User:
 
     # -- questions
 
+    def is_open(self) -> bool:
+        """Whether one may log in as this user without a password."""
+        return self.is_enabled and self.needs_no_password
+
     def accepts(self, password: bytes) -> bool:
         """Whether one may log in as this user."""
         if not self.is_enabled:
@@ -161,13 +178,22 @@ class User:
 
     def describe(self) -> bytes:
         """The line of a file of rules."""
-        words = [b"user", self.name, *self.flags(), *(b"#" + hashed for hashed in self.passwords)]
-        return b" ".join((*words, *self._selector_rules()))
+        return b" ".join((b"user", self.name, *self.rules()))
 
-    def _selector_rules(self) -> Iterator[bytes]:
-        yield self.selectors[0].describe()
-        for selector in self.selectors[1:]:
-            yield b"(" + selector.describe() + b")"
+    def rules(self) -> list[bytes]:
+        """Those that make a new user equal to this one."""
+        own, *others = (selector.describe() for selector in self.selectors)
+        passwords = (b"#" + hashed for hashed in self.passwords)
+        return [*self.flags(), *passwords, *own.split(b" "), *(b"(" + other + b")" for other in others)]
+
+
+def user_from(name: bytes, rules: list[bytes]) -> User:
+    """The inverse of `User.rules`."""
+    user = User(name)
+    for rule in rules:
+        with suppress(BadRule):  # it names a command of a newer version
+            user.apply(rule, allows_all_channels=False)
+    return user
 
 
 def _check(selector: Selector, row: CommandRow, argv: list[bytes]) -> tuple[Denied, int] | None:

@@ -9,12 +9,13 @@ from makoredis.commands.arguments import int64, wrong_arity
 from makoredis.commands.help import help_reply
 from makoredis.commands.table import TABLE
 from makoredis.server.acl.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
-from makoredis.server.acl.control import DEFAULT, user_name
+from makoredis.server.acl.control import user_name
 from makoredis.server.acl.log import LogEntry
 from makoredis.server.acl.selector import CONTAINERS, Selector
-from makoredis.server.acl.user import Denied, User
+from makoredis.server.acl.user import DEFAULT, Denied, User, hashed_rule, join_selectors
 from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
+from makoredis.server.settings.model import USER, Edit, digest
 from resp.replies import OK, Double, Map, Reply, SetReply
 
 if TYPE_CHECKING:
@@ -68,15 +69,27 @@ def _permissions(selector: Selector) -> list[tuple[Any, Any]]:
 
 @session_command("ACL|SETUSER", "Creates and modifies an ACL user and its rules.")
 def acl_setuser(server: "Server", session: Session, name: bytes, *rules: bytes) -> Reply:
+    local, request = server.settings.local, digest([b"SETUSER", name, *rules])
+    if local.repeated(request) is not None:
+        return OK
+    before = local.users([name])[USER + name]
     server.acl.set_user(name, list(rules))
-    return OK
+    hashed = [hashed_rule(rule) for rule in join_selectors(list(rules))]
+    edit = Edit(USER + name, before, hashed, server.acl.allows_all_channels(), request=(request, 0))
+    return server.settings.changed(session, [edit], OK)
 
 
 @session_command("ACL|DELUSER", "Deletes ACL users, and terminates their connections.")
 def acl_deluser(server: "Server", session: Session, *names: bytes) -> Reply:
     if DEFAULT in names:
         raise ClientError("ERR The 'default' user cannot be removed")
-    return sum(server.acl.delete_user(session, name) for name in names)
+    request = digest([b"DELUSER", *names])
+    count = server.settings.local.repeated(request)
+    if count is not None:
+        return count
+    deleted = [name for name in names if server.acl.delete_user(session, name)]
+    edits = [Edit(USER + name, None, request=(request, len(deleted))) for name in deleted]
+    return server.settings.changed(session, edits, len(deleted))
 
 
 @session_command("ACL|CAT", "Lists the ACL categories, or the commands inside a category.")
@@ -158,8 +171,11 @@ def acl_dryrun(server: "Server", session: Session, name: bytes, *argv: bytes) ->
 @session_command("ACL|LOAD", "Reloads the rules from the configured ACL file.")
 def acl_load(server: "Server", session: Session) -> Reply:
     _require_file(server)
+    local, before = server.settings.local, list(server.acl.users)
     server.acl.load(session)
-    return OK
+    users = local.users([*before, *server.acl.users])
+    local.note_file(users)
+    return server.settings.changed(session, local.edits(users), OK)
 
 
 @session_command("ACL|SAVE", "Saves the effective ACL rules in the configured ACL file.")
@@ -172,6 +188,7 @@ def acl_save(server: "Server", session: Session) -> Reply:
         raise ClientError(
             "ERR There was an error trying to save the ACLs. Please check the server logs for more information"
         ) from None
+    server.settings.saved(server.settings.local.users(server.acl.users))
     return OK
 
 

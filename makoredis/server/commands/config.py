@@ -10,6 +10,7 @@ from makoredis.server.config import redis_conf
 from makoredis.server.config.config_file import rewrite
 from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
+from makoredis.server.settings.model import SHARED_PARAMETERS
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:
@@ -27,7 +28,8 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
         raise wrong_arity("CONFIG|SET")
     changes = [(printable(name), _text(value)) for name, value in zip(pairs[::2], pairs[1::2])]
     server.config.set_many(changes)
-    return OK
+    local = server.settings.local
+    return server.settings.changed(session, local.edits(local.parameters(name for name, _ in changes)), OK)
 
 
 @session_command("CONFIG|RESETSTAT", "Resets the server's statistics.")
@@ -41,14 +43,19 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
     file = server.config.file
     if file is None or file == redis_conf.STDIN:
         raise ClientError("ERR The server is running without a config file")
+    local = server.settings.local
+    written = local.parameters(SHARED_PARAMETERS)
     try:
         if redis_conf.is_redis_conf(file):
-            redis_conf.rewrite(file, server.config.table, server.acl.lines() if server.acl.file() is None else [])
+            has_users = server.acl.file() is None
+            redis_conf.rewrite(file, server.config.table, server.acl.lines() if has_users else [])
+            written |= local.users(server.acl.users if has_users else ())
         else:
             rewrite(file, server.config.table)
     except (OSError, ConfigError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         raise ClientError(f"ERR Rewriting config file: {reason}") from None
+    server.settings.saved(written)
     return OK
 
 

@@ -41,8 +41,8 @@ def exec_(server: "Server", session: Session) -> Reply:
     if session.multi_failed:
         session.leave_transaction()
         raise ClientError("EXECABORT Transaction discarded because of previous errors.")
-    for route, _ in queued:
-        refused = server.conditions.write_refusal(route) if route.is_write else None
+    for route, argv in queued:
+        refused = server.conditions.write_refusal(route, argv) if route.is_write else None
         if refused is not None:
             session.leave_transaction()
             raise ClientError(f"EXECABORT Transaction discarded because of: {refused.text}")

@@ -134,6 +134,13 @@ class Config:
         self._refresh()
         self.on_change()
 
+    def adopt(self, values: dict[str, str]) -> None:
+        """Takes over parameters that a node of the cluster has checked."""
+        if not values.items() <= self.table.values.items():
+            self.table.values.update(values)
+            self._refresh()
+            self.on_change()
+
     @property
     def has_tls_peers(self) -> bool:
         """Whether nodes speak TLS to each other, at least to those who can."""

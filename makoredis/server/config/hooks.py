@@ -6,7 +6,6 @@ from functools import partial
 from makoredis.base import console
 from makoredis.base.tls import BadTls
 from makoredis.cluster.node import Node
-from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config, format_notify, parse_notify, set_log_level
 from makoredis.server.config.parameters import BadValue
 from makoredis.server.net.admission import room_for_clients
@@ -18,12 +17,11 @@ _BIND_REFUSED = "Failed to bind to specified addresses."
 _PORT_REFUSED = "Unable to listen on this port. Check server logs."
 
 
-def install_hooks(config: Config, node: Node, listeners: Listeners, acl: AccessControl) -> None:
+def install_hooks(config: Config, node: Node, listeners: Listeners) -> None:
     """Each hook may refuse a value with `BadValue`, or return it in its canonical form."""
     hooks = config.table.hooks
     hooks["client-output-buffer-limit"] = config.set_output_limits
     hooks["notify-keyspace-events"] = lambda value: format_notify(parse_notify(value))
-    hooks["requirepass"] = lambda value: acl.set_default_password(value.encode("utf-8", "surrogateescape"))
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
     hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value)))
     hooks["maxclients"] = _make_room

@@ -4,7 +4,7 @@ The commands on keys, messages and definitions are one job. Those on the connect
 node when that job has committed, so a transaction that was refused has left the connection as it was.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -75,6 +75,8 @@ class Transactions:
         self.requests = requests
         self.jobs = jobs
         self.shards = node.shards
+        self.reply: Callable[[Session, bytes], None] = requests.reply
+        """Sends the reply of an EXEC that has run. It waits if that has changed users or parameters."""
 
     def watch(self, session: Session, keys: list[bytes]) -> None:
         """Remembers when the keys were last written, as far as their leaders know."""
@@ -226,7 +228,7 @@ class QueuedCommands:
             caching.follow(route, argv)
             owner.requests.accounts.answered(session, route, argv, replies[-1] if replies else b"", micros)
         session.in_exec = 0
-        owner.requests.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
+        owner.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
         caching.end()
         if any(route.name in FLUSHES for route, _ in self._queued):
             owner.tracking.emptied(session.seen_ts)

@@ -44,6 +44,8 @@ class Wait(Enum):
     """A subscription begins behind a read barrier (`feed`)."""
     DEFINITIONS = auto()
     """A restarted node does not have the functions and indexes yet (`recovery`)."""
+    SETTINGS = auto()
+    """The metadata leader has to confirm the users and parameters (`settings.admission`)."""
     LONG_VALUE = auto()
     """A value is sent to the followers first (`long_requests`)."""
     SAVE = auto()

@@ -25,6 +25,7 @@ from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
 from makoredis.server.routes import NO_REPLY, Route, Routes
+from makoredis.server.settings.admission import Admission
 from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
@@ -45,6 +46,7 @@ class Dispatcher:
         pause: Pause,
         feed: Feed,
         recovery: Recovery,
+        admission: Admission,
         handlers: Handlers,
         accounts: Accounts,
         router: Router,
@@ -58,6 +60,7 @@ class Dispatcher:
         self.pause = pause
         self.feed = feed
         self.recovery = recovery
+        self.admission = admission
         self.handlers = handlers
         self.accounts = accounts
         self.router = router
@@ -82,7 +85,7 @@ class Dispatcher:
         at = 0
         while at < len(commands):
             count = 0
-            is_checked = self.conditions.is_special or self.recovery.is_on()
+            is_checked = self.conditions.is_special or self.recovery.is_on() or not self.admission.is_confirmed
             if not is_checked and not (session.is_special and session.is_occupied()):
                 if at >= len(permitted):
                     permitted = self.router.pipelines.permitted(session, commands, at)
@@ -130,6 +133,9 @@ class Dispatcher:
         if session.multi is not None and route.name not in _NOT_QUEUED:
             self._queue(session, route, argv)
             return
+        if self.admission.holds(session, route, argv):
+            self.admission.park(session, argv)
+            return
         if self.pause.holds(session, route, argv):
             self.pause.park(session, argv)
             return
@@ -165,10 +171,10 @@ class Dispatcher:
         if denied is not None:
             return denied
         if route.is_write or "denyoom" in route.row.flags:
-            refused: ClientError | None = self.conditions.write_refusal(route)
+            refused: ClientError | None = self.conditions.write_refusal(route, argv)
             if refused is not None:
                 return refused
-        if session.multi is not None and self.conditions.is_out_of_memory and route.name not in _NOT_QUEUED:
+        if session.multi is not None and route.name not in _NOT_QUEUED and self.conditions.lacks_memory(route, argv):
             return OUT_OF_MEMORY  # a queue takes memory, whatever is in it
         if self.conditions.is_busy and "allow_busy" not in route.row.flags:
             return self.handlers.scripting.busy_error()
@@ -186,7 +192,7 @@ class Dispatcher:
 
     def _lacks_leader(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a command would have to wait for a leader that does not answer."""
-        if self.recovery.holds(session, route):
+        if self.recovery.holds(session, route) or self.admission.holds(session, route, argv):
             return True
         if not is_routed(route, self.node):
             return False

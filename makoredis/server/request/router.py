@@ -4,6 +4,9 @@ A command goes one of four ways: to a leader on this node, to a leader on anothe
 node's snapshot. Most are requests of a batch (`batcher`); the others are jobs (`jobs`).
 """
 
+from collections.abc import Callable
+from typing import Any
+
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.log_owner import nothing
@@ -88,6 +91,9 @@ class Router:
         self.slots = node.shards.slots
         self._inbox: list[BatchMessage] = []
         """From this node to itself."""
+        self.receivers: dict[type, Callable[[NodeId, Any], None]] = {}
+        """By type of message, for the stages that are built after this one."""
+        self.on_connected: list[Callable[[NodeId], None]] = []
         self.leader = Leader(node, clock, conditions, handlers, accounts, pubsub, self.send)
         self.performer = Performer(node, clients, conditions, handlers, pubsub, self.leader)
         self.requests = requests = Requests(node, config, clients, tracking, accounts)
@@ -215,7 +221,7 @@ class Router:
         elif type(message) is Listeners:
             self.pubsub.interests.learn(sender, message)
         else:
-            self.feed.peer_message(sender, message)
+            self.receivers.get(type(message), self.feed.peer_message)(sender, message)
 
     def peer_connected(self, node: NodeId) -> None:
         """Messages on the old connection may have been lost."""
@@ -224,6 +230,8 @@ class Router:
         self.waiting.peer_connected(node)
         self.jobs.propagation.peer_connected(node)
         self.definition_copy.peer_connected(node)
+        for callback in self.on_connected:
+            callback(node)
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is heard from a node any more."""

@@ -34,7 +34,7 @@ class Client:
         self.peer = peer = self.make_peer(self.world.history, self.rng)
         self.connection = connect(process, lambda data: peer.is_open and peer.receive(data), self.rng)
         self.connection.socket.on_close = partial(self._ended, peer)
-        if requests := peer.first_requests():
+        if requests := [each for each in peer.first_requests() if each is not NOTIFY or self.world.is_configured]:
             self.connection.say(*requests)
         self._speak(peer)
 
@@ -63,8 +63,8 @@ class World(faults.World):
         super().__init__(seed, shards, **focus)
         self.history = History(lambda: self.clock.now)
         self.is_configured = seed % 2 == 0
-        """Whether all nodes start with `notify-keyspace-events`; otherwise subscribers set it on the last node."""
-        for process in self.processes.values() if self.is_configured else ():
+        """Whether all nodes start with `notify-keyspace-events`; otherwise only the last one does."""
+        for process in self.processes.values() if self.is_configured else [self.processes[self.members[-1]]]:
             process.parameters[NOTIFY[2].decode()] = NOTIFY[3].decode()
 
     def _make_clients(self) -> list[Any]:

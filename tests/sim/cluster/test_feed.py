@@ -104,7 +104,9 @@ def test_listeners_outlive_a_failover(world: ShardsWorld) -> None:
 
 def test_notifications_that_one_node_alone_wants_end_with_its_connections(world: ShardsWorld) -> None:
     process = world.member(leads=False)
-    notified = connect(world, process, "CONFIG SET notify-keyspace-events E$ / PSUBSCRIBE __key*")
+    process.deliver(lambda: process.server.config.set_many([("notify-keyspace-events", "E$")]))  # as by its file
+    world.run(100)
+    notified = connect(world, process, "PSUBSCRIBE __key*")
     other = connect(world, process, "PSUBSCRIBE news*")
     world.isolate(process)
     world.run(200)

@@ -1,0 +1,111 @@
+"""Holds the commands that need current users and parameters, until the metadata leader has confirmed them.
+
+* After a start, that is nearly every command: a password may have been set while the node was down. Exempt is what
+  shows no data and helps to find out why there is no leader.
+* A command that changes a user or a shared parameter is always held, so a node without a quorum refuses it unchanged.
+"""
+
+from makoredis.cluster.node import Node
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.acl.user import DEFAULT
+from makoredis.server.config.config import Config
+from makoredis.server.net.admission import is_local
+from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session, Wait
+from makoredis.server.routes import Route
+from makoredis.server.settings.replication import SharedSettings
+
+_FOR_ANYONE = frozenset((
+    *("PING", "ECHO", "QUIT", "RESET", "SELECT", "MULTI", "DISCARD", "READONLY", "READWRITE", "TIME", "INFO", "ROLE"),
+    *("COMMAND", "CLIENT|ID", "CLIENT|SETNAME", "CLIENT|GETNAME", "CLIENT|SETINFO", "CLIENT|INFO", "MAKO|STATUS"),
+    *("CLUSTER|INFO", "CLUSTER|MYID", "CLUSTER|NODES", "CLUSTER|SHARDS", "CLUSTER|SLOTS", "MAKO|HELP"),
+))  # fmt: skip
+_WITH_PASSWORD = ("CONFIG|", "CLIENT|LIST", "CLIENT|KILL", "ACL|", "LATENCY|", "SHUTDOWN", "SAVE", "BGSAVE")
+"""Prefixes of the commands on the node itself. The last known password is enough for them."""
+_CHANGES_USERS = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD")
+
+
+class Admission:
+    """The sessions that wait for the leader."""
+
+    def __init__(
+        self, node: Node, config: Config, clients: ClientTable, acl: AccessControl, settings: SharedSettings
+    ) -> None:
+        self._node = node
+        self._config = config
+        self._clients = clients
+        self._acl = acl
+        self._settings = settings
+        self.is_confirmed = not node.is_replicated
+        """Whether the users here are as of this process's start or later."""
+        acl.early_logins = None if self.is_confirmed else {}
+        self._parked: list[tuple[Session, int, float]] = []
+        """Each with the request that it waits for, and since when in monotonic seconds."""
+        self._cleared: dict[int, list[bytes]] = {}
+        """By session, the command that has waited."""
+        settings.on_answer = self.tick
+
+    def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """Whether a command has to wait."""
+        if not self.is_confirmed and not session.is_internal and not self._is_exempt(session, route, argv):
+            return True
+        if route.is_data or not self._node.is_replicated or self._cleared.get(session.id) is argv:
+            return False
+        commands = session.multi or () if route.name == "EXEC" else [(route, argv)]
+        return any(self._is_change(*command) for command in commands)
+
+    def _is_change(self, route: Route, argv: list[bytes]) -> bool:
+        if route.name == "CONFIG|SET":
+            return bool(self._settings.local.parameters(name.decode("latin-1") for name in argv[2::2]))
+        return route.name in _CHANGES_USERS
+
+    def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        if route.name in ("AUTH", "HELLO"):
+            return not self._is_refused_login(argv)
+        if route.name in _FOR_ANYONE or route.name.startswith(("COMMAND|", "SENTINEL|")):
+            return route.name != "SENTINEL|FAILOVER"
+        if route.name == "SHUTDOWN" and session.sock is not None and is_local(session.sock):
+            return True
+        return route.name.startswith(_WITH_PASSWORD) and self._acl.has_early_password(session)
+
+    def _is_refused_login(self, argv: list[bytes]) -> bool:
+        """The cluster may know these credentials."""
+        if argv[0].upper() == b"AUTH":
+            if len(argv) == 2 and not self._acl.has_passwords():
+                return True
+            credentials = [DEFAULT, *argv[1:]][-2:]
+        else:
+            words = [word.upper() for word in argv]
+            credentials = argv[words.index(b"AUTH") + 1 :][:2] if b"AUTH" in words else []
+        if len(credentials) < 2:
+            return False
+        user = self._acl.users.get(credentials[0])
+        return user is None or not user.accepts(credentials[1])
+
+    def park(self, session: Session, argv: list[bytes]) -> None:
+        """Keeps a command, and with it all of the session's that follow."""
+        session.block(Wait.SETTINGS)
+        session.backlog.appendleft(argv)
+        self._parked.append((session, self._settings.ask(), self._node.now()))
+
+    def tick(self) -> None:
+        """Resumes the sessions that the leader has answered. After `request-timeout-ms` their commands are overdue."""
+        answered, parked, self._parked = self._settings.answered, self._parked, []
+        if answered and not self.is_confirmed:
+            self.is_confirmed = True
+            self._acl.check_early_logins()
+        for session, number, since in parked:
+            if session.blocked is not Wait.SETTINGS or session.closed_reason is not None:
+                continue
+            if number <= answered:
+                self._cleared[session.id] = session.backlog[0]
+                self._clients.release(session)
+            elif self._node.now() - since < self._config.request_timeout_seconds:
+                self._parked.append((session, number, since))
+            else:
+                session.note_timeout()
+                self._clients.release(session)
+
+    def forget(self, session: Session) -> None:
+        """Its connection is gone."""
+        self._cleared.pop(session.id, None)

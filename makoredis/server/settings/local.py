@@ -1,0 +1,213 @@
+"""The users and shared parameters in force on this node: its files, overridden by the cluster's settings, overridden
+by its own edits that the cluster has not committed yet.
+
+The last two are in a file of the data directory. A restart therefore begins with them, even on a witness, before the
+metadata group's log is applied, and with durability `memory`.
+"""
+
+from collections.abc import Iterable
+from math import inf
+from zlib import crc32
+
+from makoredis.base import console
+from makoredis.base.errors import printable
+from makoredis.base.files import replace_file
+from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
+from makoredis.cluster.node import Node
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.acl.user import DEFAULT, User
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ALIASES
+from makoredis.server.settings.model import (
+    DEFAULT_USER,
+    REQUIREPASS,
+    SHARED_PARAMETERS,
+    USER,
+    Edit,
+    Entries,
+    Settings,
+    Source,
+    digest,
+    edited,
+)
+from makoredis.storage.errors import Damaged
+
+FILE = "settings"
+REPEAT_SECONDS = 60.0
+"""For so long, an ACL command that repeats another node's is taken for that of a client that sends it to all nodes."""
+_CRC_BYTES = 4
+
+
+class Stored(Wire):
+    """The file, behind its checksum. Fields are a file format: a new one goes last, with a default."""
+
+    settings: Settings
+    pending: list[Edit] = field(default_factory=list)
+    stated: dict[bytes, bytes] = field(default_factory=dict)
+    """By key, the digest of the value in this node's files when it last read or wrote them."""
+
+
+_decode_stored = wire_decoder(Stored)
+
+
+class LocalSettings:
+    """Those of one node."""
+
+    def __init__(self, node: Node, config: Config, acl: AccessControl) -> None:
+        self._node = node
+        self._config = config
+        self._acl = acl
+        self._path = node.store.directory.path / FILE
+        self.committed = Settings()
+        self.pending: list[Edit] = []
+        self.stated: Entries = {}
+        """What this node's files and command line said at its start."""
+        self.failure = ""
+        """Why the file could not be written; empty if it is current."""
+        self._digests: dict[bytes, bytes] = {}
+        self._in_force: Entries = {}
+        self._repeats_until = -inf
+
+    def start(self, logged: Settings) -> None:
+        """Reads the configuration and the file.
+
+        Args:
+            logged: what the metadata group is known to have committed.
+        Raises: Fatal.
+        """
+        named = self._acl.start()
+        self.stated = self.parameters(self._config.stated) | self.users(named)
+        self._digests = {key: digest(value) for key, value in self.stated.items()}
+        stored = self._read()
+        known = Settings() if stored is None else stored.settings
+        self.committed = logged if logged.version > known.version else known
+        if stored is not None:
+            self.pending = stored.pending
+            self._enqueue(self._file_edits(stored.stated))
+        if self._acl.has_passwords():
+            self.stated |= self.users([DEFAULT])
+        self._refresh()
+        if self._stored() != (stored or Stored(Settings())):
+            self.save()
+        overridden = [key for key, value in self.stated.items() if self._in_force.get(key, value) != value]
+        if overridden:
+            names = ", ".join(map(printable, sorted(overridden)))
+            console.log("warning", f"changed at run time, so the configuration does not apply to: {names}")
+
+    def _file_edits(self, before: dict[bytes, bytes]) -> list[Edit]:
+        """What has changed in the files since they had these digests. Only a user can be removed that way."""
+        new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
+        removed = [key for key in before if key.startswith(USER) and key not in self.stated and key != DEFAULT_USER]
+        return self.edits(new | dict.fromkeys(removed), Source.EDITED_FILE)
+
+    # -- the values in force
+
+    def parameters(self, names: Iterable[str]) -> Entries:
+        """Those of some parameters that are shared."""
+        shared = SHARED_PARAMETERS.intersection(ALIASES.get(name.lower(), name.lower()) for name in names)
+        return {name.encode(): [self._config.table[name].encode("utf-8", "surrogateescape")] for name in sorted(shared)}
+
+    def users(self, names: Iterable[bytes]) -> Entries:
+        return {USER + name: _rules_of(self._acl.users.get(name)) for name in names}
+
+    def _refresh(self) -> None:
+        """Drops the edits that are committed, and puts what has changed into force."""
+        own = self._node.settings.id
+        self.pending = [edit for edit in self.pending if edit.number > self.committed.applied.get(own, 0)]
+        entries = edited(self.committed, own, self.pending).entries
+        parameters: dict[str, str] = {}
+        for key, value in entries.items():
+            if key in self._in_force and self._in_force[key] == value:
+                continue
+            if key.startswith(USER):
+                self._acl.put_user(key.removeprefix(USER), value)
+            elif value is not None and key.decode() in SHARED_PARAMETERS:
+                parameters[key.decode()] = value[0].decode("utf-8", "surrogateescape")
+        self._in_force = entries
+        if parameters:
+            self._config.adopt(parameters)
+
+    # -- changes
+
+    def edits(self, entries: Entries, source: Source = Source.COMMAND) -> list[Edit]:
+        """Edits that replace these users and parameters."""
+        default = self._acl.default.rules()
+        return [
+            Edit(key, value, default_user=default if key == REQUIREPASS else None, source=source)
+            for key, value in entries.items()
+        ]
+
+    def submit(self, edits: list[Edit]) -> None:
+        """Records edits that a command has made on this node."""
+        self._enqueue(edits)
+        self._refresh()
+        self.save()
+
+    def _enqueue(self, edits: list[Edit]) -> None:
+        last = max([self.committed.applied.get(self._node.settings.id, 0), *(edit.number for edit in self.pending)])
+        self.pending += [changed(edit, number=number) for number, edit in enumerate(edits, last + 1)]
+
+    def note_file(self, entries: Entries) -> None:
+        """A command has read these from this node's files, or written them there, so they are no edit at a start."""
+        if DEFAULT_USER in entries:
+            self._digests = {key: known for key, known in self._digests.items() if not key.startswith(USER)}
+        self._digests |= {key: digest(value) for key, value in entries.items() if value is not None}
+
+    def adopt(self, settings: Settings) -> bool:
+        """Takes over committed settings, if they are newer. Returns whether they are."""
+        if settings.version <= self.committed.version:
+            return False
+        self.committed = settings
+        is_own = settings.last_node == self._node.settings.id
+        self._repeats_until = -inf if is_own else self._node.now() + REPEAT_SECONDS
+        self._refresh()
+        self.save()
+        return True
+
+    def repeated(self, request: bytes) -> int | None:
+        """The result of the cluster's last change, once, if this request has just made it through another node."""
+        last, result = self.committed.last_request
+        if last != request or self.pending or self._node.now() >= self._repeats_until:
+            return None
+        self._repeats_until = -inf
+        return result
+
+    def for_backup(self) -> Entries:
+        """The cluster's entries. `requirepass` is in them only as the default user's hash."""
+        return {key: value for key, value in self._in_force.items() if key != REQUIREPASS}
+
+    # -- the file
+
+    def _stored(self) -> Stored:
+        return Stored(self.committed, self.pending, self._digests)
+
+    def _read(self) -> Stored | None:
+        """Raises: Damaged, OSError."""
+        content = self._path.read_bytes() if self._path.exists() else b""
+        if not content:
+            return None
+        if content[:_CRC_BYTES] != _checksum(content[_CRC_BYTES:]):
+            raise Damaged(str(self._path), "has a wrong checksum; it may be deleted, and is then rebuilt from the log")
+        stored: Stored = _decode_stored(content[_CRC_BYTES:])
+        return stored
+
+    def save(self) -> None:
+        """Writes the file, or sets `failure`."""
+        content = wire_encode(self._stored())
+        try:
+            self._path.touch(0o600)
+            replace_file(self._path, _checksum(content) + content)
+        except OSError as error:
+            if not self.failure:
+                console.log("warning", f"{self._path} cannot be written: {error.strerror}")
+            self.failure = error.strerror or str(error)
+        else:
+            self.failure = ""
+
+
+def _rules_of(user: User | None) -> list[bytes] | None:
+    return None if user is None else user.rules()
+
+
+def _checksum(content: bytes) -> bytes:
+    return crc32(content).to_bytes(_CRC_BYTES, "big")

@@ -1,0 +1,136 @@
+"""The cluster's users and shared parameters as a value, and the edits that change it. Passwords of users are hashes."""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from enum import IntEnum
+from hashlib import sha256
+
+from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
+from makoredis.server.acl.selector import BadRule
+from makoredis.server.acl.user import DEFAULT, User, password_rules, user_from
+
+ENCODING_LIMITS = (
+    *("hash-max-listpack-entries", "hash-max-listpack-value", "list-max-listpack-size", "hll-sparse-max-bytes"),
+    *("set-max-intset-entries", "set-max-listpack-entries", "set-max-listpack-value"),
+    *("zset-max-listpack-entries", "zset-max-listpack-value", "stream-node-max-bytes", "stream-node-max-entries"),
+)
+SHARED_PARAMETERS = frozenset((
+    *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy"),
+    *("notify-keyspace-events", "min-replicas-to-write", *ENCODING_LIMITS),
+))  # fmt: skip
+
+USER = b"user "
+"""Begins a user's key. A parameter's key is its name."""
+DEFAULT_USER = USER + DEFAULT
+REQUIREPASS = b"requirepass"
+
+Value = list[bytes] | None
+"""A parameter's value as one word, or a user's rules; None for a deleted user, which hides the one of a file."""
+Entries = dict[bytes, Value]
+
+
+class Source(IntEnum):
+    """Why a node submits a value."""
+
+    COMMAND = 0
+    EDITED_FILE = 1
+    """Its files had another at its previous start."""
+    SAVED_FILE = 2
+    """ACL SAVE or CONFIG REWRITE has written it. Another node that reads the same file must not take it for an edit."""
+
+
+class Edit(Wire):
+    """One change of one user or parameter. Fields are a file format."""
+
+    key: bytes
+    value: Value
+    """With `rules`: the user at the submitting node, for a cluster that has none of that name."""
+    rules: list[bytes] | None = None
+    """Of ACL SETUSER."""
+    allows_all_channels: bool = False
+    """`acl-pubsub-default`, for `rules`."""
+    default_user: Value = None
+    """Of `requirepass`: as `value` with `rules`."""
+    source: Source = Source.COMMAND
+    number: int = 0
+    """Grows at each node, so that an edit is applied once."""
+    request: tuple[bytes, int] = (b"", 0)
+    """A digest of the ACL command, and how many users it has deleted."""
+
+
+class Settings(Wire):
+    """Fields are a file format: a new one goes last, with a default."""
+
+    version: int = 0
+    entries: Entries = field(default_factory=dict)
+    """They take precedence over the nodes' files, and are never removed."""
+    applied: dict[int, int] = field(default_factory=dict)
+    """By node, the number of its last edit."""
+    saved: dict[bytes, bytes] = field(default_factory=dict)
+    """By key, the digest of the value that a node has last written to a file."""
+    shares_files: bool = False
+    """Whether a node has come by `--join`. The values of files are entries from then on."""
+    last_request: tuple[bytes, int] = (b"", 0)
+    last_node: int = 0
+    """Of the last edit."""
+
+
+decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)
+decode_edits: Callable[[bytes], list[Edit]] = wire_decoder(list[Edit])
+
+
+def digest(value: Value) -> bytes:
+    return sha256(wire_encode(value)).digest()
+
+
+def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
+    """The next version, with a node's edits; the same object if it has them all."""
+    new = [edit for edit in edits if edit.number > settings.applied.get(node, 0)]
+    if not new:
+        return settings
+    entries, saved = dict(settings.entries), dict(settings.saved)
+    for edit in new:
+        if edit.source is Source.SAVED_FILE:
+            saved[edit.key] = digest(edit.value)
+            continue
+        changes = _changes(entries, edit)
+        if edit.source is Source.EDITED_FILE:
+            is_shared = settings.shares_files or not entries.keys().isdisjoint(changes)
+            if not is_shared or saved.get(edit.key) == digest(edit.value) or _removes_password(entries, changes):
+                continue
+            saved.pop(edit.key, None)
+        entries.update(changes)
+    applied = {**settings.applied, node: new[-1].number}
+    return Settings(settings.version + 1, entries, applied, saved, settings.shares_files, new[-1].request, node)
+
+
+def with_files(settings: Settings, stated: Entries) -> Settings:
+    """The next version, with the values of one node's files where there are no others."""
+    return changed(settings, version=settings.version + 1, entries=stated | settings.entries, shares_files=True)
+
+
+def _changes(entries: Entries, edit: Edit) -> Entries:
+    if edit.key == REQUIREPASS:
+        assert edit.value is not None
+        default = _with_rules(entries.get(DEFAULT_USER, edit.default_user), password_rules(edit.value[0]), False)
+        return {REQUIREPASS: edit.value, DEFAULT_USER: default}
+    if edit.rules is None:
+        return {edit.key: edit.value}
+    return {edit.key: _with_rules(entries.get(edit.key, edit.value), edit.rules, edit.allows_all_channels)}
+
+
+def _with_rules(value: Value, rules: list[bytes], allows_all_channels: bool) -> list[bytes]:
+    user = User(b"", allows_all_channels=allows_all_channels) if value is None else user_from(b"", value)
+    for rule in rules:
+        with suppress(BadRule):  # a client of another node has removed the same password
+            user.apply(rule, allows_all_channels=allows_all_channels)
+    return user.rules()
+
+
+def is_open(rules: Value) -> bool:
+    """Whether a user needs no password."""
+    return rules is not None and user_from(b"", rules).is_open()
+
+
+def _removes_password(entries: Entries, changes: Entries) -> bool:
+    return DEFAULT_USER in entries and not is_open(entries[DEFAULT_USER]) and is_open(changes.get(DEFAULT_USER))

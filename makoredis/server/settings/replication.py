@@ -1,0 +1,263 @@
+"""Replicates users and shared parameters. They are the value of one key in the metadata group.
+
+A node sends its edits to that group's leader, until the committed settings show them. The leader sends each committed
+version to all its peers, so a witness and a node that is no member get it too. A node also asks after its start, an
+election and a reconnection, because it may have missed a version.
+
+A client's reply waits until its edit is committed and every connected node has it on disk.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+
+from makoredis.base.errors import ClientError
+from makoredis.base.ids import NodeId
+from makoredis.base.record import wire_encode
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
+from makoredis.cluster.node import Node
+from makoredis.data.effects import SetString
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.config.config import Config
+from makoredis.server.jobs.definitions import PATIENCE_SECONDS
+from makoredis.server.net.session import Session
+from makoredis.server.request.in_flight import Requests
+from makoredis.server.request.outage import UNKNOWN_OUTCOME
+from makoredis.server.routes import NO_REPLY
+from makoredis.server.settings.local import LocalSettings
+from makoredis.server.settings.model import (
+    Edit,
+    Entries,
+    Settings,
+    Source,
+    decode_edits,
+    decode_settings,
+    digest,
+    edited,
+    with_files,
+)
+from makoredis.txn.shard.participant import Participant
+from resp.encode import encode
+from resp.replies import Reply
+
+KEY = b"settings"
+"""In database 0 of the metadata group."""
+RETRY_SECONDS = 0.5
+
+
+@dataclass(slots=True)
+class _Held:
+    """A reply that waits."""
+
+    session: Session
+    data: bytes
+    number: int
+    """Of its last edit."""
+    deadline: float
+    closes: bool
+    """Whether the connection ends with it."""
+    version: int = 0
+    """The first that was seen to have the edit."""
+
+
+class SharedSettings:
+    """One node's side of the protocol, and the leader's while it leads."""
+
+    def __init__(self, node: Node, config: Config, acl: AccessControl, requests: Requests) -> None:
+        self._node = node
+        self._config = config
+        self._requests = requests
+        self.local = LocalSettings(node, config, acl)
+        self.on_answer: Callable[[], None] = nothing
+        self.asked = 0
+        self.answered = 0
+        """The numbers of the last request that is wanted, and of the last one that a leader has answered."""
+        self._sent = (0, 0, 0)
+        """Number, leader and term."""
+        self._sent_at = -inf
+        self._held: list[_Held] = []
+        self._in_exec: set[int] = set()
+        """The sessions whose running EXEC has made an edit."""
+        self._shown: dict[NodeId, int] = {}
+        """The version that each peer has confirmed."""
+        self._awaited_since: dict[NodeId, float] = {}
+        self._inbox: dict[NodeId, SettingsRequest] = {}
+        """At the leader."""
+
+    def start(self) -> None:
+        """Raises: Fatal."""
+        is_alone = not self._node.is_replicated
+        self.local.start(self._logged() if is_alone else Settings())
+        if self.local.pending or not is_alone:
+            self.ask()
+
+    def ask(self) -> int:
+        """Has the leader asked. The settings here are as of now or later once `answered` has reached the result."""
+        self.asked += 1
+        return self.asked
+
+    def is_waiting(self) -> bool:
+        return self.answered < self.asked or bool(self._held or self._inbox)
+
+    # -- commands
+
+    def changed(self, session: Session, edits: list[Edit], reply: Reply) -> Reply:
+        """Replicates what a command has changed on this node. Returns what its handler returns. Raises: ClientError."""
+        if not edits:
+            return reply
+        self.local.submit(edits)
+        self.ask()
+        if not self._node.is_replicated:  # the file makes it durable
+            if self.local.failure:
+                raise ClientError(f"MISCONF the change is in force, but not on disk yet: {self.local.failure}")
+            return reply
+        if session.in_exec:
+            self._in_exec.add(session.id)
+            return reply
+        self._hold(session, encode(reply, session.protocol))
+        return NO_REPLY
+
+    def saved(self, entries: Entries) -> None:
+        """A command has written these to this node's files."""
+        local = self.local
+        local.note_file(entries)
+        new = {key: value for key, value in entries.items() if local.committed.saved.get(key) != digest(value)}
+        local.submit(local.edits(new, Source.SAVED_FILE) if self._node.is_replicated else [])
+        if local.pending:
+            self.ask()
+
+    def reply_to_exec(self, session: Session, data: bytes) -> None:
+        if session.id in self._in_exec:
+            self._in_exec.remove(session.id)
+            self._hold(session, data)
+        else:
+            self._requests.reply(session, data)
+
+    def _hold(self, session: Session, data: bytes) -> None:
+        deadline = self._node.now() + self._config.request_timeout_seconds
+        self._held.append(_Held(session, data, self.local.pending[-1].number, deadline, session.close_after_reply))
+        session.close_after_reply = False
+        self._requests.hold_up(session)
+
+    # -- the turn
+
+    def tick(self) -> None:
+        """Asks a new leader, whose predecessor may have committed a version without sending it."""
+        if self.local.failure:
+            self.local.save()
+        is_answered = self._node.is_replicated and self.answered == self.asked
+        if is_answered and self._node.shards.leaders.of(METADATA) != self._sent[1:]:
+            self.ask()
+
+    def end_turn(self) -> None:
+        if self.answered < self.asked:
+            self._send_request()
+        if self._inbox:
+            self._lead()
+        if self._held:
+            self._held = [held for held in self._held if not self._release(held)]
+
+    def _send_request(self) -> None:
+        node, local = self._node, self.local
+        leader = self._requests.reachable_leader(METADATA)
+        if leader is None or (self._sent == (self.asked, *leader) and node.now() < self._sent_at + RETRY_SECONDS):
+            return
+        self._sent, self._sent_at = (self.asked, *leader), node.now()
+        version, edits = local.committed.version, wire_encode(local.pending)
+        request = SettingsRequest(node.incarnation, self.asked, version, edits, node.settings.has_joined)
+        node.shards.wake(METADATA)
+        self._send(NodeId(leader[0]), request)
+
+    def _release(self, held: _Held) -> bool:
+        """Sends a reply if it is time. Returns whether it has."""
+        node, committed, now = self._node, self.local.committed, self._node.now()
+        if not held.version and committed.applied.get(node.settings.id, 0) >= held.number:
+            held.version = committed.version
+            for peer in self._broadcast(wants_ack=True):
+                self._awaited_since.setdefault(peer, now)
+        if not held.version and now < held.deadline:
+            return False
+        awaited = [since for peer, since in self._awaited_since.items() if self._shown.get(peer, 0) < held.version]
+        if any(now - since < PATIENCE_SECONDS for since in awaited):
+            return False
+        session = held.session
+        session.close_after_reply = session.close_after_reply or held.closes
+        self._requests.reply(session, held.data if held.version else encode(UNKNOWN_OUTCOME, session.protocol))
+        return True
+
+    # -- messages
+
+    def _send(self, peer: NodeId, message: SettingsRequest | SettingsNews | HasSettings) -> None:
+        if peer == self._node.settings.id:
+            self.peer_message(peer, message)
+        else:
+            self._node.outbox.send(peer, message)
+
+    def _broadcast(self, *, wants_ack: bool) -> list[NodeId]:
+        """Returns the peers that it was sent to."""
+        news = SettingsNews(wire_encode(self.local.committed), wants_ack)
+        peers = [peer for peer in self._node.shards.peers() if self._node.is_connected(peer)]
+        for peer in peers:
+            self._send(peer, news)
+        return peers
+
+    def peer_message(self, sender: NodeId, message: SettingsRequest | SettingsNews | HasSettings) -> None:
+        if isinstance(message, SettingsRequest):
+            self._inbox[sender] = message
+        elif isinstance(message, HasSettings):
+            self._shown[sender] = message.version
+            if all(held.version <= message.version for held in self._held):
+                self._awaited_since.pop(sender, None)
+        else:
+            if message.encoded:
+                self.local.adopt(decode_settings(message.encoded))
+            if message.wants_ack:
+                self._send(sender, HasSettings(self.local.committed.version))
+            if message.incarnation == self._node.incarnation and message.number > self.answered:
+                self.answered = message.number
+                self.on_answer()
+
+    def peer_connected(self, peer: NodeId) -> None:
+        """Messages from or to that node may have been lost."""
+        if peer == self._node.shards.leaders.of(METADATA)[0]:
+            self.ask()
+
+    # -- the leader
+
+    def _logged(self) -> Settings:
+        value = self._node.shards.definitions.local[METADATA].space.by_id[0].get(KEY)
+        return decode_settings(value) if isinstance(value, bytes) else Settings()
+
+    def _lead(self) -> None:
+        """Commits the edits of the requests, one version at a time, and then answers them."""
+        group, local, names = self._node.metadata, self.local, [(0, KEY)]
+        participant = group.participant
+        if not group.is_leader:
+            self._inbox.clear()
+            return
+        if participant is None or not group.is_serving() or not (group.has_lease() or group.reads_by_quorum):
+            return
+        if not participant.in_place.is_free(names, is_exclusive=True) or participant.in_place.gate_of(names):
+            return
+        if local.adopt(self._logged()):
+            self._broadcast(wants_ack=False)
+        for peer, request in list(self._inbox.items()):
+            settings = edited(local.committed, peer, decode_edits(request.edits))
+            if request.has_joined and not settings.shares_files:
+                settings = with_files(settings, local.stated)
+            if settings is local.committed:
+                del self._inbox[peer]
+                encoded = wire_encode(settings) if request.version < settings.version else b""
+                self._send(peer, SettingsNews(encoded, False, request.incarnation, request.number))
+            elif self._node.full_disk.refusal is None:
+                self._write(participant, settings)
+                return
+
+    def _write(self, participant: Participant, settings: Settings) -> None:
+        access = participant.in_place.access
+        access.origin, access.is_replica = 0, False
+        access.apply(SetString(0, KEY, wire_encode(settings)))
+        participant.in_place.commit([(0, KEY)])
+        self._requests.clients.defer(nothing)  # the next turn proposes it
