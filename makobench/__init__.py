@@ -8,6 +8,6 @@ In reading order:
 * `workloads/`: what to load, what to send, and what must hold afterwards.
 * `driver`: closed and open loops in worker processes. `servers`: the servers that makobench starts itself.
 * `run`: load, measure, check. `results`: what a run records. `report`, `plots`: tables and pictures of results.
-* `suite`: the runs behind docs/performance.md.
+* `suite`: the runs behind docs/performance.md. `scale`, `quota`: more nodes and cores.
 * `compare`, `costs`: single commands beside redis-server. `options`, `cli`: the command.
 """

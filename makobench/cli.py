@@ -20,6 +20,7 @@ from makobench.console import BenchError, log
 from makobench.database import Database
 from makobench.driver import Load
 from makobench.run import Run, fitted
+from makobench.scale import Scale
 from makobench.servers import REDIS_DURABILITY, Deployment, read_topology, start_makoredis, start_redis
 from makobench.size import Size
 from makobench.suite import Suite
@@ -39,7 +40,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # a socket per client and leader
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)  # so that the servers are stopped
-    actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare, "size": _size}
+    actions = {"run": _run, "report": _report, "suite": _suite, "compare": _compare, "size": _size, "scale": _scale}
     try:
         return 0 if actions[given.action](given) else 1
     except (BenchError, OSError, redis.RedisError) as error:
@@ -160,6 +161,21 @@ def _suite(given: Namespace) -> bool:
 def _size(given: Namespace) -> bool:
     print(Size(given.makoredis, given.scale, given.seconds).report())
     return True
+
+
+def _scale(given: Namespace) -> bool:
+    scale = Scale(given.makoredis, given.command, given.nodes, given.shards, given.keys, given.seconds, given.rate)
+    if given.out:
+        given.out.mkdir(parents=True, exist_ok=True)
+    try:
+        for table in scale.tables(given.only):
+            print(table, end="\n\n", flush=True)
+    finally:
+        if given.out:
+            results.append(given.out, scale.results)
+        for line in scale.failures:
+            log(line)
+    return not scale.failures
 
 
 def _compare(given: Namespace) -> bool:

@@ -13,6 +13,7 @@ from typing import Any
 import yaml
 
 from makobench.driver import Load
+from makobench.scale import PARTS
 from makobench.servers import REDIS_DURABILITY, installed_makoredis
 from makobench.workloads import WORKLOADS
 from makobench.workloads.base import Workload
@@ -51,6 +52,7 @@ def parser() -> argparse.ArgumentParser:
     size.add_argument("--seconds", type=_number(float, 0.1), default=30.0, help="of writes, for stalls" + _DEFAULT)
     _add_program(size)
 
+    _add_scale(commands.add_parser("scale", help="more nodes, more workers, adding and healing a node, Paxos"))
     _add_compare(commands.add_parser("compare", help="single commands beside redis-server, by redis-benchmark"))
     return top
 
@@ -128,6 +130,18 @@ def _add_load(parser: argparse.ArgumentParser) -> None:
     add("--processes", type=_number(int, 1, 256), default=1, help="that the clients are divided among" + _DEFAULT)
     text = "requests drawn in advance and sent in a cycle; 0 draws them during the run"
     add("--prepared", type=_number(int, 0), default=load.prepared, help=text + _DEFAULT)
+
+
+def _add_scale(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--only", nargs="+", choices=PARTS, default=PARTS, help="these parts instead of all")
+    add("--nodes", nargs="+", type=_number(int, 3, 64), default=[3, 6, 9], metavar="N", help="cluster sizes" + _DEFAULT)
+    add("--shards", type=_number(int, 1, 1024), default=12, help="and as many TPC-C warehouses" + _DEFAULT)
+    add("--keys", type=_number(int, 1, 3_000_000), default=30_000, help="of app; TPC-C has about as many" + _DEFAULT)
+    add("--seconds", type=_number(float, 0.1), default=2.5, help="of each measurement" + _DEFAULT)
+    add("--rate", type=_number(float, 1), default=1000.0, help="txn/s while a node is added or healed" + _DEFAULT)
+    add("--out", type=Path, metavar="DIR", help="append the results to DIR/results.jsonl")
+    _add_program(parser)
 
 
 def _add_compare(parser: argparse.ArgumentParser) -> None:

@@ -1,7 +1,7 @@
 """One run: load a workload's data, measure it under one or more loads, and check what the server holds afterwards."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from itertools import count
@@ -34,16 +34,19 @@ class Run:
                 for source in self.workload.scripts:
                     client.script_load(source)
 
-    def measure(self, loads: Sequence[Load], kill_at: float | None = None) -> list[Result]:
+    def measure(
+        self, loads: Sequence[Load], kill_at: float | None = None, during: Callable[[], None] | None = None
+    ) -> list[Result]:
         """One check at the end counts for all loads. A load that the server does not finish is the last.
 
         Args:
             kill_at: seconds after the warm-up at which a leader is killed.
+            during: called when the warm-up ends.
         """
         results = []
         for load in loads:
             self._log(f"{load.clients} clients for {load.seconds:g} s")
-            result, tally = _measure(self.deployment, self.workload, load, next(self.rounds), self.command, kill_at)
+            result, tally = _measure(self, load, kill_at, during)
             self.outcomes.acknowledged += tally.acknowledged
             self.outcomes.in_doubt += tally.in_doubt
             results.append(result)
@@ -98,10 +101,11 @@ class _Usage:
 
 
 def _usage(deployment: Deployment, client_pids: list[int]) -> _Usage:
-    require_running(deployment.nodes)
-    pids = [*client_pids, *(node.process.pid for node in deployment.nodes)]
+    nodes = [*deployment.nodes, *deployment.spares]
+    require_running(nodes)
+    pids = [*client_pids, *(node.process.pid for node in nodes)]
     usage = _Usage(time.monotonic(), {pid: machine.cpu_seconds(pid) for pid in pids}, {})
-    for node in deployment.nodes if deployment.shards > 1 else ():
+    for node in nodes if deployment.shards > 1 else ():
         with deployment.target.client(node.address) as client:
             usage.commits[node.name] = client.info("mako")
     return usage
@@ -114,13 +118,14 @@ def _sleep_until(starts_at: float, seconds: float, load: Load) -> None:
         time.sleep(min(seconds - elapsed, 0.5))
 
 
-def _measure(
-    deployment: Deployment, workload: Workload, load: Load, number: int, command: str, kill_at: float | None
-) -> tuple[Result, Tally]:
+def _measure(run: Run, load: Load, kill_at: float | None, during: Callable[[], None] | None) -> tuple[Result, Tally]:
+    deployment, workload = run.deployment, run.workload
     killed_at, version = None, _version(deployment)
-    with drive(deployment.target, workload, load, number) as workers:
+    with drive(deployment.target, workload, load, next(run.rounds)) as workers:
         _sleep_until(workers.starts_at, 0, load)
         before = _usage(deployment, workers.pids)
+        if during is not None:
+            during()
         if kill_at is not None:
             _sleep_until(workers.starts_at, kill_at, load)
             log(f"  killed {deployment.kill_leader().name}")
@@ -158,7 +163,7 @@ def _measure(
         killed_at=killed_at,
         histogram=dict(sorted(tally.histogram.items())),
         timeline=[round(tally.timeline[step] / TIMELINE_SECONDS) for step in steps],
-        command=command,
+        command=run.command,
         commit=machine.commit(),
         hardware=machine.hardware(),
         cores=machine.cores(),

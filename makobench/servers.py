@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -24,6 +25,7 @@ from makobench.target import Address, Target
 
 HOST = "127.0.0.1"
 START_SECONDS = 90.0
+WORKER_PORT_STEP = 100
 REDIS_DURABILITY = {
     "memory": ("--appendonly", "no"),
     "sync": ("--appendonly", "yes", "--appendfsync", "always"),
@@ -43,6 +45,8 @@ class Node:
     address: Address
     process: subprocess.Popen[bytes]
     log: Path
+    joins_as: tuple[int, str] = (0, "")
+    """Of a spare: its id and its address for peers."""
 
 
 @dataclass
@@ -56,6 +60,8 @@ class Deployment:
     shards: int = 1
     execution: str = ""
     round_trip_ms: int = 0
+    spares: list[Node] = field(default_factory=list)
+    """Nodes that run, and wait to be added."""
 
     def routed(self, *, is_cluster: bool) -> "Deployment":
         return replace(self, target=replace(self.target, is_cluster=is_cluster))
@@ -67,6 +73,12 @@ class Deployment:
     def shards_held(self, node: Node) -> int:
         with self.target.client(node.address) as client:
             return int(client.info("mako").get("shards_held", self.shards))
+
+    def add(self, spare: Node) -> None:
+        with self.target.client() as client:
+            client.execute_command("MAKO", "ADD", *spare.joins_as)
+        self.spares.remove(spare)
+        self.nodes.append(spare)
 
     def kill_leader(self) -> Node:
         """Kills, with SIGKILL, the node that leads the most shards."""
@@ -100,21 +112,27 @@ def installed_makoredis() -> list[str]:
 
 
 @contextmanager
-def start_makoredis(name: str, topology: Topology, program: Sequence[str]) -> Iterator[Deployment]:
+def start_makoredis(name: str, topology: Topology, program: Sequence[str], spares: int = 0) -> Iterator[Deployment]:
     """Runs the nodes until the end of the block. Clients connect to those that lead a shard."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")))
         topology, file = _relocated(topology, folder, stack), folder / "topology.yml"
-        file.write_text(yaml.safe_dump(topology, sort_keys=False), encoding="utf-8")
         members = topology["nodes"]
-        nodes = []
+        for number in range(len(members), len(members) + spares):
+            members[f"spare{number + 1}"] = {"id": number + 1, "join": True, **_place(folder, number, stack)}
+        file.write_text(yaml.safe_dump(topology, sort_keys=False), encoding="utf-8")
+        nodes: list[Node] = []
+        waiting: list[Node] = []
         for node_name, member in members.items():
             words = [*program, "--config", str(file), "--node", node_name, "--stop-with-stdin"]
-            nodes.append(_spawn(stack, node_name, member["port"], words, Path(f"{member['dir']}.log")))
+            node = _spawn(stack, node_name, member["port"], words, Path(f"{member['dir']}.log"))
+            node.joins_as = (member.get("id", 0), f"{HOST}:{member['peer_port']}")
+            (waiting if member.get("join") else nodes).append(node)
         serving = [node for node in nodes if not members[node.name].get("witness")]
         password = topology["parameters"].get("requirepass")
         target = Target(tuple(node.address for node in serving), options={"password": password and str(password)})
-        deployment = Deployment(name, target, nodes, topology.get("shards", 1))
+        deployment = Deployment(name, target, nodes, topology.get("shards", 1), spares=waiting)
+        _wait(waiting, "the spare nodes run", lambda: not any(map(deployment.shards_led, waiting)))
         _wait(nodes, "the leaders are in place", lambda: _are_leaders_placed(deployment, serving, topology))
         leaders = [node for node in serving if deployment.shards_led(node)] or serving
         deployment.nodes = [*leaders, *(node for node in nodes if node not in leaders)]
@@ -134,14 +152,18 @@ def _relocated(topology: Topology, folder: Path, stack: ExitStack) -> Topology:
     for number, (name, given) in enumerate(topology["nodes"].items()):
         if not (given or {}).get("join"):
             kept = {key: value for key, value in (given or {}).items() if key in _NODE_KEYS_KEPT}
-            ports = {"port": _reserve_port(stack), "peer_port": _reserve_port(stack)}
-            members[str(name)] = {**kept, **ports, "host": HOST, "dir": str(folder / str(number))}
+            members[str(name)] = {**kept, **_place(folder, number, stack)}
     parameters = topology.get("parameters") or {}
     if not isinstance(parameters, dict):
         raise BenchError("parameters: must map names to values")
     parameters = {name: value for name, value in parameters.items() if str(name).lower() not in _PARAMETERS_DROPPED}
     # Without `shows_cluster` a client cannot tell the leaders.
     return {**topology, "nodes": members, "parameters": parameters, "shows_cluster": True}
+
+
+def _place(folder: Path, number: int, stack: ExitStack) -> dict[str, object]:
+    ports = {"port": _reserve_port(stack), "peer_port": _reserve_port(stack)}
+    return {**ports, "host": HOST, "dir": str(folder / str(number))}
 
 
 def _are_leaders_placed(deployment: Deployment, nodes: list[Node], topology: Topology) -> bool:
@@ -163,6 +185,29 @@ def _are_leaders_placed(deployment: Deployment, nodes: list[Node], topology: Top
         with deployment.target.client(node.address) as client, suppress(redis.exceptions.MovedError):
             client.get(PREFIX)
     return True
+
+
+@contextmanager
+def start_workers(count: int, program: Sequence[str]) -> Iterator[Deployment]:
+    """Runs `makoredis --workers` until the end of the block, which begins when the workers lead as many shards."""
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="makobench-")))
+        port, peer_port = _reserve_ports(stack, count + 1), _reserve_ports(stack, count)
+        words = [*program, "--workers", str(count), "--port", str(port), "--peer-port", str(peer_port)]
+        words += ["--dir", str(folder / "data"), "--stop-with-stdin"]
+        node = _spawn(stack, "workers", port, words, folder / "log")
+        stack.callback(node.process.wait)
+        stack.callback(node.process.terminate)  # the workers have to end before their directory is removed
+        target = Target((node.address,))
+
+        def is_divided() -> bool:
+            slots: Counter[Address] = Counter()
+            for first, last, leader in target.slot_ranges() or [(0, 0, node.address)]:
+                slots[leader] += last + 1 - first
+            return len(slots) == count and max(slots.values()) < 1.1 * min(slots.values())
+
+        _wait([node], "the slots are divided among the workers", is_divided)
+        yield Deployment(f"{count} worker{'s' * (count > 1)}", target, [node])
 
 
 @contextmanager
@@ -199,11 +244,21 @@ def restarted(deployment: Deployment, seconds: float) -> Iterator[Node]:
         yield node
 
 
-def _reserve_port(stack: ExitStack) -> int:
+def _reserve_ports(stack: ExitStack, count: int) -> int:
+    """The first of several that are `WORKER_PORT_STEP` apart."""
+    while True:
+        first = _reserve_port(stack)
+        with suppress(OSError, OverflowError):
+            for number in range(1, count):
+                _reserve_port(stack, first + WORKER_PORT_STEP * number)
+            return first
+
+
+def _reserve_port(stack: ExitStack, port: int = 0) -> int:
     """A port that stays bound, so that nobody else is given it. The server can bind it too, with SO_REUSEADDR."""
     holder = stack.enter_context(socket.socket())
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind((HOST, 0))
+    holder.bind((HOST, port))
     return int(holder.getsockname()[1])
 
 
