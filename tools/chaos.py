@@ -2,6 +2,7 @@
 
     python -m tools.chaos [--seconds N] [--seed S] [--history FILE]      for N seconds, then checks everything
     python -m tools.chaos shards [--seconds N] [--seed S] [--history F]  the same with three shards (conf/3shard.yml)
+    python -m tools.chaos placement [--seconds N] [--seed S] …           six shards on nodes that join, leave and die
     python -m tools.chaos failover [--count N]                           from kill -9 of the leader to the next write
 
 With `--quiesce-ms N` clients rest now and then, until the cluster is silent, and faults happen then too. With `--tls`
@@ -20,7 +21,7 @@ from pathlib import Path
 from random import Random
 
 from tests.certificates import Authority
-from tests.cluster import shards_chaos
+from tests.cluster import placement_chaos, shards_chaos
 from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts, write_history
@@ -176,7 +177,7 @@ def failover(count: int, quiesce_ms: int = 0, **settings: object) -> list[float]
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Faults against a real cluster")
-    parser.add_argument("what", nargs="?", choices=("faults", "shards", "failover"), default="faults")
+    parser.add_argument("what", nargs="?", choices=("faults", "shards", "placement", "failover"), default="faults")
     parser.add_argument("--seconds", type=float, default=SECONDS)
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--history", type=Path)
@@ -202,7 +203,9 @@ def _do(options: argparse.Namespace, settings: dict[str, object]) -> int:
         print(f"{len(times)} kills: median {statistics.median(times):.2f} s, worst {max(times):.2f} s")
         return 0
     print(f"seed {options.seed}")
-    if options.what == "shards":
+    if options.what == "placement":
+        settings |= placement_chaos.SETTINGS | {"make_faults": placement_chaos.Faults}
+    if options.what != "faults":
         if options.execution is not None:
             settings["execution"] = options.execution
         if options.quiesce_ms:

@@ -50,7 +50,7 @@ class Listening:
             self._start(partial(Subscriber, of_keys=True), Cache)
 
     def _start(self, *makers: MakePeer) -> None:
-        for node in self.cluster.nodes:
+        for node in self.cluster.living():
             for make_peer in makers:
                 arguments = (node, make_peer, Random(self.rng.random()))
                 self._threads.append(threading.Thread(target=self._run, args=arguments, daemon=True))
@@ -58,7 +58,7 @@ class Listening:
 
     def _run(self, node: Node, make_peer: MakePeer, rng: Random) -> None:
         try:
-            while not self._stop.wait(PAUSE_SECONDS):
+            while not self._stop.wait(PAUSE_SECONDS) and node not in self.cluster.dead:
                 with suppress(OSError), socket.create_connection((node.host, node.port), 60) as sock:
                     with self._lock:
                         peer = make_peer(self.history, rng)

@@ -244,9 +244,9 @@ class Cluster:
 
     def destroy(self, node: Node) -> None:
         """Kills a node for good, with its data."""
+        self.dead.append(node)
         node.kill()
         shutil.rmtree(node.data)
-        self.dead.append(node)
 
     def _answers(self, node: Node) -> bool:
         with node.client() as client:
@@ -290,6 +290,9 @@ class Cluster:
             proxy.delay_seconds = 0.0
 
     # -- looking
+
+    def living(self) -> list[Node]:
+        return [node for node in self.nodes if node not in self.dead]
 
     def running(self) -> list[Node]:
         return [node for node in self.nodes if node.process is not None]

@@ -1,8 +1,10 @@
 """Faults against a cluster with several shards under load, and everything that has to be true afterwards."""
 
 import time
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
+from typing import Any
 
 from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
@@ -40,7 +42,15 @@ class Faults:
 
     def one(self, kinds: tuple[str, ...] = ()) -> str:
         """Returns: what was done."""
-        faults = {
+        faults = self.kinds()
+        self.count += 1
+        return faults[self.rng.choice(kinds or tuple(faults))]()
+
+    def end(self) -> None:
+        """Waits for what the faults have set in motion."""
+
+    def kinds(self) -> dict[str, Callable[[], str]]:
+        return {
             "kill": self.kill,
             "kill two": self.kill_two,
             "kill all": self.kill_all,
@@ -51,11 +61,9 @@ class Faults:
             "slow": self.slow_down,
             "restart": self.restart,
         }
-        self.count += 1
-        return faults[self.rng.choice(kinds or tuple(faults))]()
 
     def _one(self) -> Node:
-        return self.rng.choice(self.cluster.nodes)
+        return self.rng.choice(self.cluster.living())
 
     def _wait(self, least: float, most: float) -> None:
         time.sleep(self.rng.uniform(least, most))
@@ -70,7 +78,7 @@ class Faults:
 
     def kill_two(self) -> str:
         """The second while the shards of the first elect new leaders."""
-        nodes = self.rng.sample(self.cluster.nodes, 2)
+        nodes = self.rng.sample(self.cluster.living(), 2)
         for node in nodes:
             node.kill()
             self._wait(0, 1.2)
@@ -78,9 +86,9 @@ class Faults:
         return f"killed {nodes[0]} and {nodes[1]}"
 
     def kill_all(self) -> str:
-        for node in self.cluster.nodes:
+        for node in self.cluster.living():
             node.kill()
-        self.cluster.start()
+        self.cluster.start(*self.cluster.living())
         return "killed all"
 
     def pause(self) -> str:
@@ -100,7 +108,7 @@ class Faults:
 
     def cut_pair(self) -> str:
         """Two leaders do not reach each other; the third node reaches both."""
-        pair = self.rng.sample(self.cluster.nodes, 2)
+        pair = self.rng.sample(self.cluster.living(), 2)
         for caller, called in (pair, pair[::-1]):
             self.cluster.proxies[caller, called].is_cut = True
         self._wait(0.2, 3)
@@ -109,7 +117,7 @@ class Faults:
 
     def deafen(self) -> str:
         """One node does not hear another, which hears it."""
-        caller, called = self.rng.sample(self.cluster.nodes, 2)
+        caller, called = self.rng.sample(self.cluster.living(), 2)
         self.cluster.proxies[caller, called].is_cut = True
         self._wait(0.2, 3)
         self.cluster.heal()
@@ -153,7 +161,8 @@ def run(
     *,
     is_quiet: bool = True,
     lull_seconds: float = 0.0,
-    **settings: object,
+    make_faults: type[Faults] = Faults,
+    **settings: Any,
 ) -> str:
     """One run. Returns: what there is to say about it.
 
@@ -167,14 +176,14 @@ def run(
     """
     rng = Random(seed)
     with (
-        Cluster(folder, 3, proxied=True, **SETTINGS, **settings).start() as cluster,
+        Cluster(folder, proxied=True, **SETTINGS | settings).start() as cluster,
         Listening(cluster, seed) as listening,
     ):
         open_accounts(cluster)
         close_ring(cluster)
         work = Workload(cluster, seed)
         start_clients(work)
-        faults, end = Faults(cluster, rng), time.monotonic() + seconds
+        faults, end = make_faults(cluster, rng), time.monotonic() + seconds
         while time.monotonic() < end:
             time.sleep(rng.uniform(0.2, 2))
             if time.monotonic() > end - seconds / 2:
@@ -186,6 +195,7 @@ def run(
             if not is_quiet:
                 print(f"{time.strftime('%H:%M:%S')} {what}; {work.done}", flush=True)
             assert not work.wrong, work.wrong[:3]
+        faults.end()
         wait_for(lambda: work.wrong or has_done_enough(work), "there is something to be checked", ANSWER_SECONDS)
         work.stop()
         heard = listening.check()
@@ -210,7 +220,7 @@ def check_end(cluster: Cluster, work: Workload) -> None:
         event.completed_us = time.monotonic_ns() // 1000
         lists.update(zip(some, answers))
     assert sum(map(int, wait_for(lambda: client.mget(ACCOUNTS), "all shards answer", ANSWER_SECONDS))) == TOTAL
-    for node in cluster.nodes:
+    for node in cluster.living():
         reader = node.client(single_connection_client=True)
         reader.execute_command("READONLY")
         wait_for(
@@ -232,7 +242,7 @@ def _read(client: object, keys: list[str]) -> list[list[bytes]]:
 def _is_at_rest(node: Node) -> bool:
     """No vote without a decision, and nothing chosen or executed that the snapshot does not show."""
     info = node.client().info("mako")
-    prepared = [info[f"shard{shard}"]["prepared"] for shard in range(1, info["shards"] + 1)]
+    prepared = [info[f"shard{shard}"].get("prepared") for shard in range(1, info["shards"] + 1)]
     return not any(prepared) and not info["snapshot_waiting_transactions"]
 
 

@@ -125,7 +125,7 @@ class Workload(Threads):
             return self._processes
 
     def _run(self, step: Callable[..., None], node: Node, rng: Random, is_readonly: bool) -> None:
-        while not self.is_over.is_set():
+        while not self.is_over.is_set() and node not in self.cluster.dead:
             process = self._process()
             client: Any = None
             try:

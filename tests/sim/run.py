@@ -3,6 +3,7 @@
 Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those whose
 every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
+The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
@@ -12,7 +13,7 @@ import sys
 import time
 import traceback
 
-from tests.sim.cluster import chaos, crowd, faults, foretold, listening, resizing
+from tests.sim.cluster import chaos, crowd, faults, foretold, listening, placed, resizing
 from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
@@ -24,6 +25,10 @@ SERVERS = {
     "listening": listening.World,
     "replicas": chaos.World,
     "resizing": resizing.World,
+    "placed": placed.Crowd,
+    "placed-replicas": placed.Pipelines,
+    "placed-foretold": placed.Foretold,
+    "placed-listening": placed.Listening,
 }
 KINDS = ("model", "cluster", *SERVERS)
 

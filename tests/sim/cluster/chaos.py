@@ -239,12 +239,12 @@ class World(faults.World):
             assert not unanswered, f"in peace nobody answers {unanswered} of node {client.process.id}"
 
     def _check(self) -> None:
-        final, *others = map(self._lists, self.processes.values())
+        final, *others = map(self._lists, self.copies())
         assert all(each == final for each in others), "the replicas differ"
         for operation, key, length in self.counts:
             operation.reads.append((key, final[key][:length]))
         check(self.operations, final)
 
-    def _lists(self, process: Process) -> dict[bytes, list[bytes]]:
-        databases = [space.databases[0] for space in process.node.spaces()]
+    def _lists(self, spaces: list[Any]) -> dict[bytes, list[bytes]]:
+        databases = [space.databases[0] for space in spaces]
         return {key: [each for database in databases for each in database.get(key) or ()] for key in self.keys}

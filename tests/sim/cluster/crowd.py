@@ -62,7 +62,7 @@ class Client:
             self.world.clock.after(self.rng.randint(1, 50) * MS, self.connect)
 
     def _think(self) -> None:
-        pause_us = 1 + int(self.rng.expovariate(1 / (5 * MS)))
+        pause_us = 1 + int(self.rng.expovariate(1 / (self.world.think_ms * MS)))
         if self.rng.random() < self.world.togetherness:
             pause_us += -(self.world.clock.now + pause_us) % MOMENT_US
         self.world.clock.after(pause_us, partial(self._speak, self.life))
@@ -202,10 +202,10 @@ class World(faults.World):
         for _, key, elements in self.history.events[-1].operations:
             for place, element in enumerate(elements, 1):
                 assert self.places.get(element, place) == place, f"{element} was said to be elsewhere in {key}"
-            for process in self.processes.values():
-                values = [space.databases[0].get(key.encode()) or () for space in process.node.spaces()]
+            for spaces in self.copies():
+                values = [space.databases[0].get(key.encode()) or () for space in spaces]
                 stored = [int(element) for value in values for element in value]
-                assert stored == elements, f"node {process.id} has another {key}"
+                assert stored == elements, f"a replica has another {key}"
 
 
 class Throng(World):

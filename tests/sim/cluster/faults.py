@@ -13,6 +13,7 @@ from itertools import count
 from math import inf
 from pathlib import Path
 from random import Random
+from traceback import format_exc
 from typing import Any
 from unittest.mock import patch
 
@@ -133,6 +134,8 @@ class World(Network):
 
     milliseconds = 1500
     """How long the faults last, unless `run` is told otherwise."""
+    think_ms = 5
+    """The mean pause between two transactions of a client that has no other."""
 
     def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
         """
@@ -189,7 +192,7 @@ class World(Network):
                 assert not self._left(), self._left()
                 self._check()
             except AssertionError as error:
-                raise AssertionError(f"seed {self.seed}: {error}") from error
+                raise AssertionError(f"seed {self.seed}: {str(error) or format_exc(limit=-4)}") from error
         for process in self.processes.values():
             self._count_work(process)
         self.events["added shards"] = self._last_shard() - self.settings["shards"]
@@ -231,12 +234,16 @@ class World(Network):
     # -- faults
 
     def _disturb(self, end_us: int) -> None:
-        faults = [fault for fault in self._faults() if self.rng.random() < 0.5] or [self._relieve]
+        faults = self._draw_faults() or [self._relieve]
         while self.clock.now < end_us:
             self.run_until(self.clock.now + self.rng.randint(5, self.fault_ms) * MS)
             fault = self.rng.choice((self._relieve, self.rng.choice(faults)))
             self.events[fault.__name__] += 1
             fault()
+
+    def _draw_faults(self) -> list[Callable[[], None]]:
+        """Those of this run."""
+        return [fault for fault in self._faults() if self.rng.random() < 0.5]
 
     def _faults(self) -> list[Callable[[], None]]:
         of_any = [self._crash_one, self._pause, self._set_clocks, self._save, self._add_shard, self._move_slots]
@@ -354,9 +361,21 @@ class World(Network):
         for step in count():
             if is_done() or self.clock.now >= latest:
                 return
-            if self._removed and step % 10 == 0 and self._lacks_voters():
-                self._add_members()
+            if step % 10 == 0:
+                self._operate()
             self.run_until(self.clock.now + 50 * MS)
+
+    def _operate(self) -> None:
+        """Repeats the operator's commands that have had no effect."""
+        if self._removed and self._lacks_voters():
+            self._add_members()
+
+    def _left_of_members(self) -> list[str]:
+        lacks_shards = any(len(self.holders(group)) < len(self.members) for group in self._all_groups())
+        return ["a node lacks a shard"] * lacks_shards + ["a node has no vote"] * self._lacks_voters()
+
+    def _all_groups(self) -> list[int]:
+        return self.up()[0].node.shards.all_groups()
 
     def _lacks_voters(self) -> bool:
         found = [core.status().configuration for process in self.up() for core in process.node.cores().values()]
@@ -365,11 +384,11 @@ class World(Network):
     def _left(self) -> list[str]:
         """What is unfinished."""
         nodes = [process.node for process in self.processes.values()]
-        if any(node.shards.groups.keys() != nodes[0].shards.groups.keys() for node in nodes):
+        if any(node.shards.all_groups() != self._all_groups() for node in nodes):
             return ["the nodes have different shards"]
-        left = ["not all groups are led"] * (not self.is_led()) + ["a node has no vote"] * self._lacks_voters()
-        for number in nodes[0].shards.groups:
-            indexes = {node.shards.groups[number].applied_index for node in nodes}
+        left = ["not all groups are led"] * (not self.is_led()) + self._left_of_members()
+        for number in self._all_groups():
+            indexes = {process.group(number).applied_index for process in self.holders(number)}
             left += [f"a node is behind in group {number}"] * (len(indexes) > 1)
         watermarks = [ts for node in nodes for _, ts in node.shards.knowledge.watermarks.values()]
         for node in nodes:
@@ -381,7 +400,7 @@ class World(Network):
                     left += [f"group {number}: {counts}"] * any(counts.values())
             left += [f"{name} coordinates"] * bool(len(shards.coordinator))
             left += [f"{name} changes its shards"] * node.resizer.is_busy()
-            left += [f"{name} has not heard of all shards"] * (len(shards.knowledge.watermarks) < len(shards.replicas))
+            left += [f"{name} lacks a watermark"] * bool({*shards.slots.shards} - {*shards.knowledge.watermarks})
             left += [f"{name} shows what is old"] * (shards.snapshot.ts < max(watermarks, default=0))
         return left
 

@@ -187,17 +187,17 @@ class World(faults.World):
     def _check(self) -> None:
         for client in self.clients:
             client._give_up()
-        nodes = [process.node for process in self.processes.values()]
+        copies = self.copies()
         for name, keys, states in self.ended:
-            found = [self._found(each, keys) for each in nodes]
+            found = [self._found(each, keys) for each in copies]
             assert all(each == found[0] for each in found), f"the nodes differ in the keys of {name!r}"
             left, expected = without_times(found[0]), [without_times(state) for state in states]
             assert not states or left in expected, f"{name!r} has left {_difference(left, expected)}"
 
     @staticmethod
-    def _found(node: Any, keys: list[bytes]) -> State:
+    def _found(spaces: list[Any], keys: list[bytes]) -> State:
         state: State = {}
-        for space in node.spaces():
+        for space in spaces:
             more = state_of(space, keys)
             assert not state.keys() & more.keys(), f"in several shards: {state.keys() & more.keys()}"
             state |= more

@@ -59,10 +59,10 @@ class World(faults.World):
 
     milliseconds = 2500
 
-    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+    def __init__(self, seed: int, shards: int | None = None, *, is_configured: bool = False, **focus: Any) -> None:
         super().__init__(seed, shards, **focus)
         self.history = History(lambda: self.clock.now)
-        self.is_configured = seed % 2 == 0
+        self.is_configured = is_configured or seed % 2 == 0
         """Whether all nodes start with `notify-keyspace-events`; otherwise only the last one does."""
         for process in self.processes.values() if self.is_configured else [self.processes[self.members[-1]]]:
             process.parameters[NOTIFY[2].decode()] = NOTIFY[3].decode()
@@ -90,7 +90,7 @@ class World(faults.World):
 
     def _check(self) -> None:
         self.run_until(self.clock.now + 1000 * MS)  # slow sockets take the rest
-        spaces = next(iter(self.processes.values())).node.spaces()
+        spaces = self.copies()[0]
         written = {key for key in self.history.written_keys() if any(space.by_id[0].get(key) for space in spaces)}
         problems = self.history.problems(written)
         assert not problems, problems[:3]

@@ -230,6 +230,7 @@ class Process:
         self._is_woken = False
         if self.error is not None:
             raise self.error
+        self.world.turned(self)
         seconds = min(seconds, timer.seconds_left())
         if has_ticked or not seconds or self.epoll.ready():
             self.wake()

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import hiredis
 
 from makoredis.base.ids import NodeId
+from makoredis.data.keyspace import Keyspace
 from makoredis.placement.model import Labels
 from resp.encode import encode_command
 from tests.sim.cluster.node import Process, settings_for
@@ -63,6 +64,7 @@ class Network:
         process = self.processes[node] = Process(
             self, settings_for(node, self.members, **self._settings | own | settings)
         )
+        process.parameters = dict(self.node(self.members[0]).parameters)
         process.start()
         return process
 
@@ -85,6 +87,9 @@ class Network:
 
     def crashed(self, process: Process) -> None:
         """For worlds whose clients connect again."""
+
+    def turned(self, process: Process) -> None:
+        """For worlds that check something after every turn."""
 
     def cut(self, *ways: tuple[int, int], is_noticed: bool = True) -> None:
         """Unless it is noticed, the connections stay up and deliver nothing."""
@@ -124,6 +129,14 @@ class Network:
     def holders(self, group: int = 1) -> list[Process]:
         """The running nodes that have a replica."""
         return [process for process in self.up() if process.has_group(group)]
+
+    def copies(self) -> list[list[Keyspace]]:
+        """Whole copies of the data: each has one replica of every shard, and every replica is in one of them."""
+        shards = [
+            [process.node.shards.snapshot.local[shard].space for process in self.holders(shard)]
+            for shard in self.up()[0].node.shards.slots.shards
+        ]
+        return [[spaces[at % len(spaces)] for spaces in shards] for at in range(max(map(len, shards)))]
 
 
 class World(Network):

@@ -1,0 +1,66 @@
+"""Checks after every turn that no change of members weakens a group.
+
+* A node gets a vote only when its log has what was committed before it joined the group.
+* No configuration has fewer voters than the replication factor, or lacks a majority of nodes that still exist.
+* No node deletes a replica that has a vote in the group's committed configuration.
+"""
+
+from collections import Counter
+from typing import Any
+
+from makoredis.consensus.types import Configuration
+from tests.sim.cluster.node import Process
+
+
+class Quorums:
+    """Of all groups of one world."""
+
+    def __init__(self, world: Any, factor: int) -> None:
+        self.world = world
+        self.factor = factor
+        self.counts: Counter[str] = Counter()
+        self._seen: dict[tuple[int, int], tuple[Configuration, bool]] = {}
+        """By node and group, the configuration after its last turn as leader, and whether that was committed."""
+        self._committed: dict[int, tuple[int, Configuration]] = {}
+        """By group, the latest configuration and its index."""
+        self._joined_at: dict[tuple[int, int], int] = {}
+        """By group and learner, the commit index when the learner was first seen."""
+        self._groups: dict[int, set[int]] = {}
+        """By node."""
+
+    def look(self, process: Process) -> None:
+        shards = process.node.shards
+        for number, group in shards.groups.items():
+            if group.is_leader:
+                state = group.core.state
+                now = (state.configuration, state.membership.index <= state.log.commit_index)
+                before = self._seen.get((process.id, number))
+                if before != now:
+                    self._seen[process.id, number] = now
+                    self._check(number, group.core.status())
+        for number in self._groups.get(process.id, set()) - shards.groups.keys():
+            _, committed = self._committed.get(number, (0, Configuration()))
+            is_needed = committed.votes(process.id) and not shards.slots.set.is_removed(number)
+            assert not is_needed, f"node {process.id} has deleted a voting replica of shard {number}"
+            self.counts["deleted replicas"] += 1
+        self._groups[process.id] = {*shards.groups}
+
+    def _check(self, number: int, status: Any) -> None:
+        new, (index, committed) = status.configuration, self._committed.get(number, (-1, status.configuration))
+        if status.configuration_index <= index:
+            return  # nothing new, or a deposed leader
+        voters = {*new.voters}
+        assert len(voters) >= self.factor, f"group {number} has only the voters {new.voters}"
+        assert 2 * len(voters - self.world.dead.keys()) > len(voters), f"group {number} has no majority: {new.voters}"
+        for node in voters.difference(committed.voters):
+            process = (self.world.processes | self.world.dead)[node]
+            has = process.group(number).core.state.log.last_index if process.has_group(number) else 0
+            needed = self._joined_at.get((number, node), 1)
+            assert has >= needed, f"node {node} votes in group {number} before it has caught up: {has} < {needed}"
+        if status.configuration_index <= status.commit_index:
+            self.counts["moves"] += len(voters.difference(committed.voters))
+            self._committed[number] = (status.configuration_index, new)
+            for node in committed.members() - new.members():
+                self._joined_at.pop((number, node), None)
+        for node in new.learners:
+            self._joined_at.setdefault((number, node), status.commit_index)
