@@ -82,7 +82,7 @@ class Snapshot:
             ts = min(ts, shard.complete_to)
         if ts <= self.ts:
             return False
-        step = min([shard.step_to(ts) for shard in local])
+        step = min([shard.step_to(ts) for shard in local], default=ts)
         assert step > self.ts
         self.is_behind = step < ts
         self.ts = step
