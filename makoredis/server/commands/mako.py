@@ -4,6 +4,7 @@ Changes are made by the leader; another node forwards them to it. A change is an
 and repeating one that has taken place does nothing, so a command whose answer was lost can simply be sent again.
 """
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -61,7 +62,7 @@ def local_status(server: "Server") -> Map:
     # The members are the metadata group's, which reaches a goal last. Their progress is that of the main group.
     shown = replace(main, configuration=status.configuration)
     addresses = server.node.membership.addresses(status.configuration)
-    clients, with_tls = server.node.client_addresses(), server.node.client_addresses(has_tls=True)
+    clients, with_tls = _own_addresses(server, has_tls=False), _own_addresses(server, has_tls=True)
     notes, view = notes_of(status.configuration), PlacementView(server)
     nodes: list[Reply] = []
     for node in sorted(status.configuration.members()):
@@ -85,6 +86,13 @@ def local_status(server: "Server") -> Map:
             (b"placement", view.status()),
         ]
     )
+
+
+def _own_addresses(server: "Server", *, has_tls: bool) -> dict[NodeId, Address]:
+    """Where a tool reaches each node. Workers share their client port, so theirs is the port for cluster clients."""
+    shared, own = server.node.client_addresses(has_tls=has_tls), server.node.cluster_client_addresses(has_tls=has_tls)
+    counts = Counter(shared.values())
+    return {node: own[node] if counts[address] > 1 else address for node, address in shared.items()}
 
 
 def _set_status(known: ShardSet) -> Map:
