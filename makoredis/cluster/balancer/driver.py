@@ -91,16 +91,15 @@ class Balancer:
 
     def ordering(self, current: Configuration, cluster: Cluster, steps: list[Step]) -> Configuration:
         """The metadata group's configuration that orders these steps, and records what the nodes have reported."""
-        recorded, new = placement_of(current), applied(cluster, steps)
-        if not new.replication_factor:  # such a cluster records no label that says nothing
-            labels = {node: each for node, each in new.labels.items() if node in recorded.labels or each != Labels()}
-            new = changed(new, labels=labels, leaving=[])
-        return current if new == recorded else with_placement(current, new)
+        new = applied(cluster, steps)
+        return current if new == placement_of(current) else with_placement(current, new)
 
     def knows_every_node(self) -> bool:
-        """Whether every member has reported, or is down. A plan without a new node's labels leaves it out."""
-        members = self.membership.group.core.status().configuration.members()
-        return members <= {*self.connectivity.node_reports(), *self.silence.at_least(DOUBT_SECONDS)}
+        """Whether every member has either reported or is down. A plan leaves out a node that is just arriving."""
+        status = self.membership.group.core.status()
+        up = self.connectivity.node_reports().keys() - self.silence.at_least(0.0)
+        down = self.silence.at_least(DOUBT_SECONDS) - {node for node, peer in status.peers.items() if peer.is_live}
+        return status.configuration.members() <= {*up, *down}
 
     def groups(self) -> dict[int, tuple[int, GroupReport]]:
         """By group, its leader and that leader's report. A node that is not the metadata leader knows only its own."""
@@ -137,13 +136,14 @@ def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) ->
     factors = {reports[node].replication_factor if node in reports else -1 for node in members}
     factor = min(factors) if len(factors) == 1 and -1 not in factors else placement.replication_factor
     labels: dict[int, Labels] = {}
+    listed = {node for nodes in placement.replicas.values() for node in nodes}
     for node in sorted(members.difference(configuration.witnesses)):
         recorded, report = placement.labels.get(node), reports.get(node)
         if report is not None:  # a promotion goes before the node's file
             labels[node] = changed(report.labels, is_observer=(recorded or report.labels).is_observer)
-        elif recorded is not None or not factor or any(node in nodes for nodes in placement.replicas.values()):
+        elif recorded is not None or node in configuration.voters or node in listed:  # another may be an observer
             labels[node] = recorded or Labels()
-    gone = members - wanted_members(configuration)
+    gone = members - wanted_members(configuration) if factor else set()
     return changed(placement, replication_factor=factor, labels=labels, leaving=sorted(gone.union(placement.leaving)))
 
 
