@@ -76,14 +76,14 @@ class Freshness:
         self._followed_at = now
         watermarks = self.shards.knowledge.watermarks
         highest = self._wanted_ts = max((ts for _, ts in watermarks.values()), default=0)
-        for shard in self.shards.replicas:
+        for shard in self.shards.knowledge.shards:
             if watermarks.get(shard, (0, 0))[1] < highest:
-                self._want(shard, highest)
+                self._want(ShardId(shard), highest)
 
     def want(self, ts: int) -> None:
         """Has the watermarks of all shards get to a timestamp, however idle they are."""
-        for shard in self.shards.replicas:
-            self._want(shard, ts)
+        for shard in self.shards.knowledge.shards:
+            self._want(ShardId(shard), ts)
 
     def _want(self, shard: ShardId, ts: int) -> None:
         shards = self.shards
@@ -91,7 +91,7 @@ class Freshness:
         if leader == shards.node:
             self.wanted(Advance(shard, ts))
         elif leader:
-            shards.replicas[shard].core.wake()
+            shards.wake(shard)
             shards.send(NodeId(leader), Advance(shard, ts))
 
     def wanted(self, message: Advance) -> None:
