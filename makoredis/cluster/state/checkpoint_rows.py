@@ -61,25 +61,35 @@ class Cleaner:
         """Whether all deletions are handed to the disk."""
         return not self._cuts and not self.has_garbage
 
-    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED) -> None:
+    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED, *, is_log_only: bool = False) -> None:
         """Goes on as long as there is time and the disk can take it. A store that is closed, because the disk was full,
-        is left alone until it is open again."""
+        is left alone until it is open again.
+
+        Args:
+            is_log_only: a checkpoint is writing rows, which would count as garbage.
+        """
         queue_bytes_max = min(QUEUE_BYTES_MAX, buffer_bytes // DELETION_BYTES_FACTOR)
         while self.store.is_open and self.disk.queued_bytes <= queue_bytes_max:
-            ops = self.next_deletion()
+            ops = self._next_cut() if is_log_only else self.next_deletion()
             if ops is None:
                 return
             self.disk.submit(ops, Written(nothing))
             if pace.is_over():
                 return
 
-    def next_deletion(self) -> Ops | None:
-        """The next batch of deletions; None: all is clean."""
+    def _next_cut(self) -> Ops | None:
         while self._cuts:
             ops = next(self._cuts[0], None)
             if ops is not None:
                 return ops
             self._cuts.popleft()
+        return None
+
+    def next_deletion(self) -> Ops | None:
+        """The next batch of deletions; None: all is clean."""
+        ops = self._next_cut()
+        if ops is not None:
+            return ops
         if not self.has_garbage:
             return None
         engine = self.store.engine

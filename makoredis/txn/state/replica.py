@@ -4,6 +4,8 @@ A replica contains every transaction of its log up to `index` that is not void, 
 `ts`: these wait in `undecided` until the node's snapshot gets there (`follower`). Transactions that conflict are in the
 same order in the log and in time, so that is a state which can be gone on with. `recovery` makes a leader of it, which
 gives it back when it steps down.
+
+When the snapshot stands still, `ts` goes on without it. What is undecided then stays in `undecided` (`stragglers`).
 """
 
 from collections import OrderedDict, deque
@@ -17,8 +19,8 @@ from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.shard.write_times import WriteTimes
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.rows import RowTimes, apply_unless_included
+from makoredis.txn.state.stragglers import current_answers, is_decided, learn_omitted, passable_ts, vector_of_record
 from makoredis.txn.watermark.tracker import FACTS_MAX, Knowledge
-from makoredis.txn.watermark.vectors import Vector, from_wire
 
 COMMITTED_KEEP_US = 40_000_000
 """How long it is remembered what was committed over several shards; longer than a coordinator asks."""
@@ -28,6 +30,7 @@ STEP_EFFECTS = 1000
 """So many changes become visible in one step: it takes about a millisecond."""
 STEP_SHARE = 8
 """But at least one in so many of the transactions that wait, since each step goes over all of them."""
+
 
 @record
 class LoggedTransaction:
@@ -53,6 +56,8 @@ class Replica:
         self.closed_ts = 0
         self.clock_ts = 0
         self.undecided: deque[LoggedTransaction] = deque()
+        self.has_stragglers = False
+        """Whether any of them is at or below `ts`."""
         self.facts: list[ClosedEpochs] = []
         self.committed: OrderedDict[tuple[int, int], int] = OrderedDict()
         """Timestamps of what was committed over several shards, visible here and later than `committed_floor`. Not a
@@ -79,6 +84,11 @@ class Replica:
         for sessions in entry.closed_ranges:
             self.requests.close_range(*sessions)
 
+    def defer(self, transaction: LoggedTransaction) -> None:
+        """Takes over a chosen transaction that is not in the keyspace, from a checkpoint or a leader."""
+        self.undecided.append(transaction)
+        self.has_stragglers |= transaction.record.ts <= self.ts
+
     def note_entry(self, index: int, closed_ts: int, facts: Iterable[ClosedEpochs], knowledge: Knowledge) -> None:
         """An entry is chosen; its transactions are somebody else's business."""
         self.index = index
@@ -104,26 +114,41 @@ class Replica:
         effects, least = 0, len(self.undecided) // STEP_SHARE
         for number, transaction in enumerate(self.undecided):
             effects += len(transaction.record.effects)
-            if effects >= STEP_EFFECTS and number >= least:
+            if effects >= STEP_EFFECTS and number >= least and transaction.record.ts > self.ts:
                 return min(ts, transaction.record.ts)
         return ts
 
     def advance_to(self, ts: int, knowledge: Knowledge) -> None:
-        """Makes visible what is not void up to `ts`, at most `W` and at most `complete_to`."""
-        if ts <= self.ts:
-            return
+        """Makes visible what is not void up to `ts`, which is at most `W`, as far as the log here goes."""
+        ts = min(ts, self.closed_ts)
+        if ts > self.ts or self.has_stragglers:
+            self._apply_to(ts, knowledge, is_all_decided=True)
+
+    def pass_to(self, ts: int, knowledge: Knowledge) -> None:
+        """The same for a `ts` that may be above `W`: what is undecided is left out."""
+        ts = max(self.ts, min(ts, self.closed_ts))
+        passed = [each.record for each in self.undecided if each.record.ts <= ts]
+        if not all(is_decided(each, knowledge) for each in passed):
+            learn_omitted([each.record for each in self.undecided], knowledge)
+            ts = passable_ts([each for each in passed if not is_decided(each, knowledge)], ts)
+        self._apply_to(ts, knowledge, is_all_decided=False)
+
+    def _apply_to(self, ts: int, knowledge: Knowledge, *, is_all_decided: bool) -> None:
         later: deque[LoggedTransaction] = deque()
+        new_ts, self.has_stragglers = max(self.ts, ts), False
         for transaction in self.undecided:
-            if transaction.record.ts > ts:
+            record_ = transaction.record
+            if record_.ts > ts or not (is_all_decided or is_decided(record_, knowledge)):
                 later.append(transaction)
-            elif transaction.record.cross is None or not knowledge.is_broken(vector_of_record(transaction.record)):
-                self._apply(transaction.record)
+                self.has_stragglers |= record_.ts <= new_ts
+            elif record_.cross is None or not knowledge.is_broken(vector_of_record(record_)):
+                self._apply(record_)
                 if self.reports and not transaction.is_told:
-                    self.applied.append(transaction.record)
+                    self.applied.append(record_)
         self.undecided = later
-        self.ts = ts
-        self.forget_committed(ts)
-        if ts >= self.rows_ts:
+        self.ts = new_ts
+        self.forget_committed(new_ts)
+        if new_ts >= self.rows_ts:
             self.rows = {}
 
     def _apply(self, transaction: TransactionRecord) -> None:
@@ -143,6 +168,10 @@ class Replica:
             self.space.changes.note(transaction.effects)
         if transaction.cross is not None and transaction.cross.id is not None:
             self.committed[transaction.cross.id] = ts
+        if ts <= self.ts:
+            for answer in current_answers(transaction, self.requests):
+                self.requests.record(answer)
+            return
         if transaction.request is not None:
             self.requests.record(transaction.request)
         if transaction.others is not None:
@@ -160,10 +189,10 @@ class Replica:
 
     def shows(self, db: int, key: bytes, ts: int) -> bool:
         """Whether the keyspace has a key as of `ts`, the node's snapshot."""
-        return True
+        return self.ts <= ts or self.written.of(db, key) <= ts
 
     def shows_all(self) -> bool:
-        """Whether that holds for every key."""
+        """Whether nothing above its own `ts` is in the keyspace."""
         return True
 
     def waiting_count(self) -> int:
@@ -171,6 +200,10 @@ class Replica:
         return len(self.undecided)
 
     # -- checkpoints
+
+    def stragglers(self) -> list[TransactionRecord]:
+        """The undecided transactions that `ts` has passed."""
+        return [each.record for each in self.undecided if each.record.ts <= self.ts] if self.has_stragglers else []
 
     def row_ts(self, db: int, key: bytes) -> int:
         """Up to which timestamp a key's row goes that is captured now."""
@@ -228,15 +261,11 @@ class Replica:
         replica.rows = dict(rows)
         space.libraries.update(saved.libraries)
         space.catalog.update(saved.catalog)
-        replica.undecided.extend(LoggedTransaction(index, record_) for index, record_ in saved.undecided)
+        for index, record_ in saved.undecided:
+            replica.defer(LoggedTransaction(index, record_))
         replica.facts = list(saved.facts)
         replica.requests.load(saved.requests, saved.gone)
         replica.committed = OrderedDict([((incarnation, number), ts) for incarnation, number, ts in saved.committed])
         replica.committed_floor = saved.committed_floor
         replica.written = WriteTimes(saved.clock_ts)
         return replica
-
-
-def vector_of_record(record_: TransactionRecord) -> Vector:
-    """What a transaction of the log depends on."""
-    return {} if record_.cross is None else from_wire(record_.cross.dependencies)

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Sequence
 from makoredis.base.errors import Fatal
 from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.watermark.vectors import Vector
+from makoredis.txn.watermark.vectors import Vector, join_into
 
 FACTS_MAX = 100
 """How many of a shard's leaderships are remembered however long ago they ended."""
@@ -33,6 +33,8 @@ class Knowledge:
         """Shard → (epoch, ts)."""
         self.closed: dict[int, list[ClosedEpochs]] = {}
         """By shard, without overlap, in no particular order."""
+        self.proven: Vector = {}
+        """Dependencies that a checkpoint or a log has shown to be satisfied. They do not count for `W`."""
         self.version = 0
         """Grows with every piece of news."""
         self.facts_version = 0
@@ -86,6 +88,18 @@ class Knowledge:
         """Somebody has seen `W` at `ts`: a checkpoint of this node, from before its start."""
         self.global_ts = max(self.global_ts, ts)
         self.version += 1
+
+    def prove(self, vector: Vector) -> None:
+        """These dependencies are satisfied."""
+        if not self.is_satisfied(vector):
+            join_into(self.proven, vector)
+            self.version += 1
+
+    def satisfied(self) -> Vector:
+        """All that is known to be satisfied in the epochs that are not known to be closed."""
+        vector = {(shard, epoch): ts for shard, (epoch, ts) in self.watermarks.items()}
+        join_into(vector, self.proven)
+        return {origin: ts for origin, ts in vector.items() if self._find(*origin) is None}
 
     def still_needed(self, facts: Iterable[ClosedEpochs]) -> list[ClosedEpochs]:
         """Those of some facts, in no particular order, that somebody may depend on."""
@@ -150,7 +164,7 @@ class Knowledge:
         if watermark is not None and watermark[0] == epoch and watermark[1] >= ts:
             return True
         fact = self._find(shard, epoch)
-        return fact is not None and ts <= fact.final_ts
+        return ts <= (self.proven.get((shard, epoch), 0) if fact is None else fact.final_ts)
 
     def is_broken(self, vector: Vector) -> bool:
         """Whether something in a vector is lost: whoever depends on it is void."""
@@ -161,6 +175,10 @@ class Knowledge:
             if fact is not None and ts > fact.final_ts:
                 return True
         return False
+
+    def is_decided(self, ts: int, vector: Vector) -> bool:
+        """Whether a committed transaction is known to be final or void."""
+        return ts <= self.global_ts or self.is_satisfied(vector) or self.is_broken(vector)
 
     def open_part(self, vector: Vector) -> Vector:
         """What is still to be waited for, and what is broken."""

@@ -48,6 +48,9 @@ def test_what_is_above_the_snapshot_waits() -> None:
     replica.advance_to(60, knowledge)
     assert elements(replica.space) == [b"a"] and len(replica.undecided) == 1
     replica.advance_to(70, knowledge)
+    assert elements(replica.space) == [b"a"], "the log may still get a transaction below that"
+    replica.take(2, EntryPayload(1, 70, []), knowledge)
+    replica.advance_to(70, knowledge)
     assert elements(replica.space) == [b"a", b"b"] and not replica.undecided
 
 

@@ -1,0 +1,60 @@
+"""What a run of the simulation is like."""
+
+from dataclasses import dataclass
+
+from makoredis.consensus.core import ElectionRule
+from makoredis.txn.state.follower import PATIENCE_SECONDS
+
+
+@dataclass(slots=True)
+class Options:
+    """The swarm options of a run, drawn from its seed."""
+
+    shards: int
+    nodes: int = 3
+    loss: float = 0.0
+    duplication: float = 0.0
+    delay_us: int = 1000
+    skew_us: int = 0
+    crash_every_us: int = 0
+    cut_every_us: int = 0
+    deafen_every_us: int = 0
+    """How often one node stops hearing another."""
+    jump_every_us: int = 0
+    """How often a clock jumps, within `skew_us`."""
+    slow_us: int = 0
+    resolve_after_us: int = 300_000
+    """When participants ask each other for want of a decision; if soon, while the coordinator is still at it."""
+    moves_slots: bool = False
+    """Whether keys belong to shards by their slots, which may move."""
+    is_synchronous: bool = False  # locks are held until what they are for is durable
+    election_rule: ElectionRule = ElectionRule.RAFT
+    reconfigure_every_us: int = 0
+    """How often a shard's members change (only real cores have members)."""
+    stop_every_us: int = 0
+    """How often a process is stopped for a while, and then finds everything that has arrived meanwhile (the same)."""
+    hand_over_every_us: int = 0
+    """How often a leadership is handed over in order (the same)."""
+    quiesce_ticks: int = 0
+    """After how many ticks without use a group falls silent; 0: never (the same)."""
+    lull_every_us: int = 0
+    """How often all clients rest for a while."""
+    skipped_ticks: int = 0
+    """How many ticks a node leaves out that has nothing to do (the same)."""
+    is_far: bool = False
+    """Whether leaders take their followers for far away (cluster)."""
+    patience_seconds: float = PATIENCE_SECONDS  # after which replicas go on without the snapshot
+    chosen_us: int = 4000
+    checkpoints: float = 0.0
+    """How likely a node begins one of a shard at a tick."""
+    gathers: float = 0.5
+    """How likely a write for a leader on its client's node waits for others, to be run with them."""
+    gather_us: int = 10_000
+    """How long at most."""
+    hang_up: float = 0.0
+    """How likely a client that was answered goes on as another one, in a new session."""
+    others: int = 0
+    """How many clients of registers there are, and of the ring."""
+    run_us: int = 1_500_000
+    calm_us: int = 3_000_000
+    """How long everything may take to be resolved after the faults."""
