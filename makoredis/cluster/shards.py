@@ -44,6 +44,7 @@ from makoredis.cluster.net.messages import (
 from makoredis.cluster.sessions import ClosedSessions
 from makoredis.cluster.watermark.announcer import Announcer
 from makoredis.cluster.watermark.freshness import Freshness
+from makoredis.cluster.watermark.in_doubt import end_epoch_if_in_doubt
 from makoredis.cluster.watermark.replicated import Replicated
 from makoredis.consensus.messages import Wake, encode_message
 from makoredis.consensus.types import Configuration
@@ -256,13 +257,11 @@ class Shards:
 
     def holds(self, shard: int) -> bool:
         """Whether this node has a shard's data: as a member that is no witness, and not still being filled."""
-        replica = self.replicas.get(ShardId(shard))
-        if replica is None:
-            return False
-        members, node = replica.core.state.configuration, self.node
-        if node in members.witnesses or not (members.votes(node) or node in members.learners):
-            return False
-        return self.snapshot.local[shard].complete_to >= self.snapshot.ts
+        return self.snapshot.has(shard) and self._is_data_member(ShardId(shard))
+
+    def _is_data_member(self, shard: ShardId) -> bool:
+        members, node = self.replicas[shard].core.state.configuration, self.node
+        return node not in members.witnesses and (members.votes(node) or node in members.learners)
 
     def _held(self) -> dict[ShardId, bool]:
         return {shard: self.holds(shard) for shard in self.slots.shards}
@@ -337,10 +336,13 @@ class Shards:
                 participant.resolve_after_us = self.resolve_after_us
                 participant.first_table = self._first_table(replica)
                 participant.tick(self.time_us)
+                end_epoch_if_in_doubt(replica)
             self.leaders.tick(replica)
         self.coordinator.suspect(self.leaders.silent())
         self.coordinator.tick(self.time_us)
         self.coordinator.forget_authors(self.snapshot.ts - AUTHORS_KEEP_US)
+        self.snapshot.absent = {shard for shard in self.replicas if not self._is_data_member(shard)}
+        self.snapshot.tick(self.turn_began)
         self.freshness.tick(self.turn_began)
         self.mover.tick()
         self.replicated.tick()

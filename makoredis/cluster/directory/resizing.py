@@ -127,7 +127,8 @@ class Resizer:
             table = participant.space.slot_table
             return closing(known, list(table.runs())) if table is not None and _is_empty(participant) else None
         if self._closing is None or self._closing[0].shard != replica.shard:
-            if participant.two_phase.prepared or participant.waiting_count():
+            is_shown = not participant.waiting_count() and participant.ts <= self._shards.snapshot.ts
+            if participant.two_phase.prepared or not is_shown:
                 return None
             facts = list(participant.knowledge.closed.get(replica.shard, []))
             self._closing = (Watermark(replica.shard, participant.epoch, participant.pending.kept_ts, facts), now)

@@ -1,9 +1,9 @@
 """Checkpoints of one replica. What they are made of, and why it is right: `makoredis.txn.state.replica`.
 
 Keys are captured, a bounded time per tick, while transactions go on; each row says up to which timestamp it goes. Until
-everything up to the highest of them is chosen, and the global watermark there, something in a row could turn out to be
-void. If a leader takes something back, or a leadership begins or ends, or databases exchange their content meanwhile,
-all begins anew.
+everything up to the highest of them is chosen and decided, something in a row could turn out to be void. Below, that is
+called the watermark; a shard that is down delays it by seconds only (`makoredis.txn.state.stragglers`). If a leader
+takes something back, or a leadership begins or ends, or databases exchange their content meanwhile, all begins anew.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
   for the watermark. It is a shard's first one, the one after a database was emptied, after one that was given up, and
@@ -17,6 +17,7 @@ all begins anew.
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from itertools import chain, repeat
 from math import inf
 
@@ -44,8 +45,9 @@ from makoredis.storage.engine import Ops
 from makoredis.storage.state import CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, is_settled
+from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, is_settled, keeps_stragglers
 from makoredis.txn.state.replica import Replica
+from makoredis.txn.state.stragglers import Name, first_writes
 
 SLOT_TABLE_TAG = 1
 """The type in the row of the table of slots; which one it is, its database says."""
@@ -85,15 +87,25 @@ class _Capture:
         """Whether all keys are captured."""
         self._steps = RowCapture(local.space, local.written.journals, writer, self._row_index).steps(names)
         self._has_table = False
+        self._had_stragglers = bool(local.stragglers())
+        self._missing: dict[Name, int] = {}
+        """By key, the first transaction that is left out of the keyspace while rows are captured."""
 
     def is_void(self, local: object) -> bool:
         """Whether what was written may not be so any more."""
         if local is not self.local or _voided_count(self.local) != self.voided_count:
             return True
+        stragglers = self.local.stragglers()
+        if bool(stragglers) != self._had_stragglers or not keeps_stragglers(self.saved, stragglers):
+            return True
         return self.local.space.exchanged_count != self.exchanged_count
 
     def capture(self, pace: Pace, batches_max: int) -> None:
         """Captures keys until the time is over, so many batches wait, or all are done."""
+        with without_undecided(self.local) as self._missing:
+            self._capture(pace, batches_max)
+
+    def _capture(self, pace: Pace, batches_max: int) -> None:
         if not self._has_table:
             self._write_table()
         for _ in self._steps:
@@ -114,15 +126,16 @@ class _Capture:
     def _write_table(self) -> None:
         """Whose slots are whose, as a row like any other."""
         self._has_table = True
-        ts = self.local.row_ts(SLOT_TABLE_DB, SLOT_TABLE_KEY)
         table = self.local.space.slot_table
         if table is not None:
-            self.rows_ts = max(self.rows_ts, ts)
-            self.writer.put((SLOT_TABLE_DB, Slot(0), SLOT_TABLE_KEY, Index(ts), None, SLOT_TABLE_TAG, table.encode()))
+            index = self._row_index(SLOT_TABLE_DB, SLOT_TABLE_KEY)
+            self.writer.put((SLOT_TABLE_DB, Slot(0), SLOT_TABLE_KEY, index, None, SLOT_TABLE_TAG, table.encode()))
 
     def _row_index(self, db: int, key: bytes) -> Index:
         """The timestamp that a key's row goes up to, which is its index here."""
         ts = self.local.row_ts(db, key)
+        if self._missing:
+            ts = min(ts, self._missing.get((db, key), ts + 1) - 1)
         self.rows_ts = max(self.rows_ts, ts)
         return Index(ts)
 
@@ -213,10 +226,10 @@ class ShardCheckpointer:
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             assert isinstance(local, Replica | Participant)
             self._begin(local)
+        # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
+        self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes, is_log_only=self.is_running)
         if self._capture is not None:
             self._proceed(self._capture)
-        elif not self.is_running:
-            self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes)
 
     def _free_values(self, space: Keyspace) -> None:
         """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
@@ -265,16 +278,17 @@ class ShardCheckpointer:
         # The core may not know the entry any more. Then it gives later members, who are chosen as well.
         term = replica.log.terms.term_at(index)
         metadata = SnapshotMetadata(Index(index), term, replica.core.configuration_at(Index(index)))
-        self._capture = self._new_capture(local, metadata)
+        with without_undecided(local):
+            self._capture = self._new_capture(local, metadata)
 
     def _new_capture(self, local: Replica | Participant, metadata: SnapshotMetadata) -> _Capture:
         self._taken_bytes = key_set_bytes(local.written.changed_keys())
         changed, blob = local.written.take_changed(), self.table.checkpoint.blob
-        if changed is None or not blob:
+        before = decode_checkpoint(blob) if changed is not None and blob else None
+        if changed is None or before is None or not keeps_stragglers(before, local.stragglers()):
             local.written.journals.clear()
             _forget_past_moves(local)
             return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None)
-        before = decode_checkpoint(blob)
         names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
         return _Capture(local, metadata, self.table.writer(before.ts), names, before)
 
@@ -297,7 +311,8 @@ class ShardCheckpointer:
 
     def _is_final(self, capture: _Capture) -> bool:
         """Whether nothing in its rows can turn out to be void."""
-        return is_settled(capture.rows_ts, capture.local.complete_to, self.replica.snapshot.knowledge)
+        local = capture.local
+        return is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge)
 
     def _hand_over(self, capture: _Capture) -> None:
         """Hands batches to the disk, as much as it can take now. Rows of an incremental one can't be void any more."""
@@ -345,6 +360,28 @@ class ShardCheckpointer:
         self.cleaner.restart()
         version = self.replica.snapshot.local[self.replica.shard].version
         self._versions = (version, version)
+
+
+@contextmanager
+def without_undecided(local: Replica | Participant) -> Iterator[dict[Name, int]]:
+    """While a shard has stragglers, shows its keyspace with nothing but final transactions.
+
+    Yields: by key, the timestamp of the first committed or executed transaction that is left out.
+    """
+    stragglers = local.stragglers()
+    if not stragglers or isinstance(local, Replica):
+        yield first_writes(stragglers)
+        return
+    items = local.pending.set_aside()
+    for item in items:
+        local.written.journals.note_rolled_back(item.record.effects)
+    try:
+        yield first_writes([item.record for item in items])
+    finally:
+        local.pending.put_back(items)
+        for item in items:  # the next checkpoint has to write these keys
+            local.written.note(item.record.effects, item.record.ts)
+            local.written.journals.note_rolled_back(item.record.effects)
 
 
 def _voided_count(local: object) -> int:

@@ -81,7 +81,7 @@ class Borrowing:
             return 0
         if not isinstance(local, Replica):
             return _PRESENT_TS
-        return local.ts if local.is_whole and self.shards.holds(shard) else 0
+        return local.ts if local.is_whole and not local.has_stragglers and self.shards.holds(shard) else 0
 
     def values(self, fetched: Mapping[int, list[Fetched]]) -> Values | None:
         """What the shards have answered, by shard. None: a replica here lacks what a difference builds on.

@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 
 REFUSED_MAX = 100_000
 """Refused attempts that are remembered. Beyond it the oldest goes, and everything that started before it is refused."""
+INQUIRIES_MAX = 5
+"""A transaction that is undecided after so many is in doubt. That is three election timeouts: more than a failover."""
 
 
 @dataclass(slots=True, eq=False)
@@ -62,6 +64,7 @@ class PreparedTransaction:
     deadline_us: int
     inquiry: Inquiry | None = None
     """Set when the vote is frozen."""
+    inquiry_count: int = 0
     may_vote: bool = True
     """Synchronous execution: whether the vote is durable."""
     repeat_us: int = 0
@@ -110,7 +113,7 @@ class TwoPhaseCommit:
         self.shard, self.epoch = participant.shard, participant.epoch
         self.prepared: dict[TransactionId, PreparedTransaction] = {}
         self.outcomes: dict[TransactionId, Outcome] = {}
-        """Committed ones that somebody may still ask about: those above `W`."""
+        """Committed ones that somebody may still ask about: those that are neither final nor void."""
         self._refused = Refusals()
         self._queued: dict[TransactionId, Prepare] = {}
         """They wait for locks."""
@@ -159,13 +162,18 @@ class TwoPhaseCommit:
         for transaction in [item for item in self.prepared.values() if knowledge.is_broken(item.vector)]:
             self._abort(transaction.prepare.id, transaction.prepare.started_ts)
 
-    def forget(self, global_ts: int) -> None:
-        """Nobody asks any more about what is at or below `W`; that it is committed the replica keeps for a while."""
-        participant = self.participant
-        for id, outcome in [item for item in self.outcomes.items() if item[1].ts <= global_ts]:
-            del self.outcomes[id]
-            if not participant.knowledge.is_broken(outcome.vector):
-                participant.replica.committed[id] = outcome.ts
+    def is_in_doubt(self) -> bool:
+        """Whether a prepared transaction will not be decided before another shard has a leader again."""
+        return any(item.inquiry_count >= INQUIRIES_MAX for item in self.prepared.values())
+
+    def forget(self, knowledge: "Knowledge") -> None:
+        """No participant is undecided about a final transaction, and any may abort a void one. The replica remembers
+        the final ones for a while."""
+        for id, outcome in list(self.outcomes.items()):
+            if knowledge.is_decided(outcome.ts, outcome.vector):
+                del self.outcomes[id]
+                if not knowledge.is_broken(outcome.vector):
+                    self.participant.replica.committed[id] = outcome.ts
 
     def refuse(
         self, message: Prepare, reason: Refusal, moved: bytes = b"", blocked: Iterable[KeyLock] = ()
@@ -242,6 +250,10 @@ class TwoPhaseCommit:
         moved = participant.misrouted(message)
         if moved:
             self.refuse(message, Refusal.MOVED, moved)
+            participant.unlock(message.id)
+            return
+        if participant.is_stuck(locks):
+            self.refuse(message, Refusal.NOT_SERVING)
             participant.unlock(message.id)
             return
         if not participant.watches_hold(part.watches):
@@ -370,6 +382,7 @@ class TwoPhaseCommit:
             self._abort(prepare.id, prepare.started_ts)
             return
         inquiry = self._freeze(transaction)
+        transaction.inquiry_count += 1
         if inquiry.verdict() is Fate.ABORTED:  # it takes part alone: there is nobody to ask
             self._abort(prepare.id, prepare.started_ts)
             return

@@ -37,8 +37,11 @@ class InPlace:
         """Of the next entry's transactions that depend on their place in the log alone: they are final together."""
 
     def is_free(self, names: Sequence[Name], *, is_exclusive: bool) -> bool:
-        """Whether a transaction that touches these may run now: they are here, and not `locked`."""
+        """Whether a transaction that touches these may run now: they are here, not `locked`, and not stuck."""
         participant = self.participant
+        pending = participant.pending
+        if pending.stuck and pending.is_stuck(pending.seen_on(names)):
+            return False
         table = participant.space.slot_table
         shard = participant.shard
         if table is not None and table.sole_shard != shard:

@@ -50,6 +50,7 @@ from makoredis.txn.shard.proposals import Proposals
 from makoredis.txn.shard.slot_migration import Program, elsewhere, moved
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.replica import LoggedTransaction, Replica
+from makoredis.txn.state.stragglers import learn_omitted, passable_ts
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import to_wire
 
@@ -247,9 +248,8 @@ class Participant:
             self.output.final += [item for item in done if not item.is_told]
         if done or has_voided:
             self._release_replies()
-        global_ts = knowledge.global_ts
-        self.two_phase.forget(global_ts)
-        self.replica.forget_committed(global_ts)
+        self.two_phase.forget(knowledge)
+        self.replica.forget_committed(self.ts)
 
     def take_output(self) -> Output:
         """What has to be sent."""
@@ -326,10 +326,15 @@ class Participant:
         replica.clock_ts = max(replica.clock_ts, self.clock.last)
         for item in later:
             is_told = item.is_final or item.is_told
-            replica.undecided.append(LoggedTransaction(item.index, item.record, is_told))
+            replica.defer(LoggedTransaction(item.index, item.record, is_told))
         return replica, tickets
 
     # -- for snapshots and checkpoints
+
+    @property
+    def ts(self) -> int:
+        """See `Replica`: what is final up to here is not taken back."""
+        return self.pending.kept_ts
 
     @property
     def complete_to(self) -> int:
@@ -358,6 +363,17 @@ class Participant:
     def advance_to(self, ts: int, knowledge: Knowledge) -> None:
         """The node's snapshot shows everything up to `ts`."""
         self.pending.keep(ts)
+
+    def pass_to(self, ts: int, knowledge: Knowledge) -> None:
+        """See `Replica`."""
+        if self.is_serving:
+            self.settle()
+            self.pending.keep(passable_ts(self.pending.bound_to(ts), min(ts, self.complete_to)))
+            self._settled = (-1, -1)
+
+    def stragglers(self) -> list[TransactionRecord]:
+        """See `Replica`, but a leader has them in its keyspace."""
+        return self.pending.bound_to(self.ts)
 
     def shows(self, db: int, key: bytes, ts: int) -> bool:
         """Whether a key is as it was at `ts`, the node's snapshot."""
@@ -405,6 +421,7 @@ class Participant:
 
     def _open(self) -> None:
         self.knowledge.learn(self._own)
+        learn_omitted([item.record for item in self.pending.items], self.knowledge)
         self.is_serving = True
         if self.space.slot_table is None and self.first_table is not None:
             effect = PutSlotTable(self.first_table.encode())
@@ -440,6 +457,9 @@ class Participant:
     def _run_single(self, submission: Submission) -> None:
         request, part = submission.request, submission.part
         if request is not None and self._answer_again(submission, request):
+            return
+        if self.is_stuck(part.locks):
+            self.output.replies.append(Turned(submission.ticket))
             return
         redirection = elsewhere(self.space, self.shard, part.locks)
         if redirection:  # so it never happens here
@@ -557,6 +577,10 @@ class Participant:
             self.awaited.note(effects)
         if self.space.changes is not None:
             self.space.changes.note(effects)
+
+    def is_stuck(self, locks: Sequence[KeyLock]) -> bool:
+        """Whether these keys show a transaction that waits for a shard that is down."""
+        return bool(self.pending.stuck) and self.pending.is_stuck(self.pending.seen_by(locks))
 
     def misrouted(self, prepare: Prepare) -> bytes:
         """What to answer a prepare whose participants have to be picked again; empty if they are right.

@@ -6,6 +6,7 @@ Invariants:
 * `writers[(db, key)]` is the last transaction not yet final that wrote a key.
 * A transaction's vector covers the open part of the vectors of all whose effects it saw, so whoever saw a void one is
   void too, and those after it in `items` that are not void did not see it: they can be applied again as they are.
+* For the same reason a final one commutes with all before it that are not final, so it may leave `items` first.
 """
 
 from collections import deque
@@ -19,6 +20,7 @@ from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.table import RequestTable
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
+from makoredis.txn.state.stragglers import current_answers
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, join, join_into
 
@@ -76,7 +78,9 @@ class PendingList:
         self.handovers: list[PendingTransaction] = []
         """Those not final that moved keys between shards."""
         self.kept_ts = kept_ts
-        """The node's snapshot shows everything up to here, so it is never taken back."""
+        """What is final up to here is never taken back. The rest up to here are stragglers."""
+        self.stuck: set[tuple[int, int]] = set()
+        """Shard and epoch of the dependencies that stragglers wait for."""
         self.executed = 0
         """Clients' requests that were, since the leadership began."""
         self.request_count = 0
@@ -94,7 +98,8 @@ class PendingList:
         """Appends a transaction. `undo` given: its effects are in the keyspace already."""
         if undo is None:
             undo = [effect.apply(self.space) for effect in transaction.record.effects]
-        undo += self._note_requests(transaction)
+        is_straggler = transaction.record.ts <= self.kept_ts
+        undo += self._note_late_requests(transaction) if is_straggler else self._note_requests(transaction)
         transaction.undo = undo
         self.executed += transaction.request_count
         self.request_count += transaction.request_count
@@ -152,6 +157,10 @@ class PendingList:
         plain = max((position for position, item in seen.items() if not item.vector), default=0)
         return [item for position, item in sorted(seen.items()) if item.vector or position == plain]
 
+    def is_stuck(self, seen: Iterable[PendingTransaction]) -> bool:
+        """Whether a transaction that saw these would wait for a shard that is down. Such must not pile up."""
+        return any(origin in self.stuck for item in seen for origin in item.vector)
+
     def shows_on(self, names: list[tuple[int, bytes]]) -> bool:
         """Whether `seen_on` would find anything."""
         if self.barrier is not None or self.handovers:
@@ -205,12 +214,15 @@ class PendingList:
         plain = self._plain
         while plain and 0 < plain[0].index <= chosen_index:
             done.append(plain.popleft())
-        if self._bound:
+        if self._bound or self.stuck:
             open_ones: list[PendingTransaction] = []
+            self.stuck = set()
             for item in self._bound:
                 is_decided = item.record.ts <= knowledge.global_ts or knowledge.is_satisfied(item.vector)
                 is_final = 0 < item.index <= chosen_index and is_decided
                 (done if is_final else open_ones).append(item)
+                if not is_final and item.record.ts <= self.kept_ts:
+                    self.stuck.update(knowledge.open_part(item.vector))
             self._bound = open_ones
             done.sort(key=_position)
         is_all = not plain and not self._bound
@@ -225,7 +237,7 @@ class PendingList:
         return done
 
     def keep(self, ts: int) -> None:
-        """The node's snapshot shows everything up to `ts`.
+        """What is final up to `ts` stays for good.
 
         After a start that may be behind what the leadership began with: another shard of the node may lack its log.
         """
@@ -236,11 +248,26 @@ class PendingList:
         items, kept_ts = self.items, self.kept_ts
         count = 0
         for item in items:
-            if not item.is_final or item.record.ts > kept_ts:
+            if item.record.ts > kept_ts:
                 break
             count += 1
         if count:
-            del items[:count]
+            items[:count] = [item for item in items[:count] if not item.is_final]
+
+    def bound_to(self, ts: int) -> list[TransactionRecord]:
+        """Those up to a timestamp that wait for other shards."""
+        return [item.record for item in self._bound if item.record.ts <= ts]
+
+    def set_aside(self) -> list[PendingTransaction]:
+        """Takes all that are not final out of the keyspace, and returns them. Nothing may run before `put_back`."""
+        items = sorted([*self._plain, *self._bound], key=_position)
+        self._undo(items)
+        return items
+
+    def put_back(self, items: Iterable[PendingTransaction]) -> None:
+        """Applies again what was set aside."""
+        for item in items:
+            self._redo(item)
 
     def _forget(self, item: PendingTransaction) -> None:
         if self.barrier is item:
@@ -259,7 +286,7 @@ class PendingList:
         return [
             (item.index, item.record)
             for item in self.items
-            if 0 < item.index <= chosen_index and item.record.ts > self.kept_ts
+            if 0 < item.index <= chosen_index and (item.record.ts > self.kept_ts or not item.is_final)
         ]
 
     def void(self, knowledge: Knowledge) -> list[PendingTransaction]:
@@ -307,9 +334,15 @@ class PendingList:
                 undo.apply(self.space)
 
     def _apply_again(self, item: PendingTransaction) -> None:
-        item.undo = [effect.apply(self.space) for effect in item.record.effects]
-        item.undo += self._note_requests(item)
+        self._redo(item)
         self.items.append(item)
+
+    def _redo(self, item: PendingTransaction) -> None:
+        item.undo = [effect.apply(self.space) for effect in item.record.effects]
+        item.undo += self._note_late_requests(item)
+
+    def _note_late_requests(self, item: PendingTransaction) -> list[Undo]:
+        return [self.requests.add(answer) for answer in current_answers(item.record, self.requests)]
 
     def _note_requests(self, item: PendingTransaction) -> list[Undo]:
         """Records what clients were answered. Returns what takes that back."""

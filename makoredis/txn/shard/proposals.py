@@ -127,11 +127,12 @@ class Proposals:
         return EntryPayload(self.epoch, closed_ts, records, [], facts, taken.prepared, [], closed_sessions)
 
     def take_first(self, closed_ts: int) -> EntryPayload:
-        """The same with only the first transaction. All else waits for a later entry."""
+        """The same with only the first transaction, and the facts. All else waits for a later entry."""
         self._proposing = [self.turn.pop(0)]
         self.request_count -= self._proposing[0].request_count
-        self._taken = Proposed(0, closed_ts, [], [], [])
-        return EntryPayload(self.epoch, closed_ts, [self._proposing[0].record])
+        facts, self.facts = self.facts, []
+        self._taken = Proposed(0, closed_ts, facts, [], [])
+        return EntryPayload(self.epoch, closed_ts, [self._proposing[0].record], [], facts)
 
     def proposed(self, index: int) -> list[PendingTransaction]:
         """The entry just taken has its place in the log. Returns its transactions."""

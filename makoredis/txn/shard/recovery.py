@@ -18,7 +18,8 @@ from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import PendingTransaction
 from makoredis.txn.shard.slot_migration import Program
-from makoredis.txn.state.replica import Replica, vector_of_record
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.state.stragglers import learn_omitted, vector_of_record
 from makoredis.txn.watermark.tracker import Knowledge
 
 
@@ -50,16 +51,17 @@ def recover(
     """
     rest = list(rest)
     if not replica.is_whole:
-        # `W` has been at `rows_ts`, so all up to there is chosen, and the log of a new leader has all that is chosen.
+        # All up to `rows_ts` was chosen when the rows were written, and the log of a new leader has all that is chosen.
         while replica.closed_ts < replica.rows_ts:
             entry = rest.pop(0)
             replica.take(entry.index, entry.payload, knowledge)
-        replica.advance_to(replica.rows_ts, knowledge)
+        replica.pass_to(replica.rows_ts, knowledge)
     participant = machine(replica, epoch, knowledge, program, rng)
     facts = [*replica.facts, *(fact for entry in rest for fact in entry.payload.facts)]
     knowledge.learn(fact for fact in facts if fact.shard != replica.shard)
     participant.clock.observe(replica.clock_ts)
     last_closed_ts = replica.closed_ts
+    learn_omitted([item.record for item in replica.undecided], knowledge)
     for item in replica.undecided:
         _replay(participant, item.index, item.record, knowledge, item.is_told)
     for entry in rest:
@@ -68,6 +70,7 @@ def recover(
         participant.inherit(entry.index, entry.payload)
         last_closed_ts = entry.payload.closed_ts
     replica.undecided.clear()
+    replica.has_stragglers = False
     participant.clock.observe(wall_us)
     participant.now_us = wall_us
     own = closing_fact(replica.shard, epoch, last_closed_ts, facts)

@@ -98,6 +98,10 @@ class WriteTimes:
             ts = max(ts or 0, self._handed_over(position_of(key)))
         return self.floor if ts is None or ts < self.floor else ts
 
+    def latest(self) -> int:
+        """The highest timestamp that was noted."""
+        return self._latest
+
     def watch(self, db: int, key: bytes, *, is_missing: bool) -> None:
         """Keeps a key's last write exact while other keys and databases change."""
         if len(key) > WATCHED_KEY_BYTES_MAX or self._runs:

@@ -10,6 +10,9 @@ each says up to which timestamp it goes. To write one:
    those of the last one, before this one is complete, `finish` the last one again with the new `rows_ts` first.
 3. `finish(...)` sets `rows_ts` and what is known of other shards by then. The log up to `index` may go.
 
+No row shows a straggler or what follows it: a leader sets these aside while rows are captured. When a leader gets its
+first straggler, or one of the checkpoint's is decided, begin again with all keys.
+
 Loaded, it is no state that ever was before the log has been taken in to `rows_ts` (`is_whole`).
 """
 
@@ -19,6 +22,7 @@ from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.txn.dedup.sessions import SessionRange
 from makoredis.txn.entries import ClosedEpochs, TransactionRecord
 from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 
 
 class ShardCheckpoint(Wire):
@@ -27,15 +31,15 @@ class ShardCheckpoint(Wire):
     index: int
     """Entries up to here are in the rows or in `undecided`; the log goes on behind it."""
     ts: int
-    """Up to here all of them are in the rows."""
+    """Up to here all of them are in the rows, except stragglers."""
     rows_ts: int
-    """The highest timestamp that may show in a row or in `requests`; `W` has reached it."""
+    """The highest timestamp that may show in a row or in `requests`. All that shows there is final."""
     closed_ts: int
     """Of the entry at `index`."""
     clock_ts: int
     """The highest timestamp that occurs in the log up to `index`, or in a row."""
     undecided: list[tuple[int, TransactionRecord]]
-    """Chosen transactions above `ts`, with the index of their entry."""
+    """Chosen transactions above `ts` and stragglers, with the index of their entry."""
     facts: list[ClosedEpochs]
     """Those in the log up to `index`."""
     known: list[ClosedEpochs]
@@ -55,26 +59,36 @@ class ShardCheckpoint(Wire):
     """Of the metadata group, as of `ts`."""
     databases: int = 0
     """How many the node had; 0: unknown."""
+    global_ts: int | None = None
+    """`W`, where it had not reached `rows_ts`."""
+    satisfied: WireVector = field(default_factory=list)
+    """Then these and `known` decide all that the rows show."""
 
 
 decode_checkpoint: Callable[[bytes], ShardCheckpoint] = wire_decoder(ShardCheckpoint)
 
 
-def is_settled(rows_ts: int, complete_to: int, knowledge: Knowledge) -> bool:
+def is_settled(rows_ts: int, ts: int, complete_to: int, knowledge: Knowledge) -> bool:
     """Whether nothing can be void any more that shows in rows up to `rows_ts`.
 
     That `W` is there is not enough for a leader that has lost its leadership without hearing of it: it may have `W`
     from its successor, and may have executed what is in nobody's log.
 
     Args:
-        complete_to: of the replica or leader that the rows are from.
+        ts, complete_to: of the replica or leader that the rows are from.
     """
-    return min(knowledge.global_ts, complete_to) >= rows_ts
+    return min(max(knowledge.global_ts, ts), complete_to) >= rows_ts
+
+
+def keeps_stragglers(saved: ShardCheckpoint, stragglers: list[TransactionRecord]) -> bool:
+    """Whether all stragglers of a checkpoint are still among these, so that none has changed a row."""
+    return sum(each.ts <= saved.ts for _, each in saved.undecided) == sum(each.ts <= saved.ts for each in stragglers)
 
 
 def finish(saved: ShardCheckpoint, rows_ts: int, knowledge: Knowledge) -> ShardCheckpoint:
     """The checkpoint as it is written, when all rows are captured and what they show `is_settled`."""
-    assert knowledge.global_ts >= rows_ts >= saved.rows_ts
+    assert rows_ts >= saved.rows_ts
+    is_ahead = rows_ts > knowledge.global_ts
     return ShardCheckpoint(
         saved.index,
         saved.ts,
@@ -92,13 +106,16 @@ def finish(saved: ShardCheckpoint, rows_ts: int, knowledge: Knowledge) -> ShardC
         saved.libraries,
         saved.catalog,
         saved.databases,
+        knowledge.global_ts if is_ahead else None,
+        to_wire(knowledge.satisfied()) if is_ahead else [],
     )
 
 
 def tell_known(saved: ShardCheckpoint, knowledge: Knowledge) -> None:
     """What a checkpoint proves about all shards: for the node that has loaded it."""
     knowledge.learn(saved.known)
-    knowledge.raise_global(saved.rows_ts)
+    knowledge.prove(from_wire(saved.satisfied))
+    knowledge.raise_global(saved.rows_ts if saved.global_ts is None else saved.global_ts)
 
 
 def known_facts(knowledge: Knowledge) -> list[ClosedEpochs]:

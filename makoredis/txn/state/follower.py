@@ -9,16 +9,26 @@ the same order in both, and the others commute.
 
 A shard that the node leads itself is ahead of the snapshot. There a key is read in place if it was not written since;
 any other read goes through the leader.
+
+The same holds for a replica that has waited for the snapshot for `PATIENCE_SECONDS`: it goes on alone with what is
+decided, so that a shard that is down costs the others neither memory nor checkpoints (`stragglers`).
 """
 
+from collections import deque
 from collections.abc import Iterable
 from typing import Protocol
 
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.table import RequestTable
+from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.shard.write_times import WriteTimes
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
+
+PATIENCE_SECONDS = 2.0
+"""How long a committed transaction waits for the snapshot. Idle shards follow the others within a second."""
+MARKS = 8
+"""How often in that time the ends of the logs are noted."""
 
 
 class Local(Protocol):
@@ -35,6 +45,9 @@ class Local(Protocol):
     def space(self) -> Keyspace: ...
 
     @property
+    def ts(self) -> int: ...
+
+    @property
     def complete_to(self) -> int: ...
 
     @property
@@ -43,6 +56,10 @@ class Local(Protocol):
     def step_to(self, ts: int) -> int: ...
 
     def advance_to(self, ts: int, knowledge: Knowledge) -> None: ...
+
+    def pass_to(self, ts: int, knowledge: Knowledge) -> None: ...
+
+    def stragglers(self) -> list[TransactionRecord]: ...
 
     def shows(self, db: int, key: bytes, ts: int) -> bool: ...
 
@@ -58,37 +75,83 @@ class Snapshot:
         self.knowledge = knowledge
         self.local: dict[int, Local] = {replica.shard: replica for replica in replicas}
         """Every shard's replica or leader. Who replaces one by the other does it here too."""
+        self.absent: set[int] = set()
+        """Kept by the driver: the shards whose replica here has no data, or gets no more. Nothing waits for them."""
         self.ts = 0
         """What is visible. Never decreases."""
         self.floor_ts = 0
         """Before this, keys may have been in a shard that is removed by now."""
         self.is_behind = False
         """Whether `advance` had more to show than what goes into one step."""
+        self.patience_seconds = PATIENCE_SECONDS
+        self._marks: deque[tuple[float, dict[int, int]]] = deque()
+        """When the logs here were complete up to where."""
+        self._overdue: dict[int, int] = {}
+        """By shard, how far its replica has to go without the snapshot."""
 
     @property
     def is_whole(self) -> bool:
         """Whether it can be read: not before everything is taken in that rows of a checkpoint may show."""
-        return self.ts > 0 and self.ts >= self.floor_ts and all(self.ts >= each.rows_ts for each in self.local.values())
+        if not self.ts or self.ts < self.floor_ts:
+            return False
+        return all(self.ts >= each.rows_ts or shard in self.absent for shard, each in self.local.items())
+
+    def has(self, shard: int) -> bool:
+        """Whether a shard is part of it: its replica here has everything up to `ts`."""
+        local = self.local.get(shard)
+        return local is not None and local.ts >= self.ts and shard not in self.absent
+
+    def tick(self, now: float) -> None:
+        """Time has passed; monotonic seconds. `advance` has to follow."""
+        marks = self._marks
+        if not marks or now - marks[-1][0] >= self.patience_seconds / MARKS:
+            marks.append((now, {shard: local.complete_to for shard, local in self.local.items()}))
+        while now - marks[0][0] >= self.patience_seconds:
+            self._overdue = marks.popleft()[1]
 
     def advance(self) -> bool:
         """Moves all shards as far as the watermark and the entries here allow, or one step on the way there (any
-        timestamp up to there is a consistent state). Returns whether they moved."""
-        ts = self.knowledge.global_ts
-        self.is_behind = False
-        if ts <= self.ts or self.knowledge.is_outdated:
+        timestamp up to there is a consistent state). Returns whether the snapshot has moved."""
+        ts = self.ts if self.knowledge.is_outdated else self.knowledge.global_ts
+        if ts <= self.ts and not (self.is_behind or self._overdue):
             return False
-        local = self.local.values()
-        for shard in local:
-            ts = min(ts, shard.complete_to)
+        self.is_behind = False
+        if self._overdue:
+            self._pass()
+        for shard, local in self.local.items():
+            if local.ts < self.ts:
+                self._catch_up(local)
+            if ts > self.ts and self.has(shard):
+                ts = min(ts, local.complete_to)
         if ts <= self.ts:
             return False
-        step = min([shard.step_to(ts) for shard in local], default=ts)
+        members = [local for shard, local in self.local.items() if self.has(shard)]
+        step = min([local.step_to(ts) for local in members], default=ts)
         assert step > self.ts
-        self.is_behind = step < ts
+        self.is_behind |= step < ts
         self.ts = step
-        for shard in local:
-            shard.advance_to(step, self.knowledge)
+        for local in members:
+            local.advance_to(step, self.knowledge)
         return True
+
+    def _catch_up(self, local: Local) -> None:
+        """One step of a replica that has come to this node after the snapshot had passed its log."""
+        ts = min(self.ts, local.complete_to)
+        step = local.step_to(ts)
+        self.is_behind |= step < ts
+        local.advance_to(step, self.knowledge)
+
+    def _pass(self) -> None:
+        """One step of each replica that has waited for long enough."""
+        overdue, self._overdue = self._overdue, {}
+        for shard, ts in overdue.items():
+            local = self.local.get(shard)
+            if local is None or max(ts, local.ts) <= self.ts:
+                continue
+            before, step = local.ts, local.step_to(ts)
+            local.pass_to(step, self.knowledge)
+            if step < ts and local.ts > before:
+                self._overdue[shard], self.is_behind = ts, True
 
     def may_read(self, session_ts: int) -> bool:
         """Whether a session may read here that was acknowledged, or has read, what has this timestamp.
@@ -99,11 +162,17 @@ class Snapshot:
 
     def may_read_key(self, shard: int, db: int, key: bytes) -> bool:
         """Whether a key can be read here. Otherwise its leader, this very node, has to be asked."""
-        return self.local[shard].shows(db, key, self.ts)
+        return self.has(shard) and self.local[shard].shows(db, key, self.ts)
 
     def may_read_all(self, shard: int = 0) -> bool:
         """The same for every key, of all shards or of one (numbered from 1)."""
-        return all(local.shows_all() for number, local in self.local.items() if shard in (0, number))
+        return all(self._shows_all(each) for each in ([shard] if shard else self.knowledge.shards))
+
+    def _shows_all(self, shard: int) -> bool:
+        if not self.has(shard):
+            return False
+        local = self.local[shard]
+        return local.shows_all() and (local.ts == self.ts or local.written.latest() <= self.ts)
 
     def waiting_count(self) -> int:
         """Transactions that are chosen, or executed by a leader here, and not visible."""

@@ -70,6 +70,7 @@ def leave_behind_a_new_shard(world: ResizingWorld) -> Any:
     """Returns a node that follows the old shards' logs, and does not know the shard to which half the slots went."""
     asked, late = nodes(world)
     late.node.store.is_open = False
+    late.node.shards.snapshot.patience_seconds = 1000  # its replicas stay at the snapshot
     change(world, asked, b"ADDSHARD", b"3")
     change(world, asked, b"MOVE", b"SLOTS", b"4000", b"12000", b"TO", b"3")
     world.go_on(2500)
@@ -126,9 +127,11 @@ def lose_the_coordinator_of_a_transaction_on_a_removed_shard(world: ResizingWorl
         if not prepared:
             world.run(1)
     assert prepared
+    term = asked.group(1).term
     late.crash()
     values = world.ask(asked, [b"MGET", *COUNTERS], milliseconds=3000)
     check(values == [b"0"] * len(COUNTERS), f"the keys are {values}")
+    check(asked.group(1).term == term, "the transaction was in doubt until the epoch ended")
 
 
 def replay_an_old_set_to_a_node_that_has_not_caught_up(world: ResizingWorld) -> None:

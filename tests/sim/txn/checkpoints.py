@@ -8,9 +8,10 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_encode
+from makoredis.cluster.state.checkpointer import without_undecided
 from makoredis.data.encoding import decode_value, encode_value
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.state.checkpoint import decode_checkpoint, finish, is_settled, tell_known
+from makoredis.txn.state.checkpoint import decode_checkpoint, finish, is_settled, keeps_stragglers, tell_known
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 
@@ -46,6 +47,11 @@ class Capture:
         self.shard = shard
         self.local = local
         """The replica or the leader; if another takes its place, this is over."""
+        self.had_stragglers = bool(local.stragglers())
+        with without_undecided(local):
+            self._begin(local, saved)
+
+    def _begin(self, local: Any, saved: Saved) -> None:
         self.base = local.checkpoint()
         self.voided_count = getattr(local, "voided_count", 0)
         self.is_early = False
@@ -55,6 +61,8 @@ class Capture:
         changed = local.written.take_changed()
         self.before = decode_checkpoint(saved.checkpoint) if changed is not None and saved.checkpoint else None
         """The one that this goes on from; None: all keys are written."""
+        if self.before is not None and not keeps_stragglers(self.before, local.stragglers()):
+            self.before = None
         if self.before is None:
             keys = {*local.space.by_id[0].keys(), *saved.rows}
         else:
@@ -63,13 +71,15 @@ class Capture:
         self._keys = sorted(keys)
 
     def is_over(self, local: Any) -> bool:
-        if local is self.local and getattr(local, "voided_count", 0) == self.voided_count:
+        stragglers = local.stragglers()
+        is_same = bool(stragglers) == self.had_stragglers and keeps_stragglers(self.base, stragglers)
+        if local is self.local and is_same and getattr(local, "voided_count", 0) == self.voided_count:
             return False
         self.local.written.lose_changed()
         return True
 
     def _is_settled(self, knowledge: Knowledge) -> bool:
-        return self.is_early or is_settled(self.rows_ts, self.local.complete_to, knowledge)
+        return self.is_early or is_settled(self.rows_ts, self.local.ts, self.local.complete_to, knowledge)
 
     def write_some(self, saved: Saved, knowledge: Knowledge) -> None:
         """An incremental one may write what it has before it is done, if nothing of that can be void any more."""
@@ -80,12 +90,16 @@ class Capture:
 
     def proceed(self, rng: Random) -> bool:
         """Captures some keys. Returns whether all are done."""
+        with without_undecided(self.local) as missing:
+            return self._proceed(rng, missing)
+
+    def _proceed(self, rng: Random, missing: dict[tuple[int, bytes], int]) -> bool:
         for _ in range(rng.randint(1, 4)):
             if not self._keys:
                 return True
             key = self._keys.pop()
             value = self.local.space.by_id[0].get(key)
-            ts = self.local.row_ts(0, key)
+            ts = min(self.local.row_ts(0, key), missing.get((0, key), 1 << 62) - 1)
             self.rows_ts = max(self.rows_ts, ts)
             self.rows[key] = (ts, None if value is None else encode_value(value))
         return False

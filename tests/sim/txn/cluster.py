@@ -159,6 +159,7 @@ class Process:
         shards = self.shards
         knowledge = shards.knowledge = machines.knowledge(shards.slots.shards)
         shards.snapshot = machines.snapshot([TxnReplica(shard, Keyspace()) for shard in shards.slots.shards], knowledge)
+        shards.snapshot.patience_seconds = self.world.options.patience_seconds
         patience_us = shards.coordinator.give_up_after_us
         shards.coordinator = machines.coordinator(self.id, shards.incarnation, knowledge, patience_us)
 
@@ -247,6 +248,7 @@ class Process:
         self.skipped_ticks = 0
         self.set_time()
         self.shards.tick()
+        self.world.count_many("straggler", sum(len(local.stragglers()) for local in self.snapshot.local.values()))
         for keeper in self.keepers:
             for event in keeper.tick(self.world.options.checkpoints):
                 self.world.count(event)

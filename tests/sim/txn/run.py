@@ -319,6 +319,7 @@ class Simulation:
             self.options.is_far = Random(f"far {seed}").random() < 0.5
         self.options.hang_up = Random(f"sessions {seed}").choice([0.0, 0.02, 0.2])
         self.options.others = Random(f"others {seed}").choice([0, 1, 3])
+        self.options.patience_seconds = Random(f"patience {seed}").choice([2.0, 0.08, 0.02, 0.005])
         for name, value in (focus or {}).items():
             setattr(self.options, name, value)
         self.world: World = (ClusterWorld if is_cluster else World)(seed, self.options, machines or Machines())

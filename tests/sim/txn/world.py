@@ -12,7 +12,6 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.consensus.core import ElectionRule
 from makoredis.txn.commit.coordinator import Coordinator, Finished
 from makoredis.txn.commit.messages import Aborted, Committed, Message, Part, Prepared, Refused
 from makoredis.txn.dedup.records import RequestRecord
@@ -27,6 +26,7 @@ from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.checkpoints import Capture, Saved
 from tests.sim.txn.in_place import Waiter, ask_again, is_alone, run_elsewhere, run_in_place, run_together, wait_at
+from tests.sim.txn.options import Options
 from tests.sim.txn.workload import contents, is_ring_whole, program, total
 
 LEASE_US = 60_000
@@ -44,59 +44,6 @@ Gathered = tuple[Hashable, Part, RequestRecord]
 
 class Violation(Exception):
     """The protocol broke a promise."""
-
-
-@dataclass(slots=True)
-class Options:
-    """The swarm options of a run, drawn from its seed."""
-
-    shards: int
-    nodes: int = 3
-    loss: float = 0.0
-    duplication: float = 0.0
-    delay_us: int = 1000
-    skew_us: int = 0
-    crash_every_us: int = 0
-    cut_every_us: int = 0
-    deafen_every_us: int = 0
-    """How often one node stops hearing another."""
-    jump_every_us: int = 0
-    """How often a clock jumps, within `skew_us`."""
-    slow_us: int = 0
-    resolve_after_us: int = 300_000
-    """When participants ask each other for want of a decision; if soon, while the coordinator is still at it."""
-    moves_slots: bool = False
-    """Whether keys belong to shards by their slots, which may move."""
-    is_synchronous: bool = False  # locks are held until what they are for is durable
-    election_rule: ElectionRule = ElectionRule.RAFT
-    reconfigure_every_us: int = 0
-    """How often a shard's members change (only real cores have members)."""
-    stop_every_us: int = 0
-    """How often a process is stopped for a while, and then finds everything that has arrived meanwhile (the same)."""
-    hand_over_every_us: int = 0
-    """How often a leadership is handed over in order (the same)."""
-    quiesce_ticks: int = 0
-    """After how many ticks without use a group falls silent; 0: never (the same)."""
-    lull_every_us: int = 0
-    """How often all clients rest for a while."""
-    skipped_ticks: int = 0
-    """How many ticks a node leaves out that has nothing to do (the same)."""
-    is_far: bool = False
-    """Whether leaders take their followers for far away (cluster)."""
-    chosen_us: int = 4000
-    checkpoints: float = 0.0
-    """How likely a node begins one of a shard at a tick."""
-    gathers: float = 0.5
-    """How likely a write for a leader on its client's node waits for others, to be run with them."""
-    gather_us: int = 10_000
-    """How long at most."""
-    hang_up: float = 0.0
-    """How likely a client that was answered goes on as another one, in a new session."""
-    others: int = 0
-    """How many clients of registers there are, and of the ring."""
-    run_us: int = 1_500_000
-    calm_us: int = 3_000_000
-    """How long everything may take to be resolved after the faults."""
 
 
 @dataclass(slots=True)
@@ -151,6 +98,7 @@ class Node:
         self.knowledge = world.machines.knowledge(world.shards)
         replicas = [saved.load(shard, self.knowledge) for shard, saved in self.disk.items()]
         self.snapshot = world.machines.snapshot(replicas, self.knowledge)
+        self.snapshot.patience_seconds = world.options.patience_seconds
         self.captures.clear()
         self.participants: dict[int, Participant] = {}
         self.watermarks: dict[int, Any] = {}
@@ -168,6 +116,7 @@ class Node:
             if self.ticks % ANNOUNCE_EVERY == 0 and shard in self.watermarks:
                 self.world.announce(self, self.watermarks[shard])
         self.coordinator.tick(self.wall_us())
+        self.snapshot.tick(self.world.now_us / 1e6)
         self.checkpoint()
         self.flush()
 
@@ -217,8 +166,9 @@ class Node:
         rng = self.world.rng
         for shard, local in self.snapshot.local.items():
             capture = self.captures.get(shard)
+            self.world.count_many("straggler", len(local.stragglers()))
             if capture is None:
-                if rng.random() < self.world.options.checkpoints and self.snapshot.is_whole:
+                if rng.random() < self.world.options.checkpoints and local.is_whole:
                     self.captures[shard] = Capture(shard, local, self.disk[shard])
             elif capture.is_over(local):
                 del self.captures[shard]
@@ -293,7 +243,6 @@ class World:
         self._asked: dict[int, int] = {}
         self._gathered: dict[tuple[int, int, int], list[Gathered]] = {}
         """Writes that wait to be run together, by node, its incarnation and shard."""
-        """The last request of a session."""
         self._joined: dict[tuple[int, int, int, bool], list[Gathered]] = {}
         """The same for leaders on other nodes, reads and writes apart."""
         self.joins = Random(f"joins {seed}")
