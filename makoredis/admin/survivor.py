@@ -18,9 +18,10 @@ from makoredis.base import console
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA, refounded
 from makoredis.cluster.group.loader import stored_set, stored_shards
-from makoredis.cluster.membership.members import located, notes_of, numbered, with_shards
+from makoredis.cluster.membership.members import located, notes_of, numbered, placement_of, set_version_of, with_shards
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -90,7 +91,15 @@ def _sole_member_ops(store: Store, node: NodeConfig) -> Ops:
     if sets:
         newest = max(sets, key=lambda each: each.version)
         missing = [int(shard) for shard in newest.replicated() if shard not in groups]
-        alone = numbered(Configuration(), with_shards(alone, refounded(newest, missing, own)))
+        if placement_of(groups[METADATA][1]).replicas and (lost := sorted({*missing} - {*newest.founding})):
+            raise Fatal(
+                f"--alone: node {node.name} has no replica of shard {', '.join(map(str, lost))}; use a node that has "
+                "every shard, or restore a backup"
+            )
+        # A shard follows only what is newer than its own log, which may be ahead of the metadata group's.
+        newest = changed(newest, version=max(newest.version, *(set_version_of(each) for _, each in groups.values())))
+        latest = max((present for _, present in groups.values()), key=lambda each: notes_of(each).number)
+        alone = numbered(latest, with_shards(alone, refounded(newest, missing, own)))
     ops: Ops = []
     for shard, (log, present) in groups.items():
         if own not in present.members() or own in present.witnesses:
