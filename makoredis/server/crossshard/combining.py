@@ -42,8 +42,6 @@ NAME_US = 25
 """What it takes to list, send and take in the name of a key, on a busy machine."""
 FEW_NAMES = 1000
 """So many fit into the time that any transaction has."""
-UNKNOWN_NAMES = 100_000
-"""What a node without any replica assumes of each shard."""
 
 
 class Combining:
@@ -106,11 +104,14 @@ class Combining:
         return int(job.seconds * 1e6) + NAME_US * max(0, walked - FEW_NAMES)
 
     def _sizes(self, number: int) -> list[int]:
-        """How many keys each shard has in a database. One that is elsewhere counts like the largest one here."""
-        shards = self.shards
-        held = [local for shard, local in shards.snapshot.local.items() if shards.holds(shard)]
-        sizes = [local.space.databases[number].size for local in held]
-        return sizes + [max(sizes, default=UNKNOWN_NAMES)] * (len(shards.slots.shards) - len(sizes))
+        """How many keys each shard has in a database."""
+        shards, sizes = self.shards, list[int]()
+        for shard in shards.slots.shards:
+            if shards.holds(shard):
+                sizes.append(shards.snapshot.local[shard].space.databases[number].size)
+            elif (summary := self.node.summaries.of(shard)) is not None and number in summary.databases:
+                sizes.append(summary.databases[number][0])
+        return sizes
 
     def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
         """What a shard has to fetch for a job."""

@@ -53,6 +53,8 @@ from makoredis.txn.commit.messages import Part
 
 RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
+RUN_NAMES = 50
+"""A run costs about as much as fetching so many keys, beside those that it locks."""
 _NAMES_PER_TURN = 500
 """With more keys than this the next run waits for the next turn."""
 
@@ -166,7 +168,7 @@ class Jobs:
     def begin(self, job: Job) -> None:
         """Starts a job, or starts it again with more keys."""
         job.runs += 1
-        if job.runs > RUNS_MAX:
+        if job.runs > RUNS_MAX and job.runs * (RUN_NAMES + len(job.names) // 2) > self._remote_key_count():
             self._escalate(job)
         divided = divide(self.slots, job.locked_names())
         if self._may_run_on_all(job):
@@ -200,6 +202,13 @@ class Jobs:
         part = Part(operation, locks, job.watched(list(job.watches)), session.seen_ts)
         again = partial(self.again, job)
         self.requests.ask(session, shard, part, lambda results, ts: self._answered(job, results), again)
+
+    def _remote_key_count(self) -> int:
+        """How many keys an escalation would copy. Without a replica to guess from, a script may find only one more key
+        in each run; it goes on until its runs have cost as much as that copy."""
+        shards = self.shards
+        summaries = [self.node.summaries.of(shard) for shard in shards.slots.shards if not shards.holds(shard)]
+        return sum([counts[0] for each in summaries if each is not None for counts in each.databases.values()])
 
     def _escalate(self, job: Job) -> None:
         """Has a job lock all shards whole from now on, as commands on all keys do."""

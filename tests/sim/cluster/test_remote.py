@@ -9,6 +9,7 @@ import pytest
 from makoredis.base.record import changed
 from makoredis.cluster.membership.members import placement_of, with_placement
 from makoredis.cluster.net.feed_messages import Changes
+from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.stream import ChangeStream
 from tests.sim.cluster import listening
@@ -106,8 +107,10 @@ def move(world: World, shard: int, nodes: list[int]) -> None:
 
 @cache
 def standalone_story() -> list[Any]:
+    """It has no READONLY."""
     world = World(size=1)
-    return tell(world, Client(world.node(1)), *STORY)
+    found = tell(world, Client(world.node(1)), *STORY)
+    return ["OK" if request in ("READONLY", "READWRITE") else reply for request, reply in zip(STORY, found)]
 
 
 @pytest.mark.parametrize("name", DEPLOYMENTS)
@@ -120,7 +123,7 @@ def test_commands_are_answered_as_by_a_standalone_node(name: str) -> None:
 
 @pytest.mark.parametrize("name", DEPLOYMENTS)
 def test_listeners_hear_everything_once_and_in_order(name: str) -> None:
-    world, process = deploy(name)
+    world, process = deploy(name, max_staleness_seconds=3.0)
     world.ask(process.id, "CONFIG SET notify-keyspace-events E$")
     world.ask(other(world, process), "PUBLISH news old", "SET a old")
     subscriber = listen(world, process, "SUBSCRIBE news", "SUBSCRIBE __keyevent@0__:set", "SSUBSCRIBE part")
@@ -130,7 +133,8 @@ def test_listeners_hear_everything_once_and_in_order(name: str) -> None:
     listen(world, process, f"CLIENT TRACKING ON REDIRECT {target.session.id}", "MGET b f")
     monitor = listen(world, process, "MONITOR")
     world.ask(process.id, "SET a 1", "PUBLISH news one")
-    world.ask(other(world, process), "SET b 1", "SPUBLISH part two", "SET c 1", "MULTI", "SET e 1", "GET a", "EXEC")
+    writer = Client(world.node(other(world, process)))
+    tell(world, writer, "SET b 1", "SPUBLISH part two", "SET c 1", "MULTI", "SET e 1", "GET a", "EXEC")
     cache.say([b"MSET", b"d", b"1", b"f", b"1"])
     world.run(300)
     assert [each[-1] for each in replies(subscriber)] == ["a", "one", "b", "two", "c", "e", "d", "f"]
@@ -138,7 +142,7 @@ def test_listeners_hear_everything_once_and_in_order(name: str) -> None:
     assert [each[1] for each in replies(broadcast)] == [["c"], ["e"]]
     assert [each[-1] for each in replies(target)] == [["b"], ["f"]]
     assert [line.split('"')[1] for line in replies(monitor)] == ["SET", "PUBLISH", "MSET"]
-    world.run(15_000)
+    world.run(4500)
     assert not subscriber.session.closed_reason, "an idle shard is no gap"
 
 
@@ -169,6 +173,14 @@ def test_readonly_is_local_only_for_the_shards_that_are_held() -> None:
     world.heal()
     world.until(lambda: all(len(replies(client)) == 2 for client in clients))
     assert [replies(client)[1] for client in clients[1:]] == [there * 2, [here * 2, there * 2], len(KEYS)]
+
+
+def test_a_script_that_finds_one_key_in_each_run_does_not_copy_large_shards(monkeypatch: pytest.MonkeyPatch) -> None:
+    world, process = deploy("no shard")
+    world.ask(process.id, LINKS, ["MSET", *map(str, range(10_000))])
+    world.run(1000)
+    monkeypatch.delattr(Jobs, "_escalate")
+    assert world.ask(process.id, ["EVAL", CHAIN, "0", "45"]) == "link:45"
 
 
 def test_a_restarted_witness_waits_for_the_definitions() -> None:
