@@ -8,7 +8,7 @@ import pytest
 from hypothesis import settings
 
 from tests.certificates import Authority
-from tests.cluster.processes import Cluster
+from tests.differential_cluster import NODES, SHARDS, follower_port
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
 
@@ -24,20 +24,17 @@ ServerFactory = Callable[..., ServerProcess]
 def makoredis_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """One server that the tests of a session share: leave its configuration as it was.
 
-    DIFFERENTIAL_SHARDS=3 in the environment gives it so many shards; with DIFFERENTIAL_NODES=3 it is a follower of so
-    many nodes.
+    The environment may give it several shards and nodes (`tests.differential_cluster`).
     """
-    shards = int(os.environ.get("DIFFERENTIAL_SHARDS", "1"))
-    nodes = int(os.environ.get("DIFFERENTIAL_NODES", "1"))
-    if nodes > 1:
+    if NODES > 1:
         folder = tmp_path_factory.mktemp("makoredis")
-        with Cluster(folder, nodes, shards=shards) as cluster:
+        with follower_port(folder) as port:
             server = ServerProcess(folder)
-            server.port = cluster.start().wait_spread().followers()[-1].port
+            server.port = port
             yield server
         return
     node = {"id": 1, "peer_port": free_ports(1)[0]}
-    options = {"shards": shards, "nodes": {"n1": node}} if shards > 1 else {}
+    options = {"shards": SHARDS, "nodes": {"n1": node}} if SHARDS > 1 else {}
     with ServerProcess(tmp_path_factory.mktemp("makoredis"), settings=options) as server:
         yield server
 

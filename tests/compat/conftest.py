@@ -1,7 +1,8 @@
 """Starts one real redis-server for all differential tests.
 
 DIFFERENTIAL_EXAMPLES=2000 in the environment makes the random ones longer. DIFFERENTIAL_SHARDS=3 has all of them talk
-to a server with so many shards, through the network; DIFFERENTIAL_NODES=3 to a follower of so many nodes.
+to a server with so many shards, through the network; DIFFERENTIAL_NODES=3 to a follower of so many nodes,
+which lacks shards with DIFFERENTIAL_REPLICATION_FACTOR=2.
 """
 
 import os
@@ -19,9 +20,9 @@ import pytest
 import redis
 from hypothesis import HealthCheck, settings
 
-from tests.cluster.processes import Cluster
 from tests.compat.differences import reason_against
 from tests.compat.harness import Differential, InProcessSide, NetworkSide
+from tests.differential_cluster import NODES, SHARDS, follower_port
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
 from tools.server_command import server_command
@@ -37,8 +38,6 @@ settings.register_profile(
 settings.load_profile("differential")
 
 _START_TIMEOUT_S = 20
-_SHARDS = int(os.environ.get("DIFFERENTIAL_SHARDS", "1"))
-_NODES = int(os.environ.get("DIFFERENTIAL_NODES", "1"))
 _CLUSTER = """
 cluster: differential
 nodes: {{n1: {{id: 1, host: 127.0.0.1, port: {port}, peer_port: {peer_port}, dir: {folder}}}}}
@@ -47,7 +46,7 @@ shards: {shards}
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    reason = reason_against(f"{item.path.name}::{item.name}", _NODES, _SHARDS)
+    reason = reason_against(f"{item.path.name}::{item.name}", NODES, SHARDS)
     if reason is not None:
         pytest.skip(reason)
 
@@ -104,15 +103,15 @@ _READY = re.compile(rb"ready on 127\.0\.0\.1:([0-9]+)")
 @contextmanager
 def _makoredis(folder: Path) -> Iterator[RunningServer]:
     """Starts makoredis on a free port with an empty data folder, and ends it."""
-    if _NODES > 1:
-        with Cluster(folder, _NODES, shards=_SHARDS, durability="interval") as cluster:
-            yield RunningServer(cluster.start().wait_spread().followers()[-1].port)
+    if NODES > 1:
+        with follower_port(folder, durability="interval") as port:
+            yield RunningServer(port)
         return
     options = ["--port", "0", "--dir", str(folder), "--durability", "memory"]
-    if _SHARDS > 1:
+    if SHARDS > 1:
         file = folder / "cluster.yml"
         port, peer_port = free_ports(2)
-        file.write_text(_CLUSTER.format(port=port, peer_port=peer_port, folder=folder / "n1", shards=_SHARDS))
+        file.write_text(_CLUSTER.format(port=port, peer_port=peer_port, folder=folder / "n1", shards=SHARDS))
         options = ["--config", str(file), "--node", "n1"]
     process = subprocess.Popen([*server_command(), *options], stdout=subprocess.PIPE)
     try:
@@ -145,7 +144,7 @@ def network_differential(redis_server: Path, makoredis_process: RunningServer) -
 @pytest.fixture
 def differential(request: pytest.FixtureRequest, redis_server: Path) -> Iterator[Differential]:
     """Our commands in process against the real server."""
-    if _SHARDS > 1 or _NODES > 1:
+    if SHARDS > 1 or NODES > 1:
         yield request.getfixturevalue("network_differential")
         return
     theirs = NetworkSide(lambda: connect(redis_server))
