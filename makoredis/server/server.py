@@ -242,7 +242,10 @@ class Server:
 
     def tick(self) -> None:
         """Ten times a second, less often while nothing happens."""
+        before = set(self.node.shards.replicas.values())
         self.node.tick()
+        if self.node.shards.replicas and before.isdisjoint(self.node.shards.replicas.values()):
+            self.config_changed()  # a new replica takes its eviction settings from an older one, if there is any
         if self.node.is_replicated:
             self.switches.tick()
             self.recovery.tick()
