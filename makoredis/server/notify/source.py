@@ -22,6 +22,7 @@ from makoredis.cluster.net.feed_messages import (
 )
 from makoredis.cluster.node import Node
 from makoredis.consensus.types import EntryKind
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.shard.participant import Participant
 
@@ -38,7 +39,8 @@ def changes_of(records: list[TransactionRecord], wants: int) -> list[Change]:
     """Leaves out what is not wanted, and the transactions of which nothing remains."""
     changes: list[Change] = []
     for record in records:
-        keys = [effect.key for effect in record.effects] if wants & KEYS else []
+        effects = record.effects if wants & KEYS else []
+        keys = [each.key for each in effects if each.key is None or each.db != SLOT_TABLE_DB]
         notices = record.notices if wants & NOTICES else []
         if keys or notices:
             request, cross = record.request, record.cross

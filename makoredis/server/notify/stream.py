@@ -74,7 +74,7 @@ class ChangeStream:
         shards, local = self._shards, self._shards.snapshot.local
         for shard, replica in list(self._reporting.items()):
             present = local.get(shard)
-            is_same = present is not None and _replica(present) is replica
+            is_same = present is not None and _replica(present) is replica and not shards.slots.set.is_removed(shard)
             if not is_same or not (isinstance(present, Participant) or shards.holds(shard)):
                 self._take_over(shard, replica)
         if shards.slots.set is not self._set:
@@ -92,6 +92,7 @@ class ChangeStream:
         """A replica has left, has fallen behind, or was replaced by a snapshot."""
         untold = [each.record for each in replica.undecided if not each.is_told]
         self.waiting += changes_of(replica.applied + untold, self.wants)
+        replica.applied, replica.reports = [], False
         del self._reporting[shard]
         self.cursors[shard] = Cursor(replica.index, replica.closed_ts)
         self._poll(shard)
@@ -152,9 +153,7 @@ class ChangeStream:
 
     def complete_ts(self) -> int:
         """After `take`: it has returned every final transaction up to here."""
-        shards = self._shards
-        ts = shards.snapshot.ts if any(map(shards.holds, shards.replicas)) else shards.knowledge.global_ts
-        return min([ts, *[cursor.closed_ts for cursor in self.cursors.values()]])
+        return min([self._shards.snapshot.ts, *[cursor.closed_ts for cursor in self.cursors.values()]])
 
     def take(self) -> list[Change]:
         """The next final changes. To be called after the shards have ended their turn."""

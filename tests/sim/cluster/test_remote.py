@@ -11,8 +11,6 @@ from makoredis.cluster.membership.members import placement_of, with_placement
 from makoredis.cluster.net.feed_messages import Changes
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.notify.feed import Feed
-from makoredis.server.notify.stream import ChangeStream
-from tests.sim.cluster import listening
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import Client, World, replies
 
@@ -40,7 +38,7 @@ STORY: list[Any] = [
     *(["EVAL_RO", SORTED_KEYS, "0", "?"], "READWRITE"),
     *("WATCH a b c", "MULTI", "APPEND a x", "APPEND c x", "EXEC"),
     LINKS,
-    ["EVAL", CHAIN, "0", "45"],
+    ["EVAL", CHAIN, "0", "35"],
     ["EVAL", "for n = 1, 40 do redis.call('DEL', 'gone' .. redis.call('TIME')[2] .. n) end return 1", "0"],
     ["SCRIPT", "LOAD", "return redis.call('GET', 'b')"],
     "EVALSHA 91e239eba5997a629a47d47050861d62e8098473 0",
@@ -101,7 +99,8 @@ def move(world: World, shard: int, nodes: list[int]) -> None:
     members = node.metadata.core.status().configuration
     placement = placement_of(members)
     leaders = placement.leaders | {shard: nodes[0]}
-    wanted = changed(placement, replicas=placement.replicas | {shard: sorted(nodes)}, leaders=leaders, is_balancing=False)
+    replicas = placement.replicas | {shard: sorted(nodes)}
+    wanted = changed(placement, replicas=replicas, leaders=leaders, is_balancing=False)
     world.leader(0).deliver(lambda: node.membership.change(with_placement(members, wanted)))
 
 
@@ -241,9 +240,17 @@ def test_a_lone_replica_keeps_its_log_for_a_reader_and_reports_a_gap() -> None:
     assert cache.session.closed_reason
 
 
+def test_the_first_replica_of_a_node_counts_uses() -> None:
+    world, process = deploy("no shard")
+    world.ask(process.id, "CONFIG SET maxmemory-policy allkeys-lfu", "SET b 1")
+    move(world, 1, [process.id])
+    world.until(lambda: process.has_group(1) and process.group(1).is_serving())
+    assert world.ask(process.id, "SET {b}new 1", "GET {b}new", "OBJECT FREQ {b}new") > 5
+
+
 def test_listeners_and_indexes_outlive_moves_and_failovers() -> None:
     world = World(size=5, shards=2, replication_factor=3)
-    process, rest = world.node(5), [1, 2, 3, 4]
+    process = world.node(5)
     world.ask(5, "CONFIG SET notify-keyspace-events Eh", "FT.CREATE index SCHEMA text TEXT")
     subscriber = listen(world, process, "SUBSCRIBE __keyevent@0__:hset", "SUBSCRIBE news")
     cache = listen(world, process, "HELLO 3", "CLIENT TRACKING ON BCAST")
@@ -279,6 +286,8 @@ def test_listeners_and_indexes_outlive_moves_and_failovers() -> None:
     assert Counter(key for each in replies(cache) for key in each[1]) == Counter(keys)
     tell(world, writer, "MAKO MOVE SLOTS 0 9000 TO 3")
     write_until(lambda: process.node.shards.slots.slots_of(3) == [(0, 9000)])
+    tell(world, writer, "MAKO REMOVESHARD 2")
+    write_until(lambda: all(2 not in each.node.shards.all_groups() for each in world.up()))
     world.run(500)
     assert [each[-1] for each in replies(subscriber)] == [key for key in keys for _ in range(2)]
     assert not subscriber.session.closed_reason and not cache.session.closed_reason
