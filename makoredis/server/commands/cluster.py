@@ -178,9 +178,9 @@ def cluster_info(server: "Server", session: Session) -> Reply:
 @session_command("CLUSTER|SLOTS", "Returns the mapping of cluster slots to nodes.")
 def cluster_slots(server: "Server", session: Session) -> Reply:
     """Nodes that are down are left out. During an election the first node stands for a shard's leader, and holds
-    requests until there is one: redis-py gives up when not all slots are covered."""
+    requests until there is one: redis-py gives up when not all slots are covered. Before a node has joined, none is."""
     _need_cluster(server)
-    alive = alive_nodes(server.node)
+    alive = alive_nodes(server.node).intersection(server.node.client_addresses())
     stand_in = min(alive.difference(server.node.settings.witnesses), default=server.node.settings.id)
     shards = [each if each.leader in alive else each._replace(leader=stand_in) for each in shown_shards(server.node)]
     nodes = {
@@ -192,7 +192,7 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
         for shard in shards
     }
     runs = sorted((*run, shard.id) for shard in shards for run in shard.slots)
-    return [[first, last, *nodes[shard]] for first, last, shard in runs]
+    return [[first, last, *nodes[shard]] for first, last, shard in runs if nodes[shard]]
 
 
 @session_command("CLUSTER|SHARDS", "Returns the mapping of cluster slots to shards.")
