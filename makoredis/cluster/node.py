@@ -101,7 +101,7 @@ class Node:
         self.disk: DiskThread[Token] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(self, settings, self.now, self._average_write_seconds)
-        self.long_values = LongValues(self.outbox, lambda: self.metadata.core.status(), self.now)
+        self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.format = DataFormat(store, config)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
@@ -204,7 +204,7 @@ class Node:
 
     def _replay(self, progress: Progress) -> None:
         """Elects this node in all groups, which applies their logs."""
-        groups = list(self.shards.groups.values())
+        groups = [group for group in self.shards.groups.values() if not group.is_silent]
         next_report = time.monotonic() + PROGRESS_SECONDS
 
         def followed() -> None:
@@ -292,10 +292,6 @@ class Node:
     def has_replica(self) -> bool:
         """Whether this node is to keep the data: it is a member, and no witness."""
         return not self.settings.is_witness and self.is_member()
-
-    def is_member(self) -> bool:
-        """Whether this node belongs to the cluster."""
-        return self.settings.id in self.metadata.core.state.configuration.members()
 
     def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
         """Where the members listen for clients, as far as it is known.

@@ -268,10 +268,14 @@ class Shards:
 
     def holders(self, shard: int) -> list[NodeId]:
         """The nodes with a shard's data, ascending. While a replica moves, its target may be among them too early."""
-        members = self.replicas[ShardId(shard)].core.state.configuration if self.holds(shard) else None
-        if members is None:
-            members = wanted_group(self.cluster(), shard)
+        members = self.members_of(ShardId(shard))
         return sorted(members.members().difference(members.witnesses))
+
+    def members_of(self, shard: ShardId) -> Configuration:
+        """A group's members: by its own log if this node holds the data, else by the placement."""
+        if self.holds(shard):
+            return self.replicas[shard].core.state.configuration
+        return wanted_group(self.cluster(), shard)
 
     def wake(self, shard: ShardId) -> None:
         """A group is about to be used. If it is quiesced, its leader may have gone unnoticed."""

@@ -47,6 +47,9 @@ class Hosting:
     def adopt(self, new: ShardSet) -> None:
         """Creates and destroys what another shard set asks for, before the node uses it."""
         self._compare(new)
+        for shard in self._shards.all_groups():
+            if new.is_removed(shard) and shard not in self._shards.replicas:
+                self._replicas.forget(shard)
         for shard, replica in list(self._shards.replicas.items()):
             # Above `last` is what this node's file has added to the cluster's shards.
             if new.is_removed(shard) or (shard > new.last and replica.is_blank()):
@@ -71,7 +74,7 @@ class Hosting:
             self._compare(shards.slots.set)
         if self._missing:
             self._create(shards.slots.set)
-        if self._unwanted and now >= self._ask_due:
+        if self._unwanted and self.is_caught_up and now >= self._ask_due:
             self._ask_due = now + ASK_SECONDS
             for shard in sorted(self._unwanted):
                 self._ask(shard)
@@ -87,22 +90,26 @@ class Hosting:
     def _is_wanted(self, known: ShardSet, shard: ShardId) -> bool:
         cluster, node = self._cluster, self._shards.node
         recorded = notes_of(cluster).shard_set
-        if not (placement_of(cluster).replication_factor if cluster.members() else self._replication_factor):
-            return True
-        if known.founders_of(shard).votes(node):
+        if not self._has_factor() or known.founders_of(shard).votes(node):
             return True
         # The set may have come from a peer, ahead of the placement of its new shards.
         return recorded is not None and shard <= recorded.last and node in wanted_group(cluster, shard).members()
+
+    def _has_factor(self) -> bool:
+        cluster = self._cluster
+        return bool(placement_of(cluster).replication_factor if cluster.members() else self._replication_factor)
 
     def _is_founder(self, known: ShardSet, shard: ShardId) -> bool:
         return self.is_caught_up and known.founders_of(shard).votes(self._shards.node)
 
     def _create(self, known: ShardSet) -> None:
-        for shard in sorted(filter(self._replicas.can_create, self._missing)):
+        is_replaying = self._has_factor() and not self.is_caught_up  # the placement may be an old one
+        for shard in () if is_replaying else sorted(filter(self._replicas.can_create, self._missing)):
             self._missing.remove(shard)
             members = known.founders_of(shard) if self._is_founder(known, shard) else Configuration()
             self._replicas.create(shard, members)
-            console.log("info", f"shard {shard} was added: this node now has a replica of it")
+            verb = "placed here" if self._has_factor() else "added"
+            console.log("info", f"shard {shard} was {verb}: this node now has a replica of it")
         for replica in self._shards.replicas.values():
             replica.is_silent = not self.is_caught_up and replica.is_blank()
 

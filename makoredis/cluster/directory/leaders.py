@@ -123,7 +123,9 @@ class Leaders:
         replica = self.replicas.get(shard)
         announced = self._announcers.get(shard, (0, 0))
         if replica is None:
-            return announced if shard in self.groups else (0, 0)
+            is_recent = self._now - self.heard_at.get(shard, 0.0) < ANNOUNCER_SECONDS
+            is_there = shard in self.groups and (is_recent or self.is_connected(NodeId(announced[0])))
+            return announced if is_there else (0, announced[1])
         if announced[1] > replica.term:
             return announced
         if replica.leader is None and self._now - self.heard_at.get(shard, 0.0) < ANNOUNCER_SECONDS:

@@ -134,7 +134,8 @@ class Mover:
         encoded = b"" if item is None else content(space, *item[1:])[0]
         if self.long_values is None or len(encoded) <= AHEAD_BYTES:
             return False
-        self._sending[shard] = (goal, first, last, len(encoded), self.long_values.send([encoded], is_kept=True))
+        ahead = self.long_values.send([encoded], [shard, ShardId(goal.shard)], is_kept=True)
+        self._sending[shard] = (goal, first, last, len(encoded), ahead)
         return True
 
     def _go_on(self, coordinator: Coordinator, shard: ShardId) -> bool:

@@ -135,6 +135,10 @@ class LocalReplicas:
         self._disk.submit([(checkpoint_key(shard), None), hard_state], Written(self._await_queue))
         self._sweep(shard)
 
+    def forget(self, shard: ShardId) -> None:
+        """Deletes the hard state that an earlier replica of a removed shard may have left."""
+        self._delete([(hard_state_key(shard), None)])
+
     def _stop(self, shard: ShardId) -> None:
         self._keepers.remove(self._shards.replicas[shard])
         self._membership.forget(shard)

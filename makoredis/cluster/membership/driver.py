@@ -27,6 +27,7 @@ from makoredis.cluster.membership.members import (
     has_followed,
     notes_of,
     numbered,
+    placement_of,
     preferred_leader,
     set_version_of,
     step_to_goal,
@@ -264,15 +265,15 @@ class Membership(GroupMembership):
         """The next step to the goal; the last one not before all shards are there."""
         current = status.configuration
         notes = notes_of(current)
-        shards = self.shards if notes.shard_set is None else notes.shard_set.replicated()
-        if not notes.goal:
-            target = next_format(current, self.node, self.formats()) or step_to_goal(current, _caught_up(status))
-        elif notes.shard_set is not None and notes.shard_set.founding:
-            return None  # a node that is removed and repaired must not find itself among the founders
-        elif any(self._followed.get(shard, 0) < goal_number(current) for shard in shards):
-            return None
-        else:
-            target = step_to_goal(current, _caught_up(status))
+        known, number = notes.shard_set, goal_number(current)
+        target = None if notes.goal else next_format(current, self.node, self.formats())
+        # A node that is removed and repaired must not find itself among the founders of a shard.
+        is_last = not notes.goal or (
+            not (known is not None and known.founding)
+            and all(self._followed.get(each, 0) >= number for each in (known.replicated() if known else self.shards))
+        )
+        if target is None and (is_last or METADATA in placement_of(current).replicas):
+            target = step_to_goal(current, _caught_up(status), is_last=is_last)
         return None if target is None else numbered(current, target)
 
 

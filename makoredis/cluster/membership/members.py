@@ -38,7 +38,7 @@ class ShardNotes(Wire):
     leader: int = 0
     """Where the placement wants its leader; 0: nowhere in particular."""
     observers: list[int] = field(default_factory=list)
-    """Its standing learners."""
+    """Its standing learners, and the new nodes that may turn out to be such: neither gets a vote."""
 
 
 class Notes(Wire):
@@ -237,8 +237,8 @@ def completed(target: Configuration, labels: Mapping[NodeId, Labels], down: Coll
         down: nodes that should not found a shard.
     """
     notes = notes_of(target)
-    placement, known = notes.placement, notes.shard_set
-    if placement is None or known is None:
+    placement, known = placement_of(target), notes.shard_set
+    if known is None:
         return target
     storing = {int(node): each for node, each in labels.items() if node not in target.witnesses}
     placement = changed(placement, labels={**storing, **placement.labels}).among(target.members())
@@ -251,20 +251,26 @@ def completed(target: Configuration, labels: Mapping[NodeId, Labels], down: Coll
     return _noted(target, changed(notes, placement=placement, shard_set=known))
 
 
-def step_to_goal(current: Configuration, caught_up: Collection[NodeId]) -> Configuration | None:
+def step_to_goal(
+    current: Configuration, caught_up: Collection[NodeId], *, is_last: bool = True
+) -> Configuration | None:
     """The next configuration on the way to the wanted voters; None if there is nothing to do, or not yet.
 
     Args:
         caught_up: the nodes that have everything that is committed.
+        is_last: False keeps the goal and the nodes that leave, as learners.
     """
     notes, wanted = notes_of(current), wanted_voters(current)
-    if current.is_joint or not (notes.goal or wanted != {*current.voters}):
+    if current.is_joint or not ((notes.goal and is_last) or wanted != {*current.voters}):
         return None
-    if any(node not in current.voters and node not in caught_up for node in wanted):
+    barred = _unlabelled(current) if notes.shard is None else notes.shard.observers
+    if any(node not in caught_up or node in barred for node in wanted.difference(current.voters)):
         return None
     standing = wanted_members(current) if notes.shard is None else {NodeId(node) for node in notes.shard.observers}
-    learners = tuple(sorted(standing - wanted))
-    return _checked(current, tuple(sorted(wanted)), learners, _with(notes, notes.addresses, ()))
+    if not is_last:
+        standing |= current.members().difference(current.witnesses)
+    notes = changed(notes, goal=[] if is_last else notes.goal)
+    return _checked(current, tuple(sorted(wanted)), tuple(sorted(standing - wanted)), notes)
 
 
 def numbered(current: Configuration, target: Configuration) -> Configuration:
@@ -316,13 +322,14 @@ def following(current: Configuration, leading: Configuration, shard: int) -> Con
 def _shard_notes(cluster: Configuration, shard: int, wanted: Configuration) -> Notes:
     notes = notes_of(cluster)
     leader = placement_of(cluster).leaders.get(shard, 0)
+    observers = sorted(wanted.members().intersection(_unlabelled(cluster)).union(wanted.learners))
     return Notes(
         notes.addresses,
         drained=notes.drained,
         number=notes.number,
         pinned={shard: notes.pinned[shard]} if shard in notes.pinned else {},
         format=notes.format,
-        shard=ShardNotes(set_version_of(cluster), _rank(cluster, shard), leader, [*wanted.learners]),
+        shard=ShardNotes(set_version_of(cluster), _rank(cluster, shard), leader, [*observers]),
     )
 
 
@@ -333,11 +340,13 @@ def goal_number(configuration: Configuration) -> int:
 
 
 def has_followed(current: Configuration, leading: Configuration, shard: int) -> bool:
-    """Whether a shard's group is what the metadata group wants it to be."""
+    """Whether a shard's group has reached the metadata group's goal. A placed shard may still be moving."""
     notes = notes_of(current)
-    if notes.number < goal_number(leading) or notes.goal or current.is_joint or leading.is_joint:
+    if notes.number < goal_number(leading) or current.is_joint or leading.is_joint:
         return False
-    return following(current, leading, shard) is None
+    if shard in placement_of(leading).replicas:
+        return current.members() <= wanted_members(leading)
+    return not notes.goal and following(current, leading, shard) is None
 
 
 def placement_of(configuration: Configuration) -> Placement:
@@ -378,6 +387,12 @@ def wanted_voters(configuration: Configuration) -> set[NodeId]:
 
 def _observers(configuration: Configuration) -> list[NodeId]:
     return [NodeId(node) for node, each in placement_of(configuration).labels.items() if each.is_observer]
+
+
+def _unlabelled(configuration: Configuration) -> list[NodeId]:
+    """New members that have yet to report whether they are observers."""
+    placement = notes_of(configuration).placement
+    return [] if placement is None else [node for node in configuration.learners if node not in placement.labels]
 
 
 def _check_data_kept(current: Configuration, goal: set[NodeId]) -> None:

@@ -12,10 +12,10 @@ Left out: what is long in other ways than by a string of the request, such as a 
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
 
-from makoredis.base.ids import NodeId
-from makoredis.cluster.net.messages import PeerMessage, may_come_back
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.messages import PeerMessage, Submit, may_come_back
 from makoredis.cluster.net.outbox import Outbox
-from makoredis.consensus.core import Status
+from makoredis.consensus.types import Configuration
 
 MORE_SECONDS = 1.0
 """So much more than a majority needed the others have, where all are waited for."""
@@ -42,13 +42,12 @@ class Ahead:
 class LongValues:
     """All that this node has sent ahead, and messages that wait for it."""
 
-    def __init__(self, outbox: Outbox, status: Callable[[], Status], now: Callable[[], float]) -> None:
-        """
-        Args:
-            status: of the metadata group.
-        """
+    def __init__(
+        self, node: NodeId, outbox: Outbox, members_of: Callable[[ShardId], Configuration], now: Callable[[], float]
+    ) -> None:
+        self.node = node
         self.outbox = outbox
-        self._status = status
+        self._members_of = members_of
         self._now = now
         self._ended: deque[Ahead] = deque()
         self._waiting: list[tuple[NodeId, PeerMessage, Ahead]] = []
@@ -57,22 +56,23 @@ class LongValues:
     def send(
         self,
         values: Collection[bytes],
+        shards: Collection[ShardId],
         lender: NodeId | None = None,
         borrowed: Sequence[int] = (),
         *,
         is_kept: bool = False,
     ) -> Ahead:
-        """Sends values to the other voters.
+        """Sends values to the other voters of the groups whose logs will have them.
 
         Args:
             is_kept: whether several messages will have them, as those of a transaction over several shards.
             lender: who has them already.
             borrowed: their numbers there.
         """
-        transport, status = self.outbox.transport, self._status()
-        configuration = status.configuration
-        followers = {*configuration.voters} - {status.node, *configuration.witnesses}
-        needed = min(len(followers), len(configuration.voters) // 2) - (lender in followers)
+        transport, groups = self.outbox.transport, [self._members_of(shard) for shard in shards]
+        voters = {node for group in groups for node in group.voters}
+        followers = voters.difference([self.node], *(group.witnesses for group in groups))
+        needed = min(len(followers), len(voters) // 2) - (lender in followers)
         numbers: list[tuple[NodeId, int]] = []
         if transport is not None and needed > 0:
             for node in sorted(followers - {lender}):
@@ -111,8 +111,10 @@ class LongValues:
         """Whether another node's request has to wait here for a long value."""
         if not borrowed or not may_come_back(message) or self.outbox.transport is None:
             return False
+        assert isinstance(message, Submit)
         values = self.outbox.transport.callers.assembly(sender).borrowed
-        ahead = self.send([values[number] for number in borrowed if number in values], sender, borrowed)
+        known = [values[number] for number in borrowed if number in values]
+        ahead = self.send(known, [ShardId(message.shard)], sender, borrowed)
         if self.is_there(ahead):
             self.end(ahead)
             return False

@@ -3,6 +3,7 @@
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.long_values import Ahead
 from makoredis.cluster.node import Node
@@ -36,10 +37,12 @@ class LongRequests:
             if not values or (known is not None and argv is known[0]):
                 continue
             is_divided = self._is_divided(session, argv)
-            if not is_divided and not self._leads(session, argv):
+            shards = self._shards_of(argv)
+            if not is_divided and not (len(shards) == 1 and self.node.shards.serving(*shards) is not None):
                 continue
             self._end(session)
-            self.sessions[session] = (argv, self.node.long_values.send(values, is_kept=is_divided))
+            ahead = self.node.long_values.send(values, shards or [METADATA], is_kept=is_divided)
+            self.sessions[session] = (argv, ahead)
             session.block(Wait.LONG_VALUE)
             session.backlog.extend(requests[at:])
             return requests[:at]
@@ -52,14 +55,13 @@ class LongRequests:
             session.multi is not None or not self.batcher.shard_of(argv)
         )
 
-    def _leads(self, session: Session, argv: list[bytes]) -> bool:
-        """Whether this node's log will have the request."""
+    def _shards_of(self, argv: list[bytes]) -> set[ShardId]:
+        """Those whose logs will have the request, as far as its keys say."""
         try:
             keys = self.routes.find(argv).row.keys(argv)
         except ClientError:
-            return False
-        shard = ShardId(self.node.shards.slots.table.shard_of_all(keys))
-        return bool(shard) and self.node.shards.serving(shard) is not None
+            return set()
+        return {self.node.shards.slots.shard_of(key) for key in keys}
 
     def _end(self, session: Session) -> None:
         known = self.sessions.pop(session)
