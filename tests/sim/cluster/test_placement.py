@@ -62,8 +62,8 @@ def test_a_move_concerns_no_other_shard() -> None:
     before = [(core.quiesced(), core.state.active_at) for core in others]
     old, new = world.follower(1), world.stranger(1)
     world.move(1, [new.id, *{*world.voters(1)} - {old.id}])
+    world.wait(lambda: new.node.shards.holds(1) and not old.node.shards.holds(1))
     assert [(core.quiesced(), core.state.active_at) for core in others] == before
-    assert new.node.shards.holds(1) and not old.node.shards.holds(1)
     notes = notes_of(new.group(1).core.status().configuration)
     assert notes.shard_set is None and notes.placement is None
     assert world.ask(old, [b"GET", key_of(world, 1)]) == b"100"
