@@ -93,7 +93,7 @@ class GroupLoader:
         if not settings.members:
             return dict.fromkeys([METADATA] if settings.replication_factor else groups, cluster)
         storing = [node for node in settings.members if node not in settings.witnesses]
-        labels = {int(node): settings.labels.get(node, Labels()) for node in storing}
+        labels = {int(node): (settings.first_labels or settings.labels).get(node, Labels()) for node in storing}
         preference = Preference(settings.leader_region, settings.preferred_leader or 0)
         cluster = with_shards(cluster, first_set(settings.shards, settings.first_shards, version=1))
         cluster = with_placement(cluster, first_placement(labels, groups[1:], settings.replication_factor, preference))
