@@ -97,10 +97,9 @@ class FastReplica:
             self.owner.disk.write([], _Response(self.shared, sender, frozen))
 
     def tick(self) -> None:
-        """Repeats a prepare, and deletes the rows of dropped records."""
+        """Repeats a prepare, and deletes the rows of dropped records if no vote is likely to do that."""
         self._send_prepare()
-        deletions = self._deletions()
-        if deletions:
+        if not self.pool.records and (deletions := self._deletions()):
             self.owner.disk.submit(deletions, Written(nothing))
 
     def committed(self, entry: EntryPayload) -> None:
