@@ -32,16 +32,17 @@ class Placed(faults.World):
     """To be mixed into a world with clients."""
 
     milliseconds = 8000
-    think_ms = 40
+    think_ms = 100
 
     def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
         rng = Random(f"placement {seed}")
         size = rng.randint(4, 6)
         self.zones = rng.choice(("abc", "abc", "ab", [""]))
         drawn = {"size": size, "labels": in_turn(size, zone=self.zones), "dead_after_seconds": rng.choice((1.2, 3.0))}
-        drawn["fast_path"] = rng.choice(("never", "never", "always", "adaptive"))
+        drawn |= {"fast_path": rng.choice(("never", "never", "always", "adaptive"))}
+        shards = shards or rng.choice((1, 2, 3, 4, 4))
         super().__init__(seed, shards, replication_factor=FACTOR, **drawn | focus)
-        self.fault_ms = rng.choice((200, 500, 1000))
+        self.fault_ms = rng.choice((150, 300, 600))
         self.quorums = Quorums(self, FACTOR)
         self._joining: set[NodeId] = set()
         self._leaving: set[NodeId] = set()
@@ -140,6 +141,12 @@ class Placed(faults.World):
             self._command(f"MAKO REMOVE {node}")
 
     # -- peace
+
+    def _await_answers(self) -> None:
+        """A node that is stopped later would take the last read with it."""
+        self._settle(lambda: not self._joining and not self._leaving)
+        self.run_until(self.clock.now + 200 * MS)
+        super()._await_answers()
 
     def _left_of_members(self) -> list[str]:
         cluster = self._cluster()
