@@ -289,10 +289,6 @@ class Node:
         """Whether this node belongs to the cluster, so that it gets definitions and changes."""
         return self.settings.id in self.metadata.core.status().configuration.members()
 
-    def has_replica(self) -> bool:
-        """Whether this node is to keep the data: it is a member, and no witness."""
-        return not self.settings.is_witness and self.is_member()
-
     def client_addresses(self, *, has_tls: bool = False) -> dict[NodeId, tuple[str, int]]:
         """Where the members listen for clients, as far as it is known.
 

@@ -102,15 +102,6 @@ class Ticket:
 
 
 @record
-class Final:
-    """A transaction that nothing can undo any more."""
-
-    record: TransactionRecord
-    origin: int
-    """The client of this node that had it run in place; 0: another's."""
-
-
-@record
 class Logged:
     """What a shard's log says that clients of this node were answered, whose requests were one transaction."""
 
@@ -183,7 +174,7 @@ class Shards:
         self._results: list[Reply | Finished | Logged] = []
         self._turned: list[Ticket] = []
         self._voided: list[Gate] = []
-        self._reported: list[Final] = []
+        self._reported: list[TransactionRecord] = []
         self.reports = False
         """Whether what becomes final is collected for `take_final`."""
         self.tick_due = 0.0
@@ -225,14 +216,11 @@ class Shards:
 
     def adopt(self, new: ShardSet) -> None:
         """Uses another shard set from now on. The replicas have to be in line with it."""
-        snapshot, floor_ts = self.snapshot, self.snapshot.floor_ts
+        snapshot = self.snapshot
         for tombstone in new.tombstones:
             if tombstone.watermark is not None:
                 self.knowledge.hear(tombstone.watermark)
                 snapshot.floor_ts = max(snapshot.floor_ts, tombstone.watermark.ts)
-        if snapshot.floor_ts > max(floor_ts, snapshot.ts):
-            # The last changes of a removed shard are never announced here.
-            next(iter(self.replicas.values()), self.groups[METADATA]).has_skipped = True
         self.slots.adopt(new)
         for shard in self.leaders.groups.difference(self.groups, new.replicated()):
             self.leaders.groups.remove(shard)
@@ -400,7 +388,7 @@ class Shards:
             if isinstance(local, Participant):
                 local.replica.reports = is_wanted  # as it will be again
 
-    def take_final(self) -> list[Final]:
+    def take_final(self) -> list[TransactionRecord]:
         """What has become final since the last call, of each shard in its order: at once where this node leads it, and
         where another does, when the snapshot here shows it."""
         final, self._reported = self._reported, []
@@ -408,15 +396,9 @@ class Shards:
             replica = local.replica if isinstance(local, Participant) else local
             assert isinstance(replica, Replica)
             if replica.applied:
-                final += [Final(each, 0) for each in replica.applied]
+                final += replica.applied
                 replica.applied = []
         return final
-
-    def author_of(self, record: TransactionRecord) -> int:
-        """The client of this node whose transaction over several shards this is part of; 0: none that is known."""
-        cross = record.cross
-        author = None if cross is None or cross.id is None else self.coordinator.authors.get(cross.id)
-        return 0 if author is None else author[0]
 
     def submit_own(self, shard: ShardId, part: Part) -> None:
         """A transaction of the node itself, which nobody waits for."""
@@ -631,7 +613,7 @@ class Shards:
         return has_news
 
     def _note_final(self, items: Iterable[PendingTransaction]) -> None:
-        self._reported += [Final(item.record, item.origin) for item in items]
+        self._reported += [item.record for item in items]
 
     def _route(self, replica: ShardReplica, output: Output) -> bool:
         self._voided += output.voided

@@ -15,7 +15,7 @@ from makoredis.cluster.group.commit_delay import Gathering
 from makoredis.cluster.group.distance import Distance
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.group.synced_index import SyncedIndex
-from makoredis.consensus.core import Outgoing, ReadState
+from makoredis.consensus.core import Outgoing
 from makoredis.consensus.messages import Heartbeat, Message
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
@@ -139,10 +139,6 @@ class LogOwner:
         """Whether followers are not told yet what is chosen (`Raft.defer_commit`)."""
         self.is_overfull = False
         """Whether something was taken back since somebody looked, because it was more than one entry may have."""
-        self.has_skipped = False
-        """Whether a snapshot has replaced part of the log since somebody looked: that part is never announced."""
-        self.read_barrier: ReadState | None = None
-        """The last read index with a negative context, which is that of a `barrier`."""
         self._serves_from = Index(0)
         """Leader: nothing may run before everything up to here is applied."""
 
@@ -181,9 +177,6 @@ class LogOwner:
 
     def _carry_out(self, ready: Ready) -> None:
         """Messages that may leave at once, then the write with what depends on it, then snapshots."""
-        for state in ready.read_states:
-            if state.context < 0:
-                self.read_barrier = state
         if ready.messages:
             self.send(self.shard, list(ready.messages))
         if ready.must_sync:

@@ -132,7 +132,6 @@ class ShardReplica(LogOwner):
         old = self._following()
         new = loader.replica(self.snapshot.knowledge)
         new.reports = old.reports
-        self.has_skipped = True
         new.space.note_uses_like(old.space)
         new.version += old.version
         # A checkpoint may begin before what this node's other shards show, and hold the rest in undecided transactions.
@@ -316,13 +315,11 @@ class ShardReplica(LogOwner):
     def _confirmed(self, ready: Ready) -> None:
         """Hands on what a quorum has said."""
         for context in ready.failed_reads:
-            if context > 0:
-                self._rounds.pop(context)[0].held.is_wanted = True
+            self._rounds.pop(context)[0].held.is_wanted = True
         for state in ready.read_states:
-            if state.context > 0:
-                participant, number = self._rounds.pop(state.context)
-                if participant is self.participant:
-                    participant.confirmed(number)
+            participant, number = self._rounds.pop(state.context)
+            if participant is self.participant:
+                participant.confirmed(number)
 
     def _perform(self, ready: Ready) -> None:
         self.serving = None

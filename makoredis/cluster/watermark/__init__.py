@@ -2,5 +2,5 @@
 
 `announcer` sends the watermarks of the shards that are led here. `freshness` and `recency` bound the snapshot's age.
 `in_doubt` frees a watermark that a lost shard holds back.
-`barrier` waits until it shows everything acknowledged, and `replicated` counts replicas for WAIT.
+`replicated` counts replicas for WAIT.
 """

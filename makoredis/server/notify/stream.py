@@ -9,9 +9,9 @@ A committed transaction may still be void. That is decided when the node's snaps
 
 from bisect import bisect_right
 from collections import deque
-from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.feed_messages import FROM_NOW, BarrierRequest, BarrierResponse, Change, Changes, FetchChanges
 from makoredis.cluster.shards import Shards
 from makoredis.server.notify.source import Send, changes_of
@@ -19,9 +19,6 @@ from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
 from makoredis.txn.state.replica import LoggedTransaction, Replica
 from makoredis.txn.watermark.vectors import from_wire
-
-if TYPE_CHECKING:
-    from makoredis.cluster.directory.shard_set import ShardSet
 
 
 class Cursor:
@@ -46,7 +43,7 @@ class ChangeStream:
         self.cursors: dict[ShardId, Cursor] = {}
         self._reporting: dict[ShardId, Replica] = {}
         """The other shards. The object stays the same while this node leads, and outlives the replica's removal."""
-        self._set: ShardSet = shards.slots.set
+        self._set = shards.slots.set
         self.waiting: list[Change] = []
         """Those that wait for other shards."""
         self.gap: str | None = None
@@ -105,7 +102,7 @@ class ChangeStream:
         for item in local.pending.items if isinstance(local, Participant) else ():
             item.is_told = 0 < item.index <= replica.index
 
-    def _follow_set(self, new: "ShardSet") -> None:
+    def _follow_set(self, new: ShardSet) -> None:
         """A new shard is read from the start of its log, and a removed one must have been read to its end."""
         old, self._set = self._set, new
         for tombstone in new.tombstones:
@@ -159,7 +156,7 @@ class ChangeStream:
         """The next final changes. To be called after the shards have ended their turn."""
         self._choose_sources()
         waiting = self.waiting
-        waiting += changes_of([final.record for final in self._shards.take_final()], self.wants)
+        waiting += changes_of(self._shards.take_final(), self.wants)
         if not waiting:
             return []
         waiting.sort(key=_ts)

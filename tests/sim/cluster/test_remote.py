@@ -269,7 +269,7 @@ def test_listeners_and_indexes_outlive_moves_and_failovers() -> None:
         for shard in (1, 2):
             move(world, shard, nodes)
             write_until(lambda: {each.id for each in world.holders(shard)} == set(nodes))  # noqa: B023
-        write_until(lambda: len(process.server.feed.stream.cursors) == (0 if 5 in nodes else 2))
+        write_until(lambda: len(process.server.feed.stream.cursors) == (0 if 5 in nodes else 2))  # noqa: B023
         assert world.ask(5, "FT.SEARCH index word LIMIT 0 0") == [len(keys)]
         if 5 not in nodes:
             assert not process.node.spaces()
