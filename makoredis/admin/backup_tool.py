@@ -1,6 +1,6 @@
 """`makoctl backup FILE` and `makoctl restore FILE`: the whole keyspace as of one moment, to a file and back.
 
-A backup is read from one node while the cluster goes on, and has at least everything that was acknowledged when it
+A backup is read through one node while the cluster goes on, and has at least everything that was acknowledged when it
 began. A restore checks the file to its last byte before it writes anything, and then writes as any client does, so that
 what it has written is as durable as any write. It needs as much memory as the data here, and no other clients there:
 they would see a part of the data meanwhile.
@@ -32,6 +32,7 @@ from makoredis.cluster.state.backup import BackupHead
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump
+from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
 from resp.replies import Error
 
 RETRY_SECONDS = 0.2
@@ -136,11 +137,39 @@ def restore(address: Address, path: Path, *, replaces: bool) -> Outcome:
     wire = Wire(address)
     try:
         _make_room(wire, replaces=replaces)
+        limits = {key: value for key, value in head.settings.items() if key.decode("latin-1") in ENCODING_LIMITS}
+        _write_settings(wire, limits, "no keys were restored")
         keys = _write_all(wire, space)
+        # These may refuse writes, or end this connection.
+        others = {key: value for key, value in head.settings.items() if key not in limits}
+        _write_settings(wire, others, "all keys were restored")
     finally:
         wire.close()
     text = f"{keys:,} keys and {len(space.libraries):,} function libraries restored: {_described(head)}"
-    return {"file": str(path), "keys": keys, "libraries": len(space.libraries), **_facts(head), "text": text}
+    users = sum(key.startswith(USER) and value is not None for key, value in head.settings.items())
+    parameters = sum(not key.startswith(USER) for key in head.settings)
+    text += f", with {users:,} users and {parameters:,} parameters" if head.settings else ""
+    counts = {"keys": keys, "libraries": len(space.libraries), "users": users, "parameters": parameters}
+    return {"file": str(path), **counts, **_facts(head), "text": text}
+
+
+def _write_settings(wire: Wire, entries: Entries, consequence: str) -> None:
+    """Sets users and parameters in one transaction. The target keeps its other users, and never loses its password."""
+    requests: list[Words] = []
+    for key, value in entries.items():
+        name = key.removeprefix(USER)
+        if value is None:
+            requests.append((b"ACL", b"DELUSER", name))
+        elif name == key:
+            requests.append((b"CONFIG", b"SET", name, *value))
+        elif key != DEFAULT_USER or not is_open(value):
+            requests.append((b"ACL", b"SETUSER", name, b"reset", *value))
+    if not requests:
+        return
+    *queued, executed = wire.ask_all([(b"MULTI",), *requests, (b"EXEC",)])
+    for reply in (*queued, *(executed if isinstance(executed, list) else [executed])):
+        if isinstance(reply, Error):
+            raise Failed(f"users or parameters cannot be restored: {error_text(reply)}; {consequence}")
 
 
 def _load(path: Path, file: Any, consequence: str) -> tuple[BackupHead, Keyspace]:

@@ -9,6 +9,7 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
+from makoredis.commands.table import CommandRow
 from makoredis.data import events
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.clock import TurnClock
@@ -33,7 +34,9 @@ class Conditions:
         self.monitors = monitors
         self.oversize = Oversize(node)
         self.is_out_of_memory = False
-        """Whether `maxmemory` is reached and nothing may be evicted."""
+        """Whether this node has reached `maxmemory`, and may evict nothing."""
+        self.full_shards: set[int] = set()
+        """The shards with a replica on such a node."""
         self.is_busy = False
         """Whether a script has run past `busy-reply-threshold`."""
         self.paused_until_ms = 0
@@ -54,6 +57,7 @@ class Conditions:
         self.is_special = (
             self.is_paused()
             or self.is_out_of_memory
+            or bool(self.full_shards)
             or self.node.full_disk.refusal is not None
             or self.notes_misses
             or self.is_busy
@@ -71,13 +75,13 @@ class Conditions:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""
         return session.is_cluster_client or self.node.settings.redirects
 
-    def write_refusal(self, route: Route, argv: Sequence[bytes] = ()) -> ClientError | None:
+    def write_refusal(self, route: Route, argv: Sequence[bytes]) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""
         if self.node.full_disk.refusal is not None and route.is_write and self._leads_all():
             return ClientError(self.node.full_disk.refusal)
         if route.is_write and self.lacks_replicas():
             return NO_REPLICAS
-        if "denyoom" in route.row.flags and self.lacks_memory(route, argv):
+        if "denyoom" in route.row.flags and self.lacks_memory(route.row, argv):
             return OUT_OF_MEMORY
         return None
 
@@ -86,9 +90,12 @@ class Conditions:
         lacks = self.replicas_min > 0 and any(is_short for led, is_short in self._led_shards() if led is space)
         return self.node.full_disk.refusal or (NO_REPLICAS.text if lacks else None)
 
-    def lacks_memory(self, route: Route, argv: Sequence[bytes]) -> bool:
-        """Whether `maxmemory` keeps a command from adding data."""
-        return self.is_out_of_memory
+    def lacks_memory(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
+        """Whether `maxmemory` keeps a command from adding data: to the shards of its keys, or else to this node."""
+        keys = row.keys(argv) if argv and (self.full_shards or self.is_out_of_memory) else []
+        if not keys:
+            return self.is_out_of_memory
+        return not self.full_shards.isdisjoint(map(self.node.shards.slots.shard_of, keys))
 
     def lacks_replicas(self) -> bool:
         """Whether every shard is known to lack replicas. Otherwise the leaders of those that do refuse writes."""

@@ -11,7 +11,6 @@ import trio
 
 from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.backup import Backup
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
 from makoredis.server.acl.user import User
@@ -53,6 +52,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.settings.admission import Admission
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.timer import IDLE_TICK_SECONDS, Timer
+from makoredis.server.transfer.backups import Backups
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
 from makoredis.storage.disk import Durability
@@ -78,8 +78,6 @@ class Server:
         self.migrations = 0
         """Under way."""
         self.copies = FullCopies()
-        self.backups: dict[int, Backup] = {}
-        """Being read, by session."""
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
         self._build_shared(config, node)
@@ -144,7 +142,8 @@ class Server:
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock, self.stats)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
-        self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory)
+        self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, self.router)
+        self.backups = Backups(node, self.router, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
 
     def _configure(self, loaded_bytes: int) -> None:
@@ -253,6 +252,8 @@ class Server:
         self.admission.tick()
         self.router.tick()
         self.expiry.run()
+        self.eviction.tick()
+        self.backups.tick()
         self.answer_saves()
         self.reclaimer.tick()
         now = self.node.now()
@@ -267,6 +268,8 @@ class Server:
         if self.checkpoint_waiters or self.waits.waiting or self.reclaimer.is_running or not self.node.is_quiesced():
             return False
         if self.router.is_waiting() or self.settings.is_waiting() or self.conditions.is_paused():
+            return False
+        if self.backups.is_waiting():
             return False
         due_ms = self.expiry.next_due_ms()
         return due_ms is None or due_ms > self.clock.now_ms + 1000 * IDLE_TICK_SECONDS
@@ -299,8 +302,7 @@ class Server:
         self.pubsub.forget(session)
         self.feed.forget(session)
         self.admission.forget(session)
-        if session.id in self.backups:
-            self.backups.pop(session.id).close()
+        self.backups.close(session)
         self.copies.forget(session)
         self.tracking.disable(session)
         if session.is_monitor:

@@ -251,7 +251,7 @@ def test_clients_hear_of_it_before_the_next_reply(server: ServerProcess, client:
         while not heard.endswith(b"$1\r\nx\r\n"):
             heard += connection.recv(65536)
         limit(client, "volatile-random", 100_000)
-        connection.sendall(b"SETBIT large 1600000 0\r\n")
+        connection.sendall(b"SETBIT large 80000000 0\r\n")  # more than earlier tests have left to be freed
         heard = b""
         while len(heard) < 4:
             heard += connection.recv(100)

@@ -1,17 +1,16 @@
-"""Backups: the whole keyspace as of one timestamp, read from a frozen view of the store while the node runs.
+"""Backups: the whole keyspace as of one timestamp, read from frozen views of the nodes' stores while they run.
 
     file = MAGIC frame(head) (frame(shard) frame(row)* frame(entry)*)* frame(end)
     frame = length(4) kind(1) body
 
-The head holds the function libraries and the catalog. Each shard's part is its fuzzy checkpoint and the log behind it.
-The end has the number of frames and a checksum of everything before it.
+The head holds the function libraries, the catalog, and the cluster's users and parameters. Each shard's part is its
+fuzzy checkpoint and the log behind it, from any of its replicas (`server.transfer.backups`). The end has the number of
+frames and a checksum of everything before it.
 
-The timestamp is a cut of the vector watermark. The node's snapshot has passed it, so everything up to it is final; no
-row on the disk is newer; and every log on the disk is closed up to it. The reader (`makoredis.admin.backup_file`) does
-what a follower does: it loads each checkpoint, takes in the log, and applies what is not void up to that timestamp. A
-transaction over several shards has one timestamp, so it is included whole or not at all.
-
-Left out: users and parameters, which belong to nodes and not to the keyspace.
+No row is newer than the timestamp, and every part's log is committed and closed up to it, so everything up to it is
+final or void. The reader (`makoredis.admin.backup_file`) does what a follower does: it loads each checkpoint, takes in
+the log, and applies what is not void up to that timestamp. A transaction over several shards has one timestamp, so it
+is included whole or not at all.
 """
 
 import struct
@@ -21,12 +20,12 @@ from zlib import crc32
 
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.ids import Index, ShardId
-from makoredis.base.record import Wire, field, wire_encode
-from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.base.record import Wire, changed, field, wire_encode
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.shards import Shards
 from makoredis.consensus.types import EntryKind
-from makoredis.storage.engine import Engine, Reader, Snapshot
+from makoredis.storage.engine import Reader
+from makoredis.storage.errors import Damaged
 from makoredis.storage.log import read_entries
 from makoredis.storage.state import StateTable, load_checkpoint
 from makoredis.storage.store import Store
@@ -87,95 +86,153 @@ class BackupHead(Wire):
     """What decides which transactions of the shards' logs are void."""
     libraries: dict[bytes, bytes] = field(default_factory=dict)
     catalog: dict[bytes, bytes] = field(default_factory=dict)
+    settings: dict[bytes, list[bytes] | None] = field(default_factory=dict)
+    """The users and parameters that were set at run time (`server.settings.model.Entries`)."""
 
 
-class Backup:
-    """One backup being read. Holds a frozen view of the store until closed."""
+class Frozen(Wire, tag=1):
+    """The timestamps that some frozen shards can be read back at."""
 
-    def __init__(self, engine: Engine, view: Snapshot, head: BackupHead) -> None:
-        self.engine = engine
-        self.head = head
-        self._view = view
-        self._frames = _frames(head, view)
+    rows_ts: int
+    """No row is newer."""
+    closed_ts: int
+    """Their frozen logs are complete up to here."""
+
+
+class Covered(Wire, tag=2):
+    """What the head needs of them."""
+
+    parts: list[ShardPart]
+    facts: list[ClosedEpochs]
+    set_version: int
+    """Of the newest shard set that their node knows to exist."""
+    term: int
+    """Of the first."""
+
+
+class Piece(Wire, tag=3):
+    """Some bytes of their frames."""
+
+    data: bytes
+    frames: int
+    """With the last piece, how many there were; else 0."""
+
+
+class FrozenShards:
+    """Some replicas of this node, for one backup. Holds frozen views of the store until closed.
+
+    Rows come from the first view. A second one has the entries that the backup's timestamp needs beyond that.
+    """
+
+    def __init__(self, shards: Shards, store: Store, numbers: list[int]) -> None:
+        """Raises: ClientError TRYAGAIN, StorageError."""
+        if not store.is_open:
+            raise ClientError("TRYAGAIN the store is being reopened after the disk was full")
+        if not all(map(shards.holds, numbers)):
+            raise ClientError("TRYAGAIN a replica is being moved")
+        self._shards = shards
+        self._store = store
+        self._engine = store.engine
+        self._replicas = [shards.replicas[ShardId(number)] for number in numbers]
+        self._views = [store.engine.snapshot()]
+        try:
+            self._parts = [_part_of(replica, self._views[0]) for replica in self._replicas]
+            self._closed = [_closed_ts(part, self._views[0]) for part in self._parts]
+        except (ClientError, StorageError):
+            self.close()
+            raise
+        self._last = [part.index for part in self._parts]
+        """Where each part's log ends."""
+        self._frames = self._all_frames()
+        self._frame_count = 0
         self._buffer = bytearray()
 
-    def read(self, bytes_max: int) -> bytes:
-        """The next bytes of the file; none at its end.
+    def describe(self) -> Frozen:
+        rows_ts = max((decode_checkpoint(part.blob).rows_ts for part in self._parts if part.blob), default=0)
+        return Frozen(rows_ts, min(self._closed))
 
-        Raises: StorageError when the store cannot be read.
-        """
+    def cover(self, ts: int) -> Covered | None:
+        """Extends the logs to a timestamp; None if the disk is not so far yet. Raises: ClientError, StorageError."""
+        self._check_store()
+        shards = self._shards
+        if min(self._closed) < ts:
+            if any(each.is_volatile or shards.replicas.get(each.shard) is not each for each in self._replicas):
+                raise _disk_is_behind()
+            if not self._extend(ts):
+                shards.freshness.want(ts)
+                return None
+        parts = [changed(part, index=last) for part, last in zip(self._parts, self._last)]
+        return Covered(parts, known_facts(shards.knowledge), shards.knowledge.heard_version, self._replicas[0].term)
+
+    def _extend(self, ts: int) -> bool:
+        view = self._engine.snapshot()
+        self._views.append(view)
+        last = list(self._last)
+        for at, (replica, part) in enumerate(zip(self._replicas, self._parts)):
+            if self._closed[at] >= ts:
+                continue
+            last[at] = _last_index(replica)
+            try:
+                closed_ts = _closed_ts(ShardPart(part.shard, part.index, last[at], b""), view)
+                if closed_ts >= ts:
+                    read_entries(view, replica.shard, Index(part.index + 1), Index(part.index + 1), 1)
+            except Damaged:
+                raise ClientError("TRYAGAIN a log was truncated meanwhile") from None
+            if closed_ts < ts:
+                self._views.pop().close()
+                return False
+        self._last = last
+        return True
+
+    def read(self, bytes_max: int) -> Piece:
+        """The next bytes of the parts. Raises: ClientError, StorageError."""
+        self._check_store()
         buffer = self._buffer
-        while len(buffer) < bytes_max:
-            frame = next(self._frames, None)
-            if frame is None:
-                break
+        while len(buffer) <= bytes_max and (frame := next(self._frames, None)) is not None:
             buffer += frame
+            self._frame_count += 1
         data = bytes(buffer[:bytes_max])
         del buffer[:bytes_max]
-        return data
+        return Piece(data, 0 if buffer else self._frame_count)
 
     def close(self) -> None:
         """Lets the store forget the moment."""
-        self._view.close()
+        while self._views:
+            self._views.pop().close()
+
+    def _check_store(self) -> None:
+        if not self._store.is_open or self._store.engine is not self._engine:
+            raise ClientError("ERR the store was reopened after the disk was full; start the backup again")
+
+    def _all_frames(self) -> Iterator[bytes]:
+        first, second = self._views[0], self._views[-1]
+        for part, last in zip(self._parts, self._last):
+            shard = ShardId(part.shard)
+            yield _frame(FrameKind.SHARD, NUMBER.pack(shard))
+            for row in StateTable(first, shard).rows(first):
+                yield _frame(FrameKind.ROW, wire_encode(row))
+            yield from _entry_frames(first, shard, part.checkpoint_index + 1, part.index)
+            yield from _entry_frames(second, shard, part.index + 1, last)
 
 
-def open_backup(shards: Shards, store: Store, *, ts_min: int, software: str, now_ms: int) -> Backup:
-    """Freezes what is on the disk now.
-
-    Args:
-        ts_min: what the backup has to include at least.
-    Raises: ClientError TRYAGAIN while this node does not have as much, or not as of one moment; StorageError.
-    """
-    definitions = shards.definitions.local[METADATA]
-    is_current = shards.definitions.is_whole and shards.definitions.ts >= shards.definitions.knowledge.global_ts
-    if not is_current or definitions.waiting_count() or not shards.snapshot.is_whole or shards.snapshot.ts < ts_min:
-        raise ClientError("TRYAGAIN this replica has not caught up yet")
-    if not store.is_open:
-        raise ClientError("TRYAGAIN the store is being reopened after the disk was full")
-    view = store.engine.snapshot()
-    try:
-        ts, parts = _cut(shards, view, ts_min)
-    except (ClientError, StorageError):
-        view.close()
-        raise
-    metadata, space = shards.groups[METADATA], definitions.space
-    shard, index = (ShardId(parts[0].shard), parts[0].index) if len(parts) == 1 else (METADATA, metadata.applied_index)
-    head = BackupHead(
-        version=FORMAT_VERSION,
-        software=software,
-        cluster=store.identity.cluster,
-        created_ms=now_ms,
-        index=index,
-        term=shards.groups[shard].term,
-        checkpoint_index=0,
-        databases=len(space.by_id),
-        blob=b"",
-        ts=ts,
-        shards=parts,
-        facts=known_facts(shards.knowledge),
-        libraries=dict(space.libraries),
-        catalog=dict(space.catalog),
-    )
-    return Backup(store.engine, view, head)
+def beginning(head: BackupHead) -> bytes:
+    """The file up to the first part."""
+    return MAGIC + _frame(FrameKind.HEAD, wire_encode(head))
 
 
-def _cut(shards: Shards, view: Reader, ts_min: int) -> tuple[int, list[ShardPart]]:
-    """The timestamp up to which a frozen view of the disk can be read back, and what is needed of it for that.
+def ending(frames: int, crc: int) -> bytes:
+    """The end of a file that has so many frames, and this checksum so far."""
+    end = FRAME.pack(END.size, FrameKind.END)
+    return end + END.pack(frames, crc32(end, crc))
 
-    Raises: ClientError TRYAGAIN if that is before `ts_min`, or before a row.
-    """
-    parts = [_part_of(replica, view) for replica in shards.replicas.values()]
-    rows_ts = max([shards.snapshot.floor_ts, *(decode_checkpoint(part.blob).rows_ts for part in parts if part.blob)])
-    closed = [_closed_ts(part, view) for part in parts]
-    ts = min(shards.snapshot.ts, *closed)
-    if ts < max(ts_min, rows_ts):
-        raise _disk_is_behind()
-    return ts, parts
+
+def _last_index(replica: ShardReplica) -> int:
+    """Of what is committed and on this disk."""
+    return min(replica.core.status().persisted_index, replica.applied_index)
 
 
 def _part_of(replica: ShardReplica, view: Reader) -> ShardPart:
-    checkpoint = load_checkpoint(view, replica.shard)
-    index = min(replica.core.status().persisted_index, replica.applied_index)
+    checkpoint, index = load_checkpoint(view, replica.shard), _last_index(replica)
     if index < checkpoint.index:
         raise _disk_is_behind()
     if replica.is_volatile:
@@ -196,29 +253,13 @@ def _disk_is_behind() -> ClientError:
     return ClientError("TRYAGAIN this replica's disk has not caught up yet")
 
 
-def _frames(head: BackupHead, view: Reader) -> Iterator[bytes]:
-    crc = crc32(MAGIC)
-    count = 0
-    yield MAGIC
-    for kind, body in _bodies(head, view):
-        frame = FRAME.pack(len(body), kind) + body
-        crc = crc32(frame, crc)
-        count += 1
-        yield frame
-    end = FRAME.pack(END.size, FrameKind.END)
-    yield end + END.pack(count, crc32(end, crc))
+def _frame(kind: FrameKind, body: bytes) -> bytes:
+    return FRAME.pack(len(body), kind) + body
 
 
-def _bodies(head: BackupHead, view: Reader) -> Iterator[tuple[FrameKind, bytes]]:
-    yield FrameKind.HEAD, wire_encode(head)
-    for part in head.shards:
-        shard = ShardId(part.shard)
-        yield FrameKind.SHARD, NUMBER.pack(shard)
-        for row in StateTable(view, shard).rows(view):
-            yield FrameKind.ROW, wire_encode(row)
-        first = part.checkpoint_index + 1
-        while first <= part.index:
-            for entry in read_entries(view, shard, Index(first), Index(part.index), ENTRIES_BYTES):
-                first = entry.index + 1
-                if entry.kind == EntryKind.NORMAL:
-                    yield FrameKind.ENTRY, NUMBER.pack(entry.index) + entry.payload
+def _entry_frames(view: Reader, shard: ShardId, first: int, last: int) -> Iterator[bytes]:
+    while first <= last:
+        for entry in read_entries(view, shard, Index(first), Index(last), ENTRIES_BYTES):
+            first = entry.index + 1
+            if entry.kind == EntryKind.NORMAL:
+                yield _frame(FrameKind.ENTRY, NUMBER.pack(entry.index) + entry.payload)

@@ -137,7 +137,7 @@ class ScriptEngine:
     def _check_writable(self, allows_oom: bool) -> None:
         """A script that says it writes is refused before it begins, when nothing may be written."""
         if self.surroundings is not None:
-            refused = self.surroundings.write_refusal(is_write=True, denies_oom=not allows_oom)
+            refused = self.surroundings.write_refusal(None, [], is_write=True, denies_oom=not allows_oom)
             if refused is not None:
                 raise refused
 

@@ -72,8 +72,10 @@ class Surroundings(ABC):
         """The same without taking note."""
 
     @abstractmethod
-    def write_refusal(self, *, is_write: bool, denies_oom: bool) -> ClientError | None:
-        """Why a command that writes (disk) or takes memory (limit) may not run now."""
+    def write_refusal(
+        self, row: CommandRow | None, argv: Sequence[bytes], *, is_write: bool, denies_oom: bool
+    ) -> ClientError | None:
+        """Why a command that writes (disk) or takes memory (limit) may not run now. No `row`: the script as a whole."""
 
     @abstractmethod
     def error_reply(self, error: ClientError) -> Error:
@@ -270,7 +272,7 @@ class ScriptRun:
         if self.has_written:
             return None
         denies_oom = command.denies_oom and not self._allows_oom
-        return surroundings.write_refusal(is_write=command.is_write, denies_oom=denies_oom)
+        return surroundings.write_refusal(command.row, argv, is_write=command.is_write, denies_oom=denies_oom)
 
     def _execute(self, command: ScriptCommand, argv: Sequence[bytes], protocol: int) -> Reply:
         command.counters.calls += 1

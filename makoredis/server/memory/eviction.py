@@ -11,15 +11,19 @@ could be undone: until then it counts as free, or far too much would go.
 The log and what storage needs have limits of their own and do not count (`mem_not_counted_for_evict`), as Redis's
 buffers of its log and for its replicas do not.
 
-In a cluster every node holds keys of shards that others lead. Of what is to be freed, its leaders free the part
-that their keys are of all that it holds and that may go; for the rest it waits, because the others, with as much data
-and the same limit, do likewise. What is still too much after a while is shared out anew. Leaders delete keys in their
-shards' logs, as any transaction does, and none that a transaction has locked.
+The limit is per node. What is to be freed is divided among the node's shards by their evictable keys. It evicts from
+those that it leads, and asks the leaders of the others (`pressure`), which deduct what they have evicted since. What is
+still too much after a while is divided again. Leaders delete keys in their shards' logs, as any transaction does, and
+none that a transaction has locked.
 """
 
 import time
 from collections import deque
+from functools import partial
+from math import ceil
 
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.messages import EvictRequest, FullShards
 from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
@@ -28,7 +32,9 @@ from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.info.latency import LatencyMonitor
 from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.pressure import Pressure
 from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
+from makoredis.server.request.router import Router
 from makoredis.server.timer import Timer
 from makoredis.storage.disk import copies_bytes_max
 
@@ -42,6 +48,8 @@ SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
 EXPECTED_SECONDS = 0.2
 """So long other leaders are waited for: deleting, having it chosen, and showing it here."""
+RELIEF_SECONDS = 0.002
+"""How long a leader evicts for a follower in one turn."""
 GO_ON_MS = 1
 """After so long the next keys are evicted when nothing else happens."""
 _TENACITY_LINEAR_MAX = 10
@@ -78,6 +86,7 @@ class Eviction:
         conditions: Conditions,
         latency: LatencyMonitor,
         memory: MemoryMeter,
+        router: Router,
     ) -> None:
         self.node = node
         self.config = config
@@ -86,6 +95,10 @@ class Eviction:
         self.conditions = conditions
         self.latency = latency
         self.memory = memory
+        self.pressure = Pressure(node, conditions)
+        self._clients = router.clients
+        router.receivers.update({EvictRequest: self._relieve, FullShards: self.pressure.peer_message})
+        router.on_connected.append(self.pressure.peer_connected)
         self.limit = 0
         """Bytes; 0: none."""
         self.is_refusing = False
@@ -96,7 +109,7 @@ class Eviction:
         self._policy: Policy | None = None
         self._samples = 5
         self._seconds_max = 0.0
-        self._of_shards: dict[int, Victims] = {}
+        self._of_shards: dict[ShardId, Victims] = {}
         """Of those that were led here when keys were evicted last."""
         self._expected: deque[tuple[float, int]] = deque()
         """What other leaders are to free, and until when; monotonic seconds, bytes."""
@@ -160,13 +173,19 @@ class Eviction:
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
+        self.pressure.ask()
         self._refuse(not self._can_evict() and self._is_measured_above())
         return self.evicted_count > count_before
 
     def _can_evict(self) -> bool:
         """Whether this node holds a key that the policy lets go, whoever leads its shard."""
-        policy = self._policy
-        return policy is not None and any(evictable_count(space, policy) for space in self.node.spaces())
+        return self._policy is not None and any(self._evictable_counts(self._policy).values())
+
+    def _evictable_counts(self, policy: Policy) -> dict[ShardId, int]:
+        """By shard. A replica that has left its group never sees an eviction."""
+        snapshot = self.node.shards.snapshot
+        present = [ShardId(shard) for shard in snapshot.local if shard not in snapshot.absent]
+        return {shard: evictable_count(snapshot.local[shard].space, policy) for shard in present}
 
     def counted_bytes(self) -> int:
         """What counts against the limit. Without a limit this reads the allocator."""
@@ -183,8 +202,7 @@ class Eviction:
     def _refuse(self, refuses: bool) -> None:
         if self.is_refusing is not refuses:
             self.is_refusing = refuses
-            self.conditions.is_out_of_memory = refuses
-            self.conditions.refresh()
+            self.pressure.set_full(refuses)
 
     def _is_measured_above(self) -> bool:
         """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next
@@ -227,37 +245,60 @@ class Eviction:
             self.exceeded_since = time.monotonic()
         if not self.conditions.may_delete():
             return
-        groups = self._groups(policy)
-        version = self.version()
-        missing = self._usage.estimate(version) - self.limit + self.limit // SLACK_SHARE
-        for victims, share in groups:
-            count, freed = victims.evict(policy, self._samples, self.clock.now_ms, missing * share, until)
-            if count:
-                self.evicted_count += count
-                self._usage.note_eviction(freed, self.version() - version)
-                version = self.version()
-        self._leave_to_others(int(missing * (1 - sum(share for _, share in groups))))
-        self._goes_on = bool(groups) and self._usage.estimate(version) > self.limit
-
-    def _groups(self, policy: Policy) -> list[tuple[Victims, float]]:
-        """Where keys may be evicted from now, and which part of what is to be freed is to come from there."""
-        node = self.node
-        counts = {shard: evictable_count(local.space, policy) for shard, local in node.shards.snapshot.local.items()}
+        counts, version = self._evictable_counts(policy), self.version()
         total = sum(counts.values())
-        groups: list[tuple[Victims, float]] = []
-        for shard, replica in node.shards.replicas.items():
-            participant = replica.participant
-            is_led = participant is not None and replica.is_serving() and replica.has_lease()
-            if participant is not None and is_led and counts[shard]:
-                victims = self._of_shards.get(shard)
-                if victims is None or victims.participant is not participant:
-                    victims = self._of_shards[shard] = Victims(participant)
-                groups.append((victims, counts[shard] / total))
-        return groups
+        missing = self._usage.estimate(version) - self.limit + self.limit // SLACK_SHARE
+        leads_any = False
+        for shard, count in counts.items():
+            share = ceil(missing * count / total) if count else 0
+            if share and (victims := self._victims(shard)) is not None:
+                leads_any = True
+                self._evict_from(victims, policy, share, until)
+            elif share:
+                self._leave_to_leader(shard, share)
+        self._goes_on = leads_any and self._usage.estimate(self.version()) > self.limit
 
-    def _leave_to_others(self, expected: int) -> None:
-        """The leaders of the shards that are not led here free their part: their nodes have as much as this one."""
-        if expected > 0:
-            self._expected.append((time.monotonic() + EXPECTED_SECONDS, expected))
-            self._expected_bytes += expected
-            self._usage.note_eviction(expected, 0)
+    def _victims(self, shard: ShardId) -> Victims | None:
+        """Those of a shard, if this node may delete its keys now."""
+        replica = self.node.shards.replicas.get(shard)
+        participant = None if replica is None else replica.participant
+        if replica is None or participant is None or not replica.is_serving():
+            return None
+        if not (replica.has_lease() or replica.reads_by_quorum):
+            return None
+        victims = self._of_shards.get(shard)
+        if victims is None or victims.participant is not participant:
+            victims = self._of_shards[shard] = Victims(participant)
+        return victims
+
+    def _evict_from(self, victims: Victims, policy: Policy, size: int, until: float) -> int:
+        """Returns the bytes that were freed."""
+        version = self.version()
+        count, freed = victims.evict(policy, self._samples, self.clock.now_ms, size, until)
+        if count:
+            self.evicted_count += count
+            self._usage.note_eviction(freed, self.version() - version)
+        return freed
+
+    def _leave_to_leader(self, shard: ShardId, size: int) -> None:
+        self.pressure.want(shard, size)
+        self._expected.append((time.monotonic() + EXPECTED_SECONDS, size))
+        self._expected_bytes += size
+        self._usage.note_eviction(size, 0)
+
+    def _relieve(self, sender: NodeId, request: EvictRequest) -> None:
+        """Evicts for a follower, over as many turns as it takes."""
+        victims, policy = self._victims(ShardId(request.shard)), self._policy
+        if victims is None or policy is None or not self.conditions.may_delete():
+            return
+        size = victims.still_wanted(request.bytes_wanted, request.ts)
+        if size > 0 and 0 < self._evict_from(victims, policy, size, time.perf_counter() + RELIEF_SECONDS) < size:
+            self._clients.defer(partial(self._relieve, sender, request))
+
+    def tick(self) -> None:
+        """Lets go of the shards that are not led here any more."""
+        replicas = self.node.shards.replicas
+        for shard, victims in list(self._of_shards.items()):
+            if shard not in replicas or replicas[shard].participant is not victims.participant:
+                del self._of_shards[shard]
+        self.pressure.tick()

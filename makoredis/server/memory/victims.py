@@ -1,5 +1,6 @@
 """Where keys are evicted from: what this node may delete without asking anybody (`eviction` says when and how much)."""
 
+from collections import deque
 from time import perf_counter
 
 from makoredis.data import events
@@ -17,6 +18,8 @@ LOCKED_MAX = 8
 """So often in a row a key may be chosen that is locked; then what is left has to wait."""
 KEYS_BETWEEN_LOOKS = 8
 """Keys evicted between two looks at the clock."""
+RECENT_MAX = 4096
+"""So many evictions are remembered. A follower that lags further is not listened to."""
 KEY_TABLES_BYTES = 200
 """What a key takes in its slot and in the record of last uses. A deadline takes as much again."""
 
@@ -27,6 +30,16 @@ class Victims:
     def __init__(self, participant: Participant) -> None:
         self.participant = participant
         self._chooser = Chooser(participant.space, participant.rng)
+        self._recent: deque[tuple[int, int]] = deque(maxlen=RECENT_MAX)
+        """Timestamp and bytes of each eviction."""
+
+    def still_wanted(self, size: int, ts: int) -> int:
+        """What is left of the bytes that a follower wanted freed when it had the shard up to a timestamp."""
+        for at, freed in reversed(self._recent):
+            if at <= ts:
+                return size
+            size -= freed
+        return size if len(self._recent) < RECENT_MAX else 0
 
     def evict(self, policy: Policy, samples: int, now_ms: int, wanted_bytes: float, until: float) -> tuple[int, int]:
         """Deletes keys in one transaction, in the policy's order. Returns how many, and the bytes that they took.
@@ -55,6 +68,7 @@ class Victims:
                 break
         if names:
             in_place.commit(names)
+            self._recent.append((self.participant.clock.last, freed))
         return len(names), freed
 
     def _choose(self, policy: Policy, samples: int, now_ms: int) -> Name | None:

@@ -174,7 +174,8 @@ class Dispatcher:
             refused: ClientError | None = self.conditions.write_refusal(route, argv)
             if refused is not None:
                 return refused
-        if session.multi is not None and route.name not in _NOT_QUEUED and self.conditions.lacks_memory(route, argv):
+        is_queued = session.multi is not None and route.name not in _NOT_QUEUED
+        if is_queued and self.conditions.lacks_memory(route.row, argv):
             return OUT_OF_MEMORY  # a queue takes memory, whatever is in it
         if self.conditions.is_busy and "allow_busy" not in route.row.flags:
             return self.handlers.scripting.busy_error()

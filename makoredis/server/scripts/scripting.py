@@ -19,7 +19,7 @@ from makoredis.cluster.node import Node
 from makoredis.commands.counters import Counters
 from makoredis.commands.lua.engine import ScriptEngine
 from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surroundings
-from makoredis.commands.table import CommandRow
+from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.clock import TurnClock
@@ -232,13 +232,15 @@ class Scripting(Surroundings):
         user = None if self.caller is None else self.caller.user
         return user is None or user.check(row, list(argv)) is None
 
-    def write_refusal(self, *, is_write: bool, denies_oom: bool) -> ClientError | None:
+    def write_refusal(
+        self, row: CommandRow | None, argv: Sequence[bytes], *, is_write: bool, denies_oom: bool
+    ) -> ClientError | None:
         full = self.disk_refusal() if is_write else None
         if full is not None:
             return ClientError(full)
         if is_write and self.conditions.lacks_replicas():
             return NO_REPLICAS
-        if denies_oom and self.conditions.is_out_of_memory:
+        if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
             return OUT_OF_MEMORY
         return None
 

@@ -161,7 +161,8 @@ class LocalSettings:
         is_own = settings.last_node == self._node.settings.id
         self._repeats_until = -inf if is_own else self._node.now() + REPEAT_SECONDS
         self._refresh()
-        self.save()
+        if self._node.is_replicated:  # else the file has the same as edits
+            self.save()
         return True
 
     def repeated(self, request: bytes) -> int | None:

@@ -1,4 +1,5 @@
-"""Keys that leave in Redis's formats.
+"""Keys that leave the cluster.
 
 `saves` writes `dump.rdb`, which `redis_files` keeps track of. `full_copy` is SYNC, and `migration` is MIGRATE.
+`backups` collects the parts of a backup from the nodes.
 """

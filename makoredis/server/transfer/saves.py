@@ -141,17 +141,25 @@ class Saves:
         if not words or abs(now - self._checked_at) < _POINTS_SECONDS or self.node.full_disk.refusal is not None:
             return False
         self._checked_at = now
-        if self._error and now - self._began_at < RETRY_SECONDS:
+        if self._error and (now - self._began_at < RETRY_SECONDS or not self._has_all_keys()):
             return False
         changes = self._count_changes()
         points = zip(map(int, words[::2]), map(int, words[1::2]))
         return any(now - self._saved_at >= seconds and changes >= least for seconds, least in points)
+
+    def _has_all_keys(self) -> bool:
+        """A dump of only some shards must never replace a complete one."""
+        shards = self.node.shards
+        return not self.node.is_replicated or (shards.snapshot.is_whole and all(map(shards.holds, shards.slots.shards)))
 
     def _begin(self) -> None:
         self._is_requested = False
         self._began_at, self._changes_saving = time.time(), self._count_changes()
         if self._dump() is None:
             self._succeed()
+            return
+        if not self._has_all_keys():
+            self._fail("this node does not have all shards; use makoredis export or makoctl backup")
             return
         server_pid, temporary = os.getpid(), self._temporary()
         try:

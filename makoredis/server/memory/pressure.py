@@ -1,0 +1,77 @@
+"""What a node above `maxmemory` tells the others, which hold other shards and may have room.
+
+* While it may evict, it asks the leaders of the shards that it follows to free their share.
+* While it may not, it names its shards to all peers, and every node refuses commands that add data to those.
+"""
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.messages import EvictRequest, FullShards
+from makoredis.cluster.node import Node
+from makoredis.server.conditions import Conditions
+
+ASK_SECONDS = 0.02
+"""Between two requests to a leader. Mostly it is as full as this node, and has evicted by then."""
+
+
+class Pressure:
+    """That of this node, and the full shards of its peers."""
+
+    def __init__(self, node: Node, conditions: Conditions) -> None:
+        self._node = node
+        self._conditions = conditions
+        self._wanted: dict[ShardId, EvictRequest] = {}
+        self._asked_at = 0.0
+        self._own: list[int] = []
+        self._of_peers: dict[NodeId, list[int]] = {}
+
+    def want(self, shard: ShardId, size: int) -> None:
+        """Has a followed shard's leader free so many bytes more."""
+        earlier = self._wanted.get(shard) or EvictRequest(shard, 0, self._node.shards.snapshot.local[shard].complete_to)
+        self._wanted[shard] = EvictRequest(shard, earlier.bytes_wanted + size, earlier.ts)
+
+    def ask(self) -> None:
+        """Sends the requests that are due."""
+        shards = self._node.shards
+        if self._wanted and shards.turn_began >= self._asked_at + ASK_SECONDS:
+            self._asked_at = shards.turn_began
+            for shard, request in self._wanted.items():
+                leader, _ = shards.leaders.of(shard)
+                if leader not in (0, shards.node):
+                    shards.send(NodeId(leader), request)
+            self._wanted.clear()
+
+    def set_full(self, is_full: bool) -> None:
+        """Whether this node is above its limit and has nothing to evict."""
+        self._conditions.is_out_of_memory = is_full
+        self._look()
+        self._refresh()
+
+    def tick(self) -> None:
+        """Replicas come and go, and a node that is down takes no writes anyway."""
+        gone = [peer for peer in self._of_peers if not self._node.is_connected(peer)]
+        for peer in gone:
+            del self._of_peers[peer]
+        if (self._conditions.is_out_of_memory and self._look()) or gone:
+            self._refresh()
+
+    def _look(self) -> bool:
+        """Tells the peers if the full shards here have changed, and returns whether they have."""
+        shards = self._node.shards
+        own = sorted(shards.snapshot.local.keys() - shards.snapshot.absent) if self._conditions.is_out_of_memory else []
+        if own == self._own:
+            return False
+        self._own = own
+        for peer in shards.peers():
+            self.peer_connected(peer)
+        return True
+
+    def _refresh(self) -> None:
+        self._conditions.full_shards = set(self._own).union(*self._of_peers.values())
+        self._conditions.refresh()
+
+    def peer_connected(self, peer: NodeId) -> None:
+        self._node.shards.send(peer, FullShards(self._own))
+
+    def peer_message(self, sender: NodeId, message: FullShards) -> None:
+        self._of_peers[sender] = message.shards
+        self._refresh()

@@ -1,0 +1,308 @@
+"""Puts a backup together from a replica of each shard: this node's own, or else the leader's.
+
+1. `Freeze`: each source pins the checkpoints of its shards, and says how new their rows are.
+2. `Cover`: the backup's timestamp is at or above all rows. Each source waits until its logs are closed up to there.
+3. `Read`: the sources' frames follow each other in the file, a piece for each request of the client.
+
+A source that fails ends the backup with an error, so a file is complete or lacks its end.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import count
+from zlib import crc32
+
+from makoredis.base.errors import ClientError, StorageError
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.cluster.net.messages import BackupRequest, BackupResponse
+from makoredis.cluster.node import Node
+from makoredis.cluster.state.backup import (
+    FORMAT_VERSION,
+    BackupHead,
+    Covered,
+    Frozen,
+    FrozenShards,
+    Piece,
+    beginning,
+    ending,
+)
+from makoredis.server.net.session import Session
+from makoredis.server.request.router import Router
+from makoredis.server.settings.local import LocalSettings
+from makoredis.version import VERSION
+from resp.encode import encode
+from resp.replies import Map, Reply
+
+READ_BYTES = 256 * 1024
+"""Read and sent within one turn: some milliseconds."""
+BACKUPS_MAX = 4
+"""At a time through one node; each keeps disks from giving up what it shows."""
+BEGIN_SECONDS = 3.0
+"""After so long, the client is told to try again."""
+
+
+class Freeze(Wire, tag=1):
+    shards: list[int]
+
+
+class Cover(Wire, tag=2):
+    ts: int
+
+
+class Read(Wire, tag=3):
+    """The next piece."""
+
+
+class Close(Wire, tag=4):
+    """It has no response."""
+
+
+class Failed(Wire, tag=9):
+    text: str
+
+
+Request = Freeze | Cover | Read | Close
+Response = Frozen | Covered | Piece | Failed
+_decode_request: Callable[[bytes], Request] = wire_decoder(Request)
+_decode_response: Callable[[bytes], Response] = wire_decoder(Response)
+
+
+@dataclass(slots=True, eq=False)
+class _Backup:
+    """One that a client of this node reads."""
+
+    number: int
+    session: Session
+    set_version: int
+    sources: list[NodeId]
+    """Those that have not been read to their end, in the order of the file."""
+    deadline: float | None
+    """While the client waits; monotonic seconds."""
+    ts: int = 0
+    frozen: list[Frozen] = field(default_factory=list)
+    covered: list[Covered] = field(default_factory=list)
+    is_begun: bool = False
+    unread: bytes = b""
+    """The beginning of the file, until the client has it."""
+    crc: int = 0
+    frames: int = 1
+
+
+class Backups:
+    """Those of this node's clients, and its part in those of other nodes."""
+
+    def __init__(self, node: Node, router: Router, settings: LocalSettings) -> None:
+        self._node = node
+        self._router = router
+        self._settings = settings
+        self._numbers = count(node.incarnation)
+        self._backups: dict[int, _Backup] = {}
+        """By session."""
+        self._held: dict[tuple[NodeId, int], FrozenShards] = {}
+        """By the client's node and its number for the backup."""
+        self._covering: dict[tuple[NodeId, int], int] = {}
+        """Those whose logs are awaited, each with the timestamp."""
+        router.receivers.update({BackupRequest: self._serve, BackupResponse: self._take})
+        router.on_connected.append(self._drop_peer)
+
+    def is_waiting(self) -> bool:
+        return bool(self._backups or self._held)
+
+    # -- the client's commands; their replies follow
+
+    def begin(self, session: Session) -> None:
+        """Raises: ClientError."""
+        node, shards = self._node, self._node.shards
+        self.close(session)
+        if len(self._backups) >= BACKUPS_MAX:
+            raise ClientError(f"TRYAGAIN {BACKUPS_MAX} backups are in progress")
+        if not node.is_member():
+            raise ClientError("ERR this node is not a member of the cluster; use another node")
+        wanted: dict[NodeId, list[int]] = {}
+        for shard in shards.slots.set.replicated():
+            wanted.setdefault(self._source_of(shard), []).append(shard)
+        version, deadline = shards.slots.set.version, node.now() + BEGIN_SECONDS
+        backup = self._backups[session.id] = _Backup(next(self._numbers), session, version, list(wanted), deadline)
+        self._router.requests.hold_up(session)
+        for source, numbers in wanted.items():
+            self._ask(backup, source, Freeze(numbers))
+
+    def _source_of(self, shard: ShardId) -> NodeId:
+        shards = self._node.shards
+        if shards.holds(shard):
+            return shards.node
+        shards.wake(shard)
+        leader = self._router.requests.reachable_leader(shard)
+        if leader is None:
+            raise ClientError(f"TRYAGAIN shard {shard} has no reachable leader")
+        return NodeId(leader[0])
+
+    def read(self, session: Session) -> None:
+        """Raises: ClientError."""
+        backup = self._backups.get(session.id)
+        if backup is None:
+            raise ClientError("ERR no backup is in progress on this connection; send MAKO BACKUP BEGIN first")
+        self._router.requests.hold_up(session)
+        if backup.unread or not backup.sources:
+            data, backup.unread = backup.unread, b""
+            self._reply(backup, data)
+        else:
+            backup.deadline = self._node.now() + self._router.config.request_timeout_seconds
+            self._ask(backup, backup.sources[0], Read())
+
+    def close(self, session: Session) -> None:
+        """Ends the session's backup, if it has one."""
+        backup = self._backups.pop(session.id, None)
+        if backup is not None:
+            for source in backup.sources:
+                self._send(source, BackupRequest(backup.number, wire_encode(Close())))
+
+    def _ask(self, backup: _Backup, source: NodeId, request: Request) -> None:
+        if self._backups.get(backup.session.id) is backup:  # this node may have refused its own part
+            self._send(source, BackupRequest(backup.number, wire_encode(request)))
+
+    def _send(self, peer: NodeId, message: BackupRequest | BackupResponse) -> None:
+        if peer == self._node.settings.id:
+            self._router.peer_message(peer, message)
+        else:
+            self._node.outbox.send(peer, message)
+
+    def _reply(self, backup: _Backup, reply: Reply) -> None:
+        backup.deadline = None
+        self._router.requests.reply(backup.session, encode(reply, backup.session.protocol))
+
+    def _fail(self, backup: _Backup, text: str) -> None:
+        self.close(backup.session)
+        self._reply(backup, self._router.stats.error_reply(ClientError(text)))
+
+    def _take(self, sender: NodeId, message: BackupResponse) -> None:
+        """A source has responded."""
+        backup = next((each for each in self._backups.values() if each.number == message.backup), None)
+        if backup is None:
+            return
+        response = _decode_response(message.encoded)
+        if isinstance(response, Failed):
+            self._fail(backup, response.text)
+        elif isinstance(response, Piece):
+            self._pass_on(backup, response)
+        elif isinstance(response, Frozen):
+            backup.frozen.append(response)
+            if len(backup.frozen) == len(backup.sources):
+                self._choose_ts(backup)
+        else:
+            backup.covered.append(response)
+            if len(backup.covered) == len(backup.sources):
+                self._open(backup)
+
+    def _choose_ts(self, backup: _Backup) -> None:
+        floors = [backup.session.seen_ts, self._node.shards.snapshot.floor_ts]
+        closed_ts = min(each.closed_ts for each in backup.frozen)
+        backup.ts = max(closed_ts, *floors, *(each.rows_ts for each in backup.frozen))
+        for source in backup.sources:
+            self._ask(backup, source, Cover(backup.ts))
+
+    def _open(self, backup: _Backup) -> None:
+        """All sources have the timestamp. A shard that this node does not know of may have keys of that time."""
+        node, covered, definitions = self._node, backup.covered, self._node.shards.definitions
+        if max(node.shards.knowledge.heard_version, *(each.set_version for each in covered)) > backup.set_version:
+            self._fail(backup, "TRYAGAIN a shard is being added or removed")
+            return
+        is_behind = not node.settings.is_witness and definitions.ts < definitions.knowledge.global_ts
+        if is_behind or not node.has_definitions():
+            self._fail(backup, "TRYAGAIN this replica has not caught up yet")
+            return
+        parts = [part for each in covered for part in each.parts]
+        space, is_sole = node.definitions(), len(parts) == 1
+        head = BackupHead(
+            version=FORMAT_VERSION,
+            software=VERSION,
+            cluster=node.store.identity.cluster,
+            created_ms=self._router.clock.now_ms,
+            index=parts[0].index if is_sole else node.metadata.applied_index,
+            term=covered[0].term if is_sole else node.metadata.term,
+            checkpoint_index=0,
+            databases=len(space.by_id),
+            blob=b"",
+            ts=backup.ts,
+            shards=parts,
+            facts=[fact for each in covered for fact in each.facts],
+            libraries=dict(space.libraries),
+            catalog=dict(space.catalog),
+            settings=self._settings.for_backup(),
+        )
+        backup.is_begun, backup.unread = True, beginning(head)
+        backup.crc = crc32(backup.unread)
+        numbers = {b"node": node.settings.id, b"index": head.index, b"term": head.term}
+        numbers |= {b"created_ms": head.created_ms, b"ts": head.ts, b"shards": len(parts)}
+        self._reply(backup, Map([(b"cluster", head.cluster.encode()), *numbers.items()]))
+
+    def _pass_on(self, backup: _Backup, piece: Piece) -> None:
+        data = piece.data
+        backup.crc = crc32(data, backup.crc)
+        if piece.frames:
+            backup.frames += piece.frames
+            self._ask(backup, backup.sources.pop(0), Close())
+            if not backup.sources:
+                data += ending(backup.frames, backup.crc)
+        self._reply(backup, data)
+
+    # -- as a source
+
+    def _serve(self, sender: NodeId, message: BackupRequest) -> None:
+        name, request = (sender, message.backup), _decode_request(message.encoded)
+        if isinstance(request, Close):
+            self._release(name)
+        else:
+            self._respond(name, request)
+
+    def _respond(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> None:
+        response: Response | None
+        try:
+            response = self._perform(name, request)
+        except ClientError as error:
+            response = Failed(error.text)
+        except StorageError as error:
+            response = Failed(f"ERR {error}")
+        if response is not None:
+            self._covering.pop(name, None)
+            self._send(name[0], BackupResponse(name[1], wire_encode(response)))
+
+    def _perform(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> Response | None:
+        """None: not yet. Raises: ClientError, StorageError."""
+        node = self._node
+        if isinstance(request, Freeze):
+            self._held[name] = FrozenShards(node.shards, node.store, request.shards)
+            return self._held[name].describe()
+        if name not in self._held:
+            raise ClientError(f"TRYAGAIN the connection to node {node.settings.id} broke; start the backup again")
+        if isinstance(request, Read):
+            return self._held[name].read(READ_BYTES)
+        self._covering[name] = request.ts
+        return self._held[name].cover(request.ts)
+
+    def _release(self, name: tuple[NodeId, int]) -> None:
+        self._covering.pop(name, None)
+        if name in self._held:
+            self._held.pop(name).close()
+
+    def _drop_peer(self, peer: NodeId) -> None:
+        """Messages from or to that node may have been lost."""
+        for name in [name for name in self._held if name[0] == peer]:
+            self._release(name)
+        for backup in list(self._backups.values()):
+            if backup.deadline is not None and peer in backup.sources[: 1 if backup.is_begun else None]:
+                self._fail(backup, f"TRYAGAIN the connection to node {peer} broke; start the backup again")
+
+    def tick(self) -> None:
+        node = self._node
+        for name, ts in list(self._covering.items()):
+            if name in self._covering:
+                self._respond(name, Cover(ts))
+        peers = {peer for peer, _ in self._held}.union(*(backup.sources for backup in self._backups.values()))
+        for peer in sorted(peers - {node.settings.id}):
+            if not node.is_connected(peer):
+                self._drop_peer(peer)
+        for backup in list(self._backups.values()):
+            if backup.deadline is not None and node.now() >= backup.deadline:
+                self._fail(backup, "TRYAGAIN a replica has not caught up yet, or does not respond")

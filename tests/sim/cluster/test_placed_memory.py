@@ -1,0 +1,102 @@
+"""`maxmemory` is per node, and nodes hold different shards."""
+
+from functools import partial
+from typing import Any
+
+from makoredis.data.eviction import footprint
+from makoredis.server.memory.victims import KEY_TABLES_BYTES, replaced_bytes
+from tests.sim.cluster.world import World, in_turn
+
+VALUE = "x" * 50_000
+KEY_BYTES = footprint(b"{0}:00", VALUE.encode()) + KEY_TABLES_BYTES
+
+
+def key_count(process: Any) -> int:
+    return sum(space.by_id[0].size for space in process.node.spaces())
+
+
+def placed() -> World:
+    world = World(size=5, shards=3, replication_factor=3, labels=in_turn(5, zone="abcde"))
+    for process in world.up():
+        process.server.memory.used = partial(heap_bytes, process)
+    return world
+
+
+def heap_bytes(process: Any) -> int:
+    """The keys, and what a leader has deleted while that can be rolled back."""
+    led = [each.participant for each in process.node.shards.replicas.values() if each.participant is not None]
+    return key_count(process) * KEY_BYTES + sum(map(replaced_bytes, led)) + process.node.memory_beside_data()
+
+
+def limit(world: World, process: Any, keys: float) -> None:
+    """As in that node's file."""
+    process.deliver(lambda: process.server.config.set_many([("maxmemory", str(int(keys * KEY_BYTES)))]))
+    world.run(500)
+
+
+def tag_of(world: World, shard: int) -> str:
+    slots = world.node(1).node.shards.slots
+    return next(f"{{{number}}}" for number in range(100) if slots.shard_of(b"%d" % number) == shard)
+
+
+def fill(world: World, shard: int, count: int, options: str = "") -> None:
+    tag = tag_of(world, shard)
+    for number in range(count):
+        assert world.ask(1, f"SET {tag}:{number} {VALUE} {options}") == "OK"
+
+
+def test_a_full_follower_gets_relief_from_the_leader() -> None:
+    world = placed()
+    world.ask(1, "CONFIG SET maxmemory-policy allkeys-lru")
+    leader, followers = world.leader(1), [each for each in world.holders(1) if each is not world.leader(1)]
+    fill(world, 1, 60)
+    for follower in followers:
+        follower.deliver(lambda p=follower: p.server.config.set_many([("maxmemory", str(40 * KEY_BYTES))]))
+    world.run(3000)
+    assert 37 <= world.ask(1, "DBSIZE") <= 40, "what two followers want is evicted once"
+    fill(world, 1, 80)
+    world.run(1000)
+    assert 35 <= world.ask(1, "DBSIZE") <= 40
+    assert [each.id for each in world.up() if each.server.eviction.evicted_count] == [leader.id]
+
+
+def test_one_limit_keeps_every_node_within_it() -> None:
+    world = placed()
+    assert world.ask(1, f"CONFIG SET maxmemory-policy allkeys-random maxmemory {40 * KEY_BYTES}") == "OK"
+    for shard in (1, 2, 3):
+        fill(world, shard, 50)
+    world.run(2000)
+    assert 30 <= max(map(key_count, world.up())) <= 40
+
+
+def test_writes_are_refused_for_the_shards_of_a_full_node_only() -> None:
+    world = placed()
+    full = next(each for each in world.holders(1) if each is not world.leader(1) and len(each.node.spaces()) < 3)
+    other = next(shard for shard in (2, 3) if not full.has_group(shard))
+    mine, free = tag_of(world, 1), tag_of(world, other)
+    fill(world, 1, 30)
+    limit(world, full, 20)
+    for process in world.up():
+        for key, is_refused in ((mine, True), (free, False)):
+            script = ["EVAL", "return redis.call('SET', KEYS[1], 1)", "1", key]
+            for requests in ([f"SET {key} 1"], [f"MSET {free} 1 {key} 1"], [script], ["MULTI", f"SET {key} 1"]):
+                assert ("OOM" in str(world.ask(process.id, *requests))) == is_refused, (process.id, requests)
+        assert world.ask(process.id, f"STRLEN {mine}:0") == len(VALUE)
+    stranger = world.stranger(1)
+    assert world.ask(stranger.id, ["DEL", *[f"{mine}:{number}" for number in range(25)]]) == 25
+    world.run(500)
+    assert world.ask(stranger.id, f"SET {mine} 1") == "OK"
+    limit(world, full, 0.5)
+    assert "OOM" in str(world.ask(stranger.id, f"SET {mine} 1"))
+    full.crash()
+    world.run(3000)
+    assert world.ask(stranger.id, f"SET {mine} 1") == "OK"
+
+
+def test_keys_expire_on_all_replicas_without_being_read() -> None:
+    world = placed()
+    for shard in (1, 2, 3):
+        fill(world, shard, 3, "PX 7000")
+    assert sum(map(key_count, world.up())) >= 9
+    world.run(12_000)
+    assert not any(map(key_count, world.up()))
