@@ -14,10 +14,10 @@ from makoredis.admin.container import volume_or
 from makoredis.admin.data_path import directory_in_use, expanded
 from makoredis.admin.joining import Joiner, read_seeds
 from makoredis.admin.launcher import launch
-from makoredis.admin.member import configured, founder
+from makoredis.admin.member import configured, describes_cluster, founder
 from makoredis.admin.repair import Repair, advice, put_aside
 from makoredis.admin.serving import serve
-from makoredis.admin.settings import configure
+from makoredis.admin.settings import configure, labels_of
 from makoredis.admin.survivor import carry_on
 from makoredis.admin.workers import WORKERS_MAX, Workers, prepare_first_worker
 from makoredis.base import console
@@ -32,6 +32,7 @@ from makoredis.base.config import (
     zone_name,
 )
 from makoredis.base.errors import Fatal
+from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
@@ -82,6 +83,7 @@ def main(arguments: list[str] | None = None) -> int:
 def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
     """Runs one node, or its workers. Raises: ConfigError, Fatal, OSError."""
     node = _pick_node(file, options.node)
+    in_file = {NodeId(each.id): labels_of(each) for each in file.nodes}
     _override(options, file, node)
     _locate_data(options, file, node)
     _check_recovery(options)
@@ -99,6 +101,10 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
     has_workers = count > 1 or bool(worker_directories(directory))
     new = prepare_first_worker(options, file, node) if has_workers and member is None else None
     config, settings = configured(options, file, node, member or new)
+    if describes_cluster(file, node):
+        settings = replace(settings, first_labels=in_file)
+    if options.observer and settings.members:
+        raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
     before_clients = None
     if options.repair and not options.join:
         before_clients = _repair(Repair(file, node, config.tls.of_tools()), directory)
@@ -226,8 +232,6 @@ def _override(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
             except ValueError as error:
                 raise ConfigError(f"--{name}{str(error).removeprefix(key)}") from None
     node.observer = node.observer or bool(options.observer)
-    if options.observer and not (options.join or node.join):
-        raise ConfigError("--observer needs --join HOST:PORT")
     if options.workers is not None and not 1 <= options.workers <= WORKERS_MAX:
         raise ConfigError(f"--workers: {options.workers} is not from 1 to {WORKERS_MAX}")
 

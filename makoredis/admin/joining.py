@@ -147,7 +147,8 @@ class Joiner:
                 if roster.cluster_id != member.cluster_id:
                     place = address_text(*seed)
                     raise Fatal(f"--join: {self._directory} belongs to another cluster than the node at {place}")
-                self._sets_aside = member.node not in roster.addresses
+                others = map(read_member, worker_directories(self._directory).values())
+                self._sets_aside = all(each.node not in roster.addresses for each in (member, *others) if each)
                 break
         if self._sets_aside:
             console.log("warning", f"node {member.node} was removed from the cluster, and joins again as a new node")
@@ -163,8 +164,9 @@ class Joiner:
             with loading:
                 yield
         finally:
-            listeners.move(Places((), 0))
             listeners.close_unix()
+            listeners.move(Places((), 0))
+            loading.hang_up()
 
     def _join_any(self) -> Member:
         started, logged = time.monotonic(), ""

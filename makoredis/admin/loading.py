@@ -76,6 +76,11 @@ class Loading:
         while self._kept:
             doors.admit(*self._kept.pop(0))
 
+    def hang_up(self) -> None:
+        """Closes them instead."""
+        while self._kept:
+            self._kept.pop()[0].close()
+
     async def _run(self) -> None:
         async with trio.open_nursery() as nursery:
             for listener, has_tls in self._listeners.items():

@@ -60,13 +60,18 @@ def go_on_alone() -> Callable[[], None]:
     os.setsid()
 
     def is_ready() -> None:
-        null = os.open(os.devnull, os.O_RDWR)
-        for descriptor in (0, 1, 2):
-            os.dup2(null, descriptor)
+        to_null(0, 1, 2)
         os.write(writer, b".")
         os.close(writer)
 
     return is_ready
+
+
+def to_null(*descriptors: int) -> None:
+    """Lets go of the terminal or the pipes behind them."""
+    null = os.open(os.devnull, os.O_RDWR)
+    for descriptor in descriptors:
+        os.dup2(null, descriptor)
 
 
 def tell_others(path: str, text: str) -> None:

@@ -5,7 +5,7 @@ to elect a leader that lacks an acknowledged write, or vote twice in a term. So 
 does without it, and only then comes back, empty, under the same number, as a learner that is promoted once it has
 everything. In this order:
 
-1. the others remove the node; answered when that is chosen;
+1. the others remove the node from every group, after rebuilding its replicas on nodes that can take them;
 2. the damaged directory is put aside (it is not deleted: whoever wants to look at it can);
 3. an empty directory is made whose node belongs to nobody;
 4. the others are asked to add it, and it starts.
@@ -73,17 +73,15 @@ class Repair:
                 return
             if member is not None and member[b"live"]:
                 self._pause(deadline, f"node {self.node.id} appears to be running; stop it first")
-            elif member is not None and self._is_leaving(status):
+            elif member is not None and member[b"leaving"]:
+                if _facts(status[b"placement"])[b"moves"]:  # its replicas are rebuilt elsewhere first, however large
+                    deadline = time.monotonic() + WAIT_SECONDS
                 self._pause(deadline, f"node {self.node.id} has not been removed from every shard yet")
             elif member is not None:
                 self._ask((b"MAKO", b"REMOVE", b"%d" % self.node.id), deadline)
+                self._pause(deadline, f"node {self.node.id} has not been removed yet")
             else:
                 self._pause(deadline, "another membership change is in progress")
-
-    def _is_leaving(self, status: Facts) -> bool:
-        """Whether the others have been told to do without this node."""
-        goal = status[b"goal"]
-        return isinstance(goal, list) and bool(goal) and self.node.id not in goal
 
     def check(self, path: Path) -> None:
         """Finds out, before the node is removed, whether its directory can be put aside and used again.

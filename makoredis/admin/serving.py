@@ -19,7 +19,7 @@ import trio
 from makoredis.admin import first_start
 from makoredis.admin.loading import Loading
 from makoredis.admin.ping import ADDRESS_FILE
-from makoredis.admin.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd
+from makoredis.admin.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base import console
 from makoredis.base.addresses import address_text
@@ -57,6 +57,7 @@ class Supervision:
     """Becomes a session that needs no password."""
     workers: int
     """How many share the client port; 0: this one does not."""
+    is_daemon: bool
 
 
 def listen_for_clients(config: Config, loading: Loading) -> Listeners:
@@ -201,6 +202,8 @@ def serve(
             console.announce(banner)
         else:  # the supervisor says when all are ready
             console.log("info", f"node {settings.id} has started: {recovered}")
+            if supervision.is_daemon:
+                to_null(1, 2)
             server.reactor.adopt(supervision.channel, 0)
         tell_systemd("READY=1")
         is_ready()

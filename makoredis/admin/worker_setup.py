@@ -95,8 +95,8 @@ class WorkerSetup:
         """Deletes a removed worker's directory. The cluster has moved its replicas before it has removed it."""
         directory = self._workers.directory(number)
         member = read_member(directory)
-        if member is None or member.cluster_id != roster.cluster_id:
-            raise Fatal(f"{directory}: belongs to another cluster than {directory.parent}; move it away")
+        if member is None or member.cluster_id != roster.cluster_id or member.node >= roster.next_node:
+            raise Fatal(f"{directory}: was never a worker of the node in {directory.parent}; move it away")
         self._workers.stop(number)
         for each in directory.parent.glob(f"{WORKER_PREFIX}*.removed"):
             shutil.rmtree(each)

@@ -9,7 +9,9 @@ is ready, all stop. The workers also stop when the supervisor is killed, because
 """
 
 import argparse
+import math
 import os
+import secrets
 import select
 import signal
 import socket
@@ -38,7 +40,7 @@ from makoredis.admin.member import (
 )
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.process import begin_log, go_on_alone, pid_file, tell_others, tell_systemd
-from makoredis.admin.serving import STDIN, Supervision, serve
+from makoredis.admin.serving import READ_BYTES, STDIN, Supervision, serve
 from makoredis.admin.settings import configure
 from makoredis.admin.wire import Refused, Wire
 from makoredis.admin.worker_setup import WorkerSetup
@@ -61,6 +63,8 @@ PORT_STEP = 100
 """It leaves room for nodes on consecutive ports of one machine."""
 CLIENT_IDS_PER_WORKER = 10**12
 POLL_SECONDS = 0.1
+SLOW_POLL_SECONDS = 0.5
+"""While shards move behind the `ready` line: each look is a request to all of them."""
 RESTART_SECONDS = 0.5
 ASK_SECONDS = 30.0
 DIVIDE_SECONDS = 15.0
@@ -131,6 +135,7 @@ class Workers:
         self._status: int | None = None
         """The exit status, once the workers are being stopped."""
         self._kill_at = 0.0
+        self._is_daemon = False
         self._before_first: Callable[[], None] | None = None
 
     # -- what `WorkerSetup` needs
@@ -187,12 +192,13 @@ class Workers:
                 signal.signal(each, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, (signal.SIGINT, signal.SIGTERM))
             os.dup2(stdin, STDIN)
+            os.close(stdin)
             for process in self._processes.values():
                 _close(process)
             for name in ("NOTIFY_SOCKET", ADDRESS_FILE):
                 os.environ.pop(name, None)
             Console.label = f"worker {number}: "
-            supervision = Supervision(channel, self.count if number <= self.count else 0)
+            supervision = Supervision(channel, self.count if number <= self.count else 0, self._is_daemon)
             settings = self._configure(number)
             status = serve(self._config, settings, self._before_first, stops_with_stdin=True, supervision=supervision)
         except (ConfigError, Fatal, OSError) as error:
@@ -222,7 +228,6 @@ class Workers:
         member = read_member(self.directory(number))
         assert member is not None and first.peer_address is not None
         config.directory, config.redis_directory = str(self.directory(number)), None
-        table.set_at_start("dir", config.directory)
         table.set_at_start("unixsocket", "")
         table.set_at_start("http-port", str(_shifted(table.integer("http-port"), number)))
         if number > self.count:  # it only gives its shards away
@@ -255,7 +260,8 @@ class Workers:
             if self._new is not None:
                 write_member(self._directory, self._new)
         has_supervisor = stops_with_stdin or "NOTIFY_SOCKET" in os.environ
-        detach = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else None
+        self._is_daemon = config.table["daemonize"] == "yes" and not has_supervisor
+        detach = go_on_alone() if self._is_daemon else None
         begin_log(config)
         if address_file := os.environ.get(ADDRESS_FILE):
             tell_others(address_file, "")
@@ -269,6 +275,9 @@ class Workers:
                     self.start(number)
                 self._set_up(detach, stops_with_stdin)
                 while self._status is None:
+                    for process in self._processes.values():
+                        if process.is_ready:
+                            process.channel.close()
                     self._look(stops_with_stdin)
             finally:
                 self._stop_all(1)
@@ -302,27 +311,49 @@ class Workers:
 
     def _set_up(self, detach: Callable[[], None] | None, stops_with_stdin: bool) -> None:
         """Runs until the cluster has exactly these workers, and each has its shards."""
-        setup, logged, ready_at, is_announced = WorkerSetup(self._config, self), "", 0.0, False
+        setup, logged = WorkerSetup(self._config, self), ""
+        announce_at: float | None = 0.0 if len(self._processes) == self.count and setup.has_all_workers else math.inf
         while self._status is None:
-            self._look(stops_with_stdin)
-            if self._restart_at or not all(process.is_ready for process in self._processes.values()):
-                continue
+            self._look(stops_with_stdin, SLOW_POLL_SECONDS if announce_at is None else POLL_SECONDS)
             try:
-                waiting = "" if self._status is not None else setup.step(Wire(self._processes[1].channel, ASK_SECONDS))
+                wire = self._wire()
+                if wire is None or self._restart_at or not all(each.is_ready for each in self._processes.values()):
+                    continue
+                if announce_at is not None and time.monotonic() > announce_at:
+                    self._announce(detach)
+                    announce_at = None
+                waiting = setup.step(wire)
             except Refused as error:
                 waiting = f"waiting for the cluster: {error}"
                 if str(error).startswith("ERR") and not setup.has_all_workers:
                     raise Fatal(f"--workers: {str(error).removeprefix('ERR ')}") from None
-            if self._status is not None:
-                return
-            if waiting and waiting != logged:
-                console.log("info", logged := waiting)
-            if setup.has_all_workers and not is_announced:
-                ready_at = ready_at or time.monotonic() + DIVIDE_SECONDS
-                if is_announced := not waiting or time.monotonic() > ready_at:
-                    self._announce(detach)
             if not waiting:
-                return
+                break
+            if waiting != logged and self._status is None:
+                console.log("info", logged := waiting)
+            if announce_at == math.inf and setup.has_all_workers:
+                announce_at = time.monotonic() + DIVIDE_SECONDS
+        if announce_at is not None and self._status is None:
+            self._announce(detach)
+
+    def _wire(self) -> Wire | None:
+        """To the first worker, behind any reply that came too late. This also keeps the session from being idle.
+
+        Raises: Refused.
+        """
+        first = self._processes.get(1)
+        if first is None or not first.is_ready or self._status is not None:
+            return None
+        wire, mark, received = Wire(first.channel, ASK_SECONDS), secrets.token_hex(8).encode(), b""
+        try:
+            first.channel.sendall(b"ECHO %b\r\n" % mark)
+            while mark not in received or not received.endswith(b"\r\n"):
+                if not (data := first.channel.recv(READ_BYTES)):
+                    raise Refused("the first worker has closed the supervisor's session")
+                received += data
+        except OSError as error:
+            raise Refused(f"the first worker does not answer: {error}") from None
+        return wire
 
     def _announce(self, detach: Callable[[], None] | None) -> None:
         config, places = self._config, self._config.places
@@ -340,12 +371,12 @@ class Workers:
         if detach is not None:
             detach()
 
-    def _look(self, stops_with_stdin: bool) -> None:
+    def _look(self, stops_with_stdin: bool, seconds: float = POLL_SECONDS) -> None:
         """Waits a moment, and handles what has happened to the workers."""
         starting = {each.channel.fileno(): each for each in self._processes.values() if not each.is_ready}
-        for fd in select.select([*starting, *[STDIN] * stops_with_stdin], [], [], POLL_SECONDS)[0]:
+        for fd in select.select([*starting, *[STDIN] * stops_with_stdin], [], [], seconds)[0]:
             with suppress(OSError):
-                data = os.read(fd, 4096)
+                data = os.read(fd, READ_BYTES)
                 if fd in starting:
                     starting[fd].is_ready = bool(data)
                 elif not data:

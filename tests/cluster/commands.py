@@ -37,6 +37,7 @@ class Command:
         self.port = free_series()
         self.host = "127.0.0.1"
         self.password = ""
+        self.namespace = ""
         self.data = folder / name
         self.log_path = folder / f"{name}.log"
         self.process: ForkedProcess | None = None
@@ -49,7 +50,7 @@ class Command:
     def run(self, *words: str) -> "Command":
         """Starts it with exactly these words."""
         self._seen = self.log_path.stat().st_size if self.log_path.exists() else 0
-        self.process = start_forked(words, self.log_path)
+        self.process = start_forked(words, self.log_path, self.namespace)
         return self
 
     def start(self, *words: str) -> "Command":
@@ -91,10 +92,12 @@ class Command:
         return [node["id"] for node in self.status()["nodes"]]
 
     def voters(self) -> list[int]:
-        """Of the first shard."""
-        shard = self.status()["shards"][0]
-        voters = [each["node"] for each in shard["replicas"] if each["role"] in ("voter", "leader")]
-        return [] if shard["is_changing"] else voters
+        """Those of both the metadata group and the first shard; none while either is changing."""
+        status = self.status()
+        shard = status["shards"][0]
+        of_shard = {each["node"] for each in shard["replicas"] if each["role"] in ("voter", "leader")}
+        voters = [node["id"] for node in status["nodes"] if node["role"] in ("voter", "leader")]
+        return [] if status["is_changing"] or shard["is_changing"] or {*voters} != of_shard else voters
 
     def node_id(self) -> int:
         return json.loads((self.data / "identity.json").read_text())["node_id"]

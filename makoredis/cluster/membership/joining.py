@@ -79,7 +79,8 @@ def roster(current: Configuration, addresses: Mapping[NodeId, Address], reserved
     """
     notes = notes_of(current)
     next_node = max(notes.last_node, *current.members(), *reserved, 0) + 1
-    placement, known = placement_of(current), {int(node): at for node, at in addresses.items()}
+    placement, members = placement_of(current), current.members()
+    known = {int(node): at for node, at in addresses.items() if node in members}
     return Roster(notes.cluster_id, next_node, known, placement.leaving, placement.replication_factor)
 
 
