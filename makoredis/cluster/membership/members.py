@@ -226,6 +226,8 @@ def with_shards(current: Configuration, shard_set: ShardSet) -> Configuration:
 
 def with_placement(current: Configuration, placement: Placement) -> Configuration:
     """With another placement. What it says of nodes that are not members is dropped."""
+    if not placement.replication_factor:
+        placement = changed(placement, replicas={})  # the factor was taken out of the files: all nodes hold all again
     return _noted(current, changed(notes_of(current), placement=placement))
 
 
