@@ -34,17 +34,18 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
 
 
 class Progress:
-    """Prints the moves in progress on stderr, each line once."""
+    """Prints the moves in progress on stderr, each once per tenth of its way."""
 
     def __init__(self, *, is_shown: bool) -> None:
         self._is_shown = is_shown
-        self._lines: set[str] = set()
+        self._shown: set[tuple[int, str, int]] = set()
 
     def show(self, moves: list[Facts]) -> None:
-        for line in map(move_line, moves) if self._is_shown else ():
-            if line not in self._lines:
-                self._lines.add(line)
-                print(line, file=sys.stderr, flush=True)
+        for move in moves if self._is_shown else ():
+            stage = (move["shard"], str(move["to"]), move["percent"] // 10)
+            if stage not in self._shown:
+                self._shown.add(stage)
+                print(move_line(move), file=sys.stderr, flush=True)
 
 
 def wait_until_settled(client: Caller, progress: Progress) -> None:

@@ -144,7 +144,7 @@ def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) ->
         elif recorded is not None or node in configuration.voters or node in listed:  # another may be an observer
             labels[node] = recorded or Labels()
     gone = members - wanted_members(configuration) if factor else set()
-    return changed(placement, replication_factor=factor, labels=labels, leaving=sorted(gone.union(placement.leaving)))
+    return changed(placement, replication_factor=factor, labels=labels, leaving=sorted({*gone, *placement.leaving}))
 
 
 def _is_empty(cluster: Cluster, node: int) -> bool:

@@ -24,7 +24,9 @@ class Reporter:
         self.settings = settings
         self.shards = shards
         self.keepers = keepers
-        self._sizes: dict[ShardId, ShardSize] = {}
+        self._sizes: dict[int, ShardSize] = {}
+        self._copied: dict[int, dict[int, int]] = {}
+        """The percentages of the last report, by shard."""
 
     def report(self, statuses: Mapping[ShardId, Status], *, is_full: bool) -> NodeReport:
         settings, local = self.settings, self.shards.snapshot.local
@@ -34,6 +36,7 @@ class Reporter:
                 size.space = local[shard].space
                 size.advance(local[shard].version, KEYS_PER_LOOK // len(local))
         groups = [self._group(shard, status) for shard, status in statuses.items() if status.leader == settings.id]
+        self._copied = {group.shard: group.percent_copied for group in groups}
         labels = settings.labels.get(settings.id, Labels())
         return NodeReport(settings.id, labels, settings.replication_factor, is_full, groups)
 
@@ -59,4 +62,5 @@ class Reporter:
             done, total = senders[0].keys_sent(node), self._sizes[shard].key_count()
         else:
             done, total = peer.match_index, status.commit_index
-        return min(99, 100 * done // max(total, 1))
+        before = self._copied.get(shard, {}).get(node, 0)  # the log follows a snapshot
+        return min(99, max(before, 100 * done // max(total, 1)))

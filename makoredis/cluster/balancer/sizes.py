@@ -58,7 +58,7 @@ class ShardSize:
             number = -1
             while database.size and (number := database.first_slot_used(number + 1)) < SLOT_COUNT:
                 slot = database.slots[number]
-                sizes = [rough_bytes(key, slot[key], space.config) for key in islice(iter(slot), SLOT_KEYS_MAX)]
+                sizes = [rough_bytes(key, value, space.config) for key, value in islice(slot.items(), SLOT_KEYS_MAX)]
                 total_bytes += sum(sizes) * len(slot) // len(sizes)
                 total_keys += len(slot)
                 if not self._has_whole_scan:

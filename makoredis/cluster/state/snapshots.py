@@ -4,16 +4,21 @@ The *sender* reads the last checkpoint from a frozen view of the store, so that 
 later checkpoints. One that begins too early for the log that is left is not of use: then a checkpoint is made first.
 
 The *receiver* keeps chunks aside in a file. When all have arrived, the state is built beside the old one, on the disk
-as another generation of rows and in memory as another keyspace, a bounded time per tick. One last batch switches the
+as another generation of rows and in memory as another keyspace, in short steps. One last batch switches the
 disk over, log included; when it is written, the databases in memory are exchanged in place, because everybody holds
 the keyspace. Until then the old state and log count, and a restart finds nothing else.
+
+A snapshot for a learner fills a new replica, which no quorum waits for. It travels at a bounded rate and in chunks
+that take about as long to read as a round trip does, so that requests are served in between.
 
 Left out: resuming a transfer after a restart of either side. It begins anew.
 """
 
 import errno
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import BinaryIO
 
@@ -34,8 +39,17 @@ from makoredis.storage.store import Store
 
 TRANSFERS_MAX = 2
 """Snapshots being sent at a time; others wait for their turn."""
+LEARNER_BYTES_PER_SECOND = 16 * 1024 * 1024
+"""It doubles with each further snapshot that a learner needs: the log has outrun the last one, perhaps."""
+LEARNER_CHUNK_BYTES_MIN = 32 * 1024
+BURST_SECONDS = 0.1
+"""How far a transfer may be ahead of its rate before it waits for a tick."""
 INSTALL_SECONDS_PER_TICK = 0.03
-"""How long one tick may build on a received state. Its node has little else to do, but must answer heartbeats."""
+"""How long one step may build on a received state, at most."""
+INSTALL_SHARE = 0.5
+"""A step takes this share of the time since the last one: it delays requests less than they delay each other."""
+INSTALL_PAUSE_MS = 3
+"""Between two steps, at least."""
 INSTALL_QUEUE_BYTES_MAX = 32 * 1024 * 1024
 """With so much waiting for the disk, building pauses."""
 ROWS_BETWEEN_LOOKS = 8
@@ -56,6 +70,10 @@ class _Outgoing:
         self.data = b""
         self.is_last = False
         self.to = 0
+        self.bytes_per_second = 0
+        """0: as fast as it goes."""
+        self.supplied_at, self.paid_until = inf, 0.0
+        """When the last chunk left, and when it would have at that rate."""
         self.stream = StreamWriter(table.checkpoint.blob, table.rows(snapshot))
 
     def read(self, offset: int, bytes_max: int) -> bool:
@@ -81,11 +99,13 @@ class SnapshotSender:
         self.sent_bytes = 0
         self._outgoing: dict[int, _Outgoing] = {}
         self._waiting: list[ChunkRequest] = []
+        self._attempts: Counter[int] = Counter()
+        """By learner, the snapshots that were begun."""
 
     @property
     def active_count(self) -> int:
         """Transfers under way or waiting."""
-        return len(self._outgoing) + len(self._waiting)
+        return len({*self._outgoing, *(request.transfer for request in self._waiting)})
 
     def keys_sent(self, node: int) -> int:
         """Of the snapshot that is on its way to a node."""
@@ -98,8 +118,14 @@ class SnapshotSender:
             self.host.core.chunks_unavailable(request.transfer)
         elif transfer is None:
             self._open(request)
+        elif not transfer.bytes_per_second:
+            self._supply(request, transfer, request.bytes_max)
+        elif transfer.paid_until > self.host.now() + BURST_SECONDS:
+            transfer.supplied_at = inf  # waiting earns no larger chunk
+            self._waiting.append(request)
         else:
-            self._supply(request, transfer)
+            earned = transfer.bytes_per_second * (self.host.now() - transfer.supplied_at)
+            self._supply(request, transfer, min(request.bytes_max, int(max(LEARNER_CHUNK_BYTES_MIN, earned))))
 
     def close(self, number: int) -> None:
         """A transfer needs no more bytes."""
@@ -118,7 +144,10 @@ class SnapshotSender:
         """Tries again what had to wait."""
         waiting, self._waiting = self._waiting, []
         for request in waiting:
-            self._open(request)
+            self.request(request)
+        if self._attempts:
+            learners = self.host.core.state.configuration.learners
+            self._attempts = Counter({node: count for node, count in self._attempts.items() if node in learners})
 
     def _open(self, request: ChunkRequest) -> None:
         transfer = self._freeze(request.index_min) if len(self._outgoing) < TRANSFERS_MAX else None
@@ -127,7 +156,10 @@ class SnapshotSender:
         else:
             self._outgoing[request.transfer] = transfer
             transfer.to = request.to
-            self._supply(request, transfer)
+            if request.to in self.host.core.state.configuration.learners:
+                transfer.bytes_per_second = LEARNER_BYTES_PER_SECOND << min(self._attempts[request.to], 10)
+                self._attempts[request.to] += 1
+            self.request(request)
 
     def _freeze(self, index_min: Index) -> _Outgoing | None:
         """A frozen view of the last checkpoint; None if that is too old, and a newer one has been asked for, or
@@ -145,13 +177,16 @@ class SnapshotSender:
             self.checkpoints.request()
         return None
 
-    def _supply(self, request: ChunkRequest, transfer: _Outgoing) -> None:
+    def _supply(self, request: ChunkRequest, transfer: _Outgoing, bytes_max: int) -> None:
         # A store that was opened anew, because the disk was full, has lost its frozen views.
         is_readable = self.store.is_open and transfer.engine is self.store.engine
-        if not is_readable or not transfer.read(request.offset, request.bytes_max):
+        if not is_readable or not transfer.read(request.offset, bytes_max):
             self.host.core.chunks_unavailable(request.transfer)
             return
         self.sent_bytes += len(transfer.data)
+        if transfer.bytes_per_second:
+            transfer.supplied_at = now = self.host.now()
+            transfer.paid_until = max(transfer.paid_until, now) + len(transfer.data) / transfer.bytes_per_second
         self.host.core.supply_chunk(
             request.transfer, transfer.metadata, transfer.offset, transfer.data, transfer.is_last
         )
@@ -205,6 +240,7 @@ class SnapshotReceiver:
         """Of a snapshot that is here as a whole and waits for the store."""
         self._installation: _Installation | None = None
         self.pace = Pace(INSTALL_SECONDS_PER_TICK, ROWS_BETWEEN_LOOKS)
+        self._stepped_at = inf
 
     @property
     def is_installing(self) -> bool:
@@ -255,6 +291,7 @@ class SnapshotReceiver:
         installation = self._installation
         if installation is None or self._file is None or self.host.disk.queued_bytes > INSTALL_QUEUE_BYTES_MAX:
             return
+        self.pace.seconds = min(INSTALL_SECONDS_PER_TICK, INSTALL_SHARE * max(0.0, self.host.now() - self._stepped_at))
         try:
             is_done = installation.build(self.pace.start())
         except Damaged:
@@ -262,6 +299,7 @@ class SnapshotReceiver:
             return
         for ops in installation.writer.take_batches():
             self.host.disk.submit(ops, Written(nothing))
+        self._stepped_at = inf if is_done else self.host.now()
         if is_done:
             self._drop_file()
             self._switch_disk(installation)
