@@ -59,6 +59,7 @@ class Progress:
         "caught_up_at",
         "caught_up_since",
         "commit_sent",
+        "fill_mark",
         "heard_at",
         "inflight",
         "inflight_bytes",
@@ -109,6 +110,8 @@ class Progress:
         """SNAPSHOT: how far."""
         self.moved_at = now
         """Tick at which it last acknowledged something new, or lacked nothing."""
+        self.fill_mark = -1
+        """A learner that is being filled: where the log ended when it was sent entries last, or 0. Otherwise -1."""
         self.is_witness = is_witness
         self.is_leaving = False
         """No longer a member; gets the log a little longer, so that it learns of its removal."""
@@ -130,6 +133,7 @@ class Progress:
     def become_replicate(self) -> None:
         """The logs match: stream."""
         self.state = ProgressState.REPLICATE
+        self.fill_mark = min(self.fill_mark, 0)
         self.next_index = Index(self.match_index + 1)
         self._forget_flight()
 

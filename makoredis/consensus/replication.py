@@ -28,6 +28,8 @@ SPARING_INFLIGHT_MAX = 2
 """Who has more requests to answer is not fast enough for the others to be spared."""
 QUESTION_BYTES_MAX = 64 * 1024
 """Longer entries are sent only to who is known to have all before them."""
+FILL_BYTES = 32 * 1024
+"""See `_fill_limit`."""
 
 _PROBE = ProgressState.PROBE
 _REPLICATE = ProgressState.REPLICATE
@@ -49,6 +51,8 @@ def replicate(state: RaftState) -> None:
         if progress.state is _SNAPSHOT:
             continue
         last = _witness_limit(state) if progress.is_witness else state.log.last_index
+        if progress.fill_mark >= 0 and progress.state is _REPLICATE:
+            last = min(last, _fill_limit(state, progress))
         while progress.next_index <= last and _may_send(state, progress):
             if shared is None or shared.previous_index + 1 != progress.next_index or progress.is_witness:
                 shared = _build(state, progress, last)
@@ -220,6 +224,24 @@ def _may_send(state: RaftState, progress: Progress) -> bool:
         and len(progress.inflight) < limits.inflight_messages_max
         and progress.inflight_bytes < limits.inflight_bytes_max
     )
+
+
+def _fill_limit(state: RaftState, progress: Progress) -> Index:
+    """How far a learner may be sent the log until it first has all of it.
+
+    Each round trip carries `FILL_BYTES` more than the log has grown meanwhile. So the learner catches up under any
+    load, and its node serves its other shards between two short pieces.
+    """
+    log, sent = state.log, Index(progress.next_index - 1)
+    if sent < log.base_index:
+        return log.last_index
+    if progress.inflight:
+        return sent
+    grown = log.last_index - progress.fill_mark if progress.fill_mark else 0
+    piece = log.slice(progress.next_index, Index(sent + state.limits.append_entries_max), FILL_BYTES)
+    last = min(log.last_index, sent + len(piece) + grown)
+    progress.fill_mark = log.last_index if last < log.last_index else -1
+    return Index(last)
 
 
 def _witness_limit(state: RaftState) -> Index:

@@ -380,6 +380,7 @@ class RaftState:
         members = configuration.members()
         for node in members.difference(self.peers, (self.node,)):
             self.peers[node] = Progress(Index(self.log.last_index + 1), self.now, node in configuration.witnesses)
+            self.peers[node].fill_mark = 0 if node in configuration.learners else -1
         for node, progress in self.peers.items():
             progress.is_leaving = node not in members
         self.has_witness = any(progress.is_witness for progress in self.peers.values())

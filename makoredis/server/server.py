@@ -11,6 +11,7 @@ import trio
 
 from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
+from makoredis.cluster.state.snapshots import INSTALL_PAUSE_MS
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
 from makoredis.server.acl.user import User
@@ -229,6 +230,8 @@ class Server:
         self.begin_turn()
         if is_tick:
             self.tick()
+        else:
+            self.node.keepers.install()
         if self.node.transport is not None:
             self.node.transport.send_due()
         if is_tick or self.indexing.has_more:
@@ -281,6 +284,7 @@ class Server:
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),
             self.indexing.next_deadline_ms(),
+            self.clock.now_ms + INSTALL_PAUSE_MS if self.node.keepers.is_installing() else None,
         ]
         return min((each for each in deadlines if each is not None), default=None)
 

@@ -89,6 +89,11 @@ class Keepers:
         """Whether a snapshot from a leader is being installed."""
         return any(snapshots.receiver.is_installing for snapshots in self.all_snapshots())
 
+    def install(self) -> None:
+        """Goes on with these between two ticks."""
+        for _, snapshots in self._of_shards:
+            snapshots.receiver.tick()
+
     def log_bytes(self) -> int:
         """How much log a start has to replay."""
         return sum(each.log_size.bytes for each in self._logged)
