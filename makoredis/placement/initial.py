@@ -30,7 +30,7 @@ def with_new_shards(
     """With voters and a leader for these shards, on the nodes that have the fewest. Without a factor nothing is listed.
 
     Args:
-        avoided: nodes that are down. They are used only if there is no other node.
+        avoided: nodes that are down. They are used only if the others are too few.
     """
     if not placement.replication_factor:
         return placement
@@ -41,7 +41,8 @@ def with_new_shards(
     counts = Counter(node for shard, nodes in replicas.items() if shard != METADATA for node in nodes)
     new = sorted({*shards} - {*replicas})
     for shard in new:
-        replicas[shard] = domains.choose(voter_count(shard, placement.replication_factor), usable, counts)
+        count = voter_count(shard, placement.replication_factor)
+        replicas[shard] = domains.choose(count, staying, counts, domains.choose(count, usable, counts))
         if shard != METADATA:
             counts.update(replicas[shard])
     candidates = {shard: [node] for shard, node in placement.leaders.items() if shard != METADATA}

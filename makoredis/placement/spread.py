@@ -63,10 +63,12 @@ class Domains:
             )
         return cost
 
-    def choose(self, count: int, candidates: Collection[int], loads: Mapping[int, int]) -> list[int]:
+    def choose(
+        self, count: int, candidates: Collection[int], loads: Mapping[int, int], chosen: Iterable[int] = ()
+    ) -> list[int]:
         """The best nodes for so many replicas, or for one on each machine; of equally good ones the least loaded."""
-        nodes: list[int] = []
-        for _ in range(min(count, self.machine_count(candidates))):
+        nodes = list(chosen)
+        for _ in range(len(nodes), min(count, self.machine_count(candidates))):
             nodes.append(min((cost, loads[node], node) for cost, node in self.additions(nodes, candidates))[-1])
         return sorted(nodes)
 

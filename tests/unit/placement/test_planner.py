@@ -195,6 +195,10 @@ def test_a_new_shard_avoids_nodes_that_are_down_or_leaving():
     assert grown.leaders == placement.leaders | {3: 2}
 
 
+def test_a_new_shard_has_all_its_voters_although_one_is_down():
+    assert with_new_shards(first_placement(zoned(3), [1], 3), [2], avoided=[2]).replicas[2] == [1, 2, 3]
+
+
 # -- growing
 
 
