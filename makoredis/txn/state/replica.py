@@ -9,7 +9,7 @@ When the snapshot stands still, `ts` goes on without it. What is undecided then 
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
 from makoredis.base.record import record
 from makoredis.data.effects import Delete
@@ -89,11 +89,13 @@ class Replica:
         self.undecided.append(transaction)
         self.has_stragglers |= transaction.record.ts <= self.ts
 
-    def note_entry(self, index: int, closed_ts: int, facts: Iterable[ClosedEpochs], knowledge: Knowledge) -> None:
+    def note_entry(self, index: int, closed_ts: int, facts: list[ClosedEpochs], knowledge: Knowledge) -> None:
         """An entry is chosen; its transactions are somebody else's business."""
         self.index = index
         self.closed_ts = max(self.closed_ts, closed_ts)
         self.clock_ts = max(self.clock_ts, closed_ts)
+        if not facts:
+            return
         knowledge.learn(facts)
         self.facts.extend(facts)
         if len(self.facts) > FACTS_MAX:

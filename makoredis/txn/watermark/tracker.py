@@ -12,6 +12,7 @@ leaders.
 """
 
 from collections.abc import Iterable, Sequence
+from heapq import heapreplace
 
 from makoredis.base.errors import Fatal
 from makoredis.txn.commit.messages import Watermark
@@ -41,6 +42,12 @@ class Knowledge:
         """Grows with every epoch that is heard to have ended."""
         self.global_ts = 0
         """`W`: every shard's log is chosen up to here."""
+        self.highest_ts = 0
+        """Of all watermarks."""
+        self._lowest = [(0, shard) for shard in sorted(shards)]
+        """A heap of all shards, each with a timestamp that its watermark has reached."""
+        self._crowded: set[int] = set()
+        """Shards with more than `FACTS_MAX` facts."""
         self.set_version = 0
         """Of the shard set that `shards` come from."""
         self.heard_version = 0
@@ -59,6 +66,7 @@ class Knowledge:
     def change_shards(self, shards: Sequence[int], version: int) -> None:
         """`W` is over these shards from now on. What is known of others stays: vectors may name them."""
         self.shards, self.set_version = tuple(shards), version
+        self._lowest = [(0, shard) for shard in sorted(shards)]
         self.note_version(version)
         self._raise_global()
         self.version += 1
@@ -74,15 +82,21 @@ class Knowledge:
         if (epoch, ts) <= known:
             return False
         self.watermarks[shard] = (epoch, ts)
+        self.highest_ts = max(self.highest_ts, ts)
         if known[1] <= self.global_ts:  # otherwise this shard is not the one that the others wait for
             self._raise_global()
         self.version += 1
         return True
 
     def _raise_global(self) -> None:
-        if not self.is_outdated:
-            watermarks = self.watermarks
-            self.global_ts = max(self.global_ts, min([watermarks.get(shard, (0, 0))[1] for shard in self.shards]))
+        lowest = self._lowest
+        while lowest and not self.is_outdated:
+            ts, shard = lowest[0]
+            present_ts = self.watermarks.get(shard, (0, 0))[1]
+            if present_ts <= ts:
+                self.global_ts = max(self.global_ts, ts)
+                return
+            heapreplace(lowest, (present_ts, shard))
 
     def raise_global(self, ts: int) -> None:
         """Somebody has seen `W` at `ts`: a checkpoint of this node, from before its start."""
@@ -118,9 +132,9 @@ class Knowledge:
 
     def forget(self) -> None:
         """Drops what nobody depends on any more."""
-        for shard, facts in self.closed.items():
-            if len(facts) > FACTS_MAX:
-                self.closed[shard] = self.still_needed(facts)
+        for shard in self._crowded:
+            if len(self.closed[shard]) > FACTS_MAX:
+                self.closed[shard] = self.still_needed(self.closed[shard])
 
     def learn(self, facts: Iterable[ClosedEpochs]) -> bool:
         """Takes in facts from an announcement or a log. Returns whether any is new.
@@ -134,6 +148,8 @@ class Knowledge:
                 if self._is_forgotten(fact):
                     continue
                 self.closed.setdefault(fact.shard, []).append(fact)
+                if len(self.closed[fact.shard]) > FACTS_MAX:
+                    self._crowded.add(fact.shard)
                 is_new = True
                 self.version += 1
                 self.facts_version += 1
@@ -157,9 +173,10 @@ class Knowledge:
 
     def is_satisfied(self, vector: Vector) -> bool:
         """Whether nothing in a vector can be lost any more."""
-        return all(self._is_durable(shard, epoch, ts) for (shard, epoch), ts in vector.items())
+        return all(self.is_durable(shard, epoch, ts) for (shard, epoch), ts in vector.items())
 
-    def _is_durable(self, shard: int, epoch: int, ts: int) -> bool:
+    def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
+        """Whether one dependency is satisfied."""
         watermark = self.watermarks.get(shard)
         if watermark is not None and watermark[0] == epoch and watermark[1] >= ts:
             return True
@@ -182,7 +199,7 @@ class Knowledge:
 
     def open_part(self, vector: Vector) -> Vector:
         """What is still to be waited for, and what is broken."""
-        return {origin: ts for origin, ts in vector.items() if not self._is_durable(*origin, ts)}
+        return {origin: ts for origin, ts in vector.items() if not self.is_durable(*origin, ts)}
 
 
 def _first(fact: ClosedEpochs) -> int:
