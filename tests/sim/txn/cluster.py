@@ -98,6 +98,12 @@ class Replica(ShardReplica):
 class SimulatedShards(Shards):
     """Clients have the same names on all nodes, so that any node answers from a log whoever waits."""
 
+    world: "ClusterWorld"
+
+    def holders(self, shard: int) -> list[NodeId]:
+        """There is no metadata group to say it."""
+        return self.world.members(shard)
+
     def _answer_from_log(self, replica: ShardReplica) -> None:
         own, self.incarnation = self.incarnation, CLIENTS_INCARNATION
         super()._answer_from_log(replica)
@@ -144,27 +150,31 @@ class Process:
         self.said = 0
         """Messages."""
         self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, self._send, Random(0))
+        self.shards.world = world
+        self.held = [shard for shard in slots.shards if self.id in world.members(shard)]
         self._use(world.machines)
         self.shards.resolve_after_us = world.options.resolve_after_us
         self.shards.peers = lambda: [NodeId(node.id) for node in world.nodes if node is not self]
         self.shards.write_logs = self.joint_disk.write_all
         self.shards.sessions.tell_seconds = 0.05
         self.keepers: list[Keeper] = []
-        for shard in slots.shards:
+        for shard in self.held:
             self.shards.add(self._load(shard))
+        self.shards.adopt(slots.set)
         self.set_time()
 
     def _use(self, machines: Machines) -> None:
         """Has the machines under test take the places of the server's own."""
         shards = self.shards
-        knowledge = shards.knowledge = machines.knowledge(shards.slots.shards)
-        shards.snapshot = machines.snapshot([TxnReplica(shard, Keyspace()) for shard in shards.slots.shards], knowledge)
+        knowledge = shards.knowledge = shards.announcer.knowledge = machines.knowledge(shards.slots.shards)
+        knowledge.held = self.held  # type: ignore[attr-defined]  # for mutations
+        shards.snapshot = machines.snapshot([TxnReplica(shard, Keyspace()) for shard in self.held], knowledge)
         shards.snapshot.patience_seconds = self.world.options.patience_seconds
         patience_us = shards.coordinator.give_up_after_us
         shards.coordinator = machines.coordinator(self.id, shards.incarnation, knowledge, patience_us)
 
     def _load(self, shard: ShardId) -> ShardReplica:
-        members = Configuration(voters=tuple(NodeId(id) for id in self.world.node_ids))
+        members = Configuration(voters=tuple(self.world.members(shard)))
         table = open_table(self.rows, shard, SnapshotMetadata(Index(0), Term(0), members))
         snapshot, knowledge = self.shards.snapshot, self.shards.knowledge
         snapshot.local[shard] = load_replica(self.rows, table, Keyspace(), knowledge, lambda text: None)
@@ -280,6 +290,9 @@ class Process:
             self.shards.leaders.note_quiesced(shard, at)
             late_us = self.slow_us + 10 * self.world.options.delay_us  # what a message may take comes on top
             self.world.check_stated(self.shards.replicas[shard], at - late_us / 1e6)
+        for group in message.quiesced:
+            if group.leader == sender:
+                self.shards.leaders.hear_quiesced(sender, group, self.came_since())
 
     def lost(self, node: "Process") -> None:
         """The connection to a node broke."""
@@ -403,6 +416,11 @@ class ClusterWorld(World):
     def make_node(self, id: int) -> Process:
         return Process(self, id + 1, self.rng.randint(-self.options.skew_us, self.options.skew_us))
 
+    def members(self, shard: int) -> list[NodeId]:
+        """The nodes that a shard begins on."""
+        count, factor = self.options.nodes, self.options.factor or self.options.nodes
+        return sorted(NodeId((shard * 2 + each) % count + 1) for each in range(factor))
+
     def node_of(self, id: int) -> Process:
         return self.nodes[id - 1]
 
@@ -445,7 +463,7 @@ class ClusterWorld(World):
                 self.attempts[number] = attempt
                 process.shards.submit(ShardId(shard), Ticket(process.id, *name, attempt), part)
         elif leader:
-            process.shards.replicas[ShardId(shard)].core.wake()
+            process.shards.wake(ShardId(shard))
             self.attempts[number] = attempt
             process._send(NodeId(leader), Submit(shard, term, *name, part, attempt))
 
@@ -521,7 +539,8 @@ class ClusterWorld(World):
 
     def _leading(self, shard: int) -> Replica | None:
         """Who believes that it leads a shard, in the latest term."""
-        replicas = [node.shards.replicas[ShardId(shard)] for node in self.nodes if node.is_up and not node.is_stopped]
+        running = [node for node in self.holders(shard) if node.is_up and not node.is_stopped]
+        replicas = [node.shards.replicas[ShardId(shard)] for node in running]
         leaders = [replica for replica in replicas if replica.is_leader]
         return max(leaders, key=lambda replica: replica.term, default=None)  # type: ignore[return-value]
 
@@ -626,5 +645,6 @@ class ClusterWorld(World):
     def check_rest(self) -> None:
         super().check_rest()
         for shard in self.shards:
-            digests = {str(sorted(contents(node.snapshot.local[shard].space).items())) for node in self.nodes}
+            nodes = self.holders(shard)
+            digests = {str(sorted(contents(node.snapshot.local[shard].space).items())) for node in nodes}
             assert len(digests) == 1

@@ -16,6 +16,7 @@ from makoredis.txn.shard.locks import LockTable
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import PendingList
 from makoredis.txn.shard.recovery import recover
+from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.world import Machines
 
@@ -83,6 +84,49 @@ class MaximumForMinimum(Knowledge):
             self.global_ts = max(self.global_ts, max(ts for _, ts in self.watermarks.values()))
 
 
+class IgnoresRemoteWatermarks(Knowledge):
+    """W is the minimum over the shards that the node holds."""
+
+    held: list[int]
+
+    def advance(self, shard: int, epoch: int, ts: int) -> bool:
+        has_moved = super().advance(shard, epoch, ts)
+        self.global_ts = max(self.global_ts, min(self.watermarks.get(each, (0, 0))[1] for each in self.held))
+        return has_moved
+
+
+class TrustsRemoteShards(Knowledge):
+    """Nothing waits for the watermark of a shard that the node does not hold."""
+
+    held: list[int]
+
+    def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
+        return shard not in self.held or super().is_durable(shard, epoch, ts)
+
+
+class AppliesStragglers(Snapshot):
+    """A replica that has waited for long enough takes what is undecided for final."""
+
+    def _pass(self) -> None:
+        overdue, self._overdue = self._overdue, {}
+        for shard, ts in overdue.items():
+            self.local[shard].advance_to(ts, self.knowledge)
+
+
+class CheckpointsStragglers(Participant):
+    """Leaves its stragglers in the keyspace while a checkpoint captures rows."""
+
+    def stragglers(self) -> list[Any]:
+        return []
+
+
+class ShowsWhatWasPassed(Snapshot):
+    """Reads a replica that has gone on alone as if it were at the snapshot."""
+
+    def may_read_key(self, shard: int, db: int, key: bytes) -> bool:
+        return self.has(shard) and self.local[shard].shows(db, key, self.local[shard].ts)
+
+
 class RegressingWatermark(Knowledge):
     """The last announcement that arrives counts, and so W goes back."""
 
@@ -98,8 +142,8 @@ class RegressingWatermark(Knowledge):
 class RelabelledWatermark(Knowledge):
     """Takes the watermark of a new epoch for one of the old epoch too."""
 
-    def _is_durable(self, shard: int, epoch: int, ts: int) -> bool:
-        return self.watermarks.get(shard, (0, 0))[1] >= ts or super()._is_durable(shard, epoch, ts)
+    def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
+        return self.watermarks.get(shard, (0, 0))[1] >= ts or super().is_durable(shard, epoch, ts)
 
     def is_broken(self, vector: Any) -> bool:
         return not self.is_satisfied(vector) and super().is_broken(vector)
@@ -375,6 +419,11 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "pass-undecided": lambda: Machines(participant=PassesUndecided),
     "break-promise": lambda: Machines(coordinator=BreaksPromise),
     "max-for-min": lambda: Machines(knowledge=MaximumForMinimum),
+    "ignore-remote-watermark": lambda: Machines(knowledge=IgnoresRemoteWatermarks),
+    "trust-remote-shard": lambda: Machines(knowledge=TrustsRemoteShards),
+    "apply-stragglers": lambda: Machines(snapshot=AppliesStragglers),
+    "checkpoint-stragglers": lambda: Machines(participant=CheckpointsStragglers),
+    "show-passed": lambda: Machines(snapshot=ShowsWhatWasPassed),
     "regress-watermark": lambda: Machines(knowledge=RegressingWatermark),
     "relabel-watermark": lambda: Machines(knowledge=RelabelledWatermark),
     "final-too-high": lambda: Machines(recover=final_too_high),
@@ -405,7 +454,17 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
 }
 
 
+_FAILOVERS = {"crash_every_us": 100_000, "cut_every_us": 150_000, "loss": 0.0, "delay_us": 1000, "slow_us": 0}
+_PLACED = _FAILOVERS | {"nodes": 5, "factor": 3, "shards": 4, "patience_seconds": 2.0, "is_synchronous": False}
+_PASSING = _FAILOVERS | {"shards": 3, "patience_seconds": 0.005, "checkpoints": 0.2, "is_synchronous": False}
 FOCUS: dict[str, dict[str, Any]] = {
+    # A shard has to lose what another one has committed, on a node that holds only the other one.
+    "ignore-remote-watermark": _PLACED,
+    "trust-remote-shard": _PLACED,
+    # Replicas have to go on alone during a failover.
+    "apply-stragglers": _PASSING,
+    "checkpoint-stragglers": _PASSING,
+    "show-passed": _PASSING,
     # A shard has to say no, fail over, and be asked again, while the coordinator still hopes.
     "commit-in-newer-epoch": {
         "shards": 3,
@@ -469,6 +528,7 @@ def focus_of(name: str, *, is_cluster: bool = False) -> dict[str, Any]:
     """The options for a run with a mutation. Clients end their sessions only where it is about that; lists and accounts
     are enough to notice it."""
     is_general = is_cluster and name not in ("late-copy-of-gone", "log-answers-for-others")
+    is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING)
     return {"hang_up": 0.0, "others": 0} | ({} if is_general else FOCUS.get(name, {}))
 
 

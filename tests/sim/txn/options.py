@@ -12,6 +12,8 @@ class Options:
 
     shards: int
     nodes: int = 3
+    factor: int = 0
+    """How many nodes have a replica of each shard; 0: all (only with real cores)."""
     loss: float = 0.0
     duplication: float = 0.0
     delay_us: int = 1000

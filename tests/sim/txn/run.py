@@ -34,6 +34,8 @@ from tests.sim.txn.world import Machines, Node, Options, Violation, World
 
 CLIENTS = 8
 PATIENCE_US = 400_000
+PLACED = {"nodes": 5, "factor": 3, "shards": 4}
+"""Options with which every node lacks some shards."""
 
 
 class Client:
@@ -322,6 +324,8 @@ class Simulation:
         self.options.patience_seconds = Random(f"patience {seed}").choice([2.0, 0.08, 0.02, 0.005])
         for name, value in (focus or {}).items():
             setattr(self.options, name, value)
+        if self.options.factor:
+            self.options.reconfigure_every_us = 0
         self.world: World = (ClusterWorld if is_cluster else World)(seed, self.options, machines or Machines())
         self.history = History()
         self.registers = History()
@@ -445,6 +449,7 @@ def main() -> int:
     parser.add_argument("--mutation", choices=sorted(MUTATIONS))
     parser.add_argument("--history")
     parser.add_argument("--cluster", action="store_true")
+    parser.add_argument("--placed", action="store_true", help="with --cluster: nodes hold only some shards")
     parser.add_argument("--synchronous", action="store_true")
     arguments = parser.parse_args()
     failures = 0
@@ -453,6 +458,8 @@ def main() -> int:
         focus = focus_of(arguments.mutation, is_cluster=arguments.cluster) if arguments.mutation else {}
         if arguments.synchronous:
             focus["is_synchronous"] = True
+        if arguments.placed:
+            focus |= PLACED
         simulation = Simulation(seed, machines, is_cluster=arguments.cluster, focus=focus)
         problems = simulation.run()
         failures += bool(problems)

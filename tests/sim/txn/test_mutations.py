@@ -29,8 +29,8 @@ OF_THE_MODEL = {
     "serve-too-early": "a leader of Raft begins when all before its term is chosen, so it closes that alike",
 }
 """What does not apply to real cores and disks, and why."""
-OF_REAL_CORES = {"log-answers-for-others"}
-"""What the model does not have: replicas that know by themselves what is chosen."""
+OF_REAL_CORES = {"log-answers-for-others", "ignore-remote-watermark", "trust-remote-shard"}
+"""What the model does not have: replicas that know by themselves what is chosen, and nodes that lack replicas."""
 RARE_ON_REAL_CORES = {
     "answer-before-chosen",
     "late-copy",

@@ -7,7 +7,7 @@ import pytest
 
 from makoredis.consensus.core import ElectionRule
 from tests.sim.txn.checkers import check
-from tests.sim.txn.run import Simulation
+from tests.sim.txn.run import PLACED, Simulation
 from tests.sim.txn.workload import Event
 
 RAFT = {"election_rule": ElectionRule.RAFT}
@@ -77,6 +77,12 @@ def test_faults_of_real_cores_and_disks(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(3))
 def test_six_shards(seed: int, kind: str) -> None:
     run(seed, kind, {"shards": 6})
+
+
+@pytest.mark.parametrize("seed", [*range(3), *[pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 200)]])
+def test_nodes_that_lack_replicas(seed: int) -> None:
+    problems = Simulation(seed, is_cluster=True, focus=PLACED).run()
+    assert not problems, f"repeat with: python -m tests.sim.txn.run {seed} --cluster --placed\n{problems[0]}"
 
 
 @pytest.mark.long

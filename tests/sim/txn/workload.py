@@ -122,7 +122,7 @@ def _next(names: list[str], following: Mapping[str, str], key: str) -> str:
 
 def is_ring_whole(snapshot: Snapshot) -> bool:
     """Whether one comes from key to key through all of them in a node's snapshot, as far as all may be read."""
-    names = ring(len(snapshot.local))
+    names = ring(len(snapshot.knowledge.shards))
     if not all(snapshot.may_read_key(shard_of(key), 0, key.encode()) for key in names):
         return True
     values = {key: snapshot.local[shard_of(key)].space.by_id[0].get(key.encode()) for key in names}
@@ -138,7 +138,7 @@ def is_ring_whole(snapshot: Snapshot) -> bool:
 def total(snapshot: Snapshot) -> int | None:
     """The sum of all accounts in a node's snapshot; None if some of it has to be asked for elsewhere."""
     result = 0
-    for key in accounts(len(snapshot.local)):
+    for key in accounts(len(snapshot.knowledge.shards)):
         shard = shard_of(key)
         if not snapshot.may_read_key(shard, 0, key.encode()):
             return None

@@ -719,6 +719,10 @@ class World:
             raise Violation(f"shard {shard}: leaders {[node.id for node in leaders]}")
         return leaders[0].participants[shard]
 
+    def holders(self, shard: int) -> list[Any]:
+        """The nodes with a replica."""
+        return [node for node in self.nodes if shard in node.snapshot.local]
+
     def check_rest(self) -> None:
         """After the calm: nothing unfinished, all replicas alike, the watermark has moved."""
         for shard in self.shards:
@@ -729,14 +733,14 @@ class World:
                 raise Violation(f"shard {shard}: left over {left}")
             expected = contents(participant.space)
             self._check_sessions(shard)
-            for node in self.nodes:
+            for node in self.holders(shard):
                 if contents(node.snapshot.local[shard].space) != expected:
                     raise Violation(f"shard {shard}: node {node.id} differs from the leader")
         self._check_coordinators()
 
     def _check_sessions(self, shard: int) -> None:
         """Nothing is kept of the sessions that are over."""
-        for node in self.nodes:
+        for node in self.holders(shard):
             left = [origin for origin in node.snapshot.local[shard].requests.sessions if origin[1] in self._ended]
             if left:
                 raise Violation(f"shard {shard}: node {node.id} keeps answers of sessions {left} that are over")
