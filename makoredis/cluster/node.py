@@ -169,7 +169,6 @@ class Node:
         settings = self.settings
         slots = SlotMap(count, settings.first_shards)  # until a recorded set is known
         shards = Shards(settings.id, self.incarnation, slots, self.outbox.send, self.rng)
-        shards.send_soon = self.outbox.send_soon
         shards.peers = self._peers
         shards.mover.long_values = self.long_values
         shards.write_logs = disk.write_all

@@ -53,6 +53,7 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.txn.commit.coordinator import Coordinator, Finished
 from makoredis.txn.commit.messages import (
     Answer,
+    Commit,
     CoordinatorMessage,
     Fate,
     Part,
@@ -61,7 +62,6 @@ from makoredis.txn.commit.messages import (
     Refusal,
     Refused,
     ShardMessage,
-    Watermark,
     decode_coordinator_message,
     decode_shard_message,
 )
@@ -146,7 +146,7 @@ class Shards:
         self._everyone: list[ShardReplica] = []
         """The same for what is done in every turn: a list is gone over in a fraction of the time."""
         self.leaders = Leaders(node, self.groups)
-        self.announcer = Announcer(self.groups, self._tell)
+        self.announcer = Announcer(self.leaders, self.knowledge, lambda: self.peers(), send)
         self.mover = Mover(self.replicas, self.submit_own, slots)
         self.replicated = Replicated(node, self.replicas, self._held, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
@@ -156,8 +156,6 @@ class Shards:
         """The last from each peer, for `resizing`."""
         self._removed_versions = 0
         """What replicas that are gone have added to `version`."""
-        self.send_soon = send
-        """The same for what may wait a moment, to leave with something else."""
         self.peers: Callable[[], list[NodeId]] = list  # who else is connected
         self.write_logs: Callable[[], bool] = lambda: False
         """Has written what the shards' logs have collected (`batched_disk`). Returns whether that has been reported."""
@@ -426,14 +424,13 @@ class Shards:
         """
         self._is_stirred = True
         if type(message) is Announced:
-            self.knowledge.note_version(message.set_version)
-            self._hear(sender, message.watermark, since)
+            self._hear(sender, message, since)
         elif type(message) is ToShard:
             self._for_shard(ShardId(message.shard), decode_shard_message(message.encoded))
         elif type(message) is ToCoordinator:
             self.coordinator.step(decode_coordinator_message(message.encoded))
         elif type(message) is Advance:
-            self.freshness.wanted(message)
+            self.announcer.asked(sender, message)
         elif type(message) is AskReplicas:
             self.replicated.asked(sender, message)
         elif type(message) is ReplicaCount:
@@ -464,14 +461,19 @@ class Shards:
         """A long message of another node is under way, and until it is here nothing else can come from there."""
         self.coordinator.wait_for(self.leaders.note_alive(node))
 
-    def _hear(self, sender: NodeId, watermark: Watermark, since: float) -> None:
-        if watermark.shard not in self.leaders.groups:
-            return  # of a shard that this node has not heard of yet, or knows to be removed
-        if watermark.shard == METADATA:
-            self.definitions.knowledge.hear(watermark)
-        elif self.knowledge.hear(watermark) and self.leaders.quiesced:
-            self._wake_behind(watermark.ts)
-        self.leaders.hear(sender, watermark, since)
+    def _hear(self, sender: NodeId, message: Announced, since: float) -> None:
+        self.knowledge.note_version(message.set_version)
+        highest_ts = 0
+        for watermark in message.watermarks:
+            if watermark.shard not in self.leaders.groups:
+                continue  # of a shard that this node has not heard of yet, or knows to be removed
+            if watermark.shard == METADATA:
+                self.definitions.knowledge.hear(watermark)
+            elif self.knowledge.hear(watermark):
+                highest_ts = max(highest_ts, watermark.ts)
+            self.leaders.hear(sender, watermark, since, is_quiesced=watermark.shard in message.quiesced)
+        if highest_ts:
+            self._wake_behind(highest_ts)
 
     def _wake_behind(self, ts: int) -> None:
         """The leaders of shards whose watermark is below another's have to follow it, and show that they are there."""
@@ -502,7 +504,7 @@ class Shards:
 
         It has to be false whenever a machine wants something. Should it ever not be, the next tick makes up for it.
         """
-        if self._is_stirred or self.turn_began >= self.announcer.due or self._results or self._turned or self._voided:
+        if self._is_stirred or self._results or self._turned or self._voided:
             return False
         for replica in self._everyone:
             if not replica.is_at_rest():
@@ -516,7 +518,7 @@ class Shards:
         self._perform_all()
         if self._tell_commits():
             self._perform_all()
-        self.announcer.end_turn(self.turn_began)
+        self.announcer.flush()
         self._is_stirred = self.snapshot.is_behind or self.definitions.is_behind
 
     def _perform_all(self) -> None:
@@ -561,6 +563,8 @@ class Shards:
                 has_done |= self._route(replica, replica.participant.take_output())
         messages, finished = self.coordinator.take_output()
         for number, message in messages:
+            if type(message) is Commit:
+                self.announcer.depend(message)
             self._to_leader(ShardId(number), message)
         for result in finished:
             if isinstance(result.ticket, MoveTicket):
@@ -626,7 +630,7 @@ class Shards:
             if isinstance(reply.ticket, Ticket):
                 self._reply(replica, reply.ticket, reply)
         if output.watermark is not None:
-            self.announcer.note(replica.shard, output.watermark)
+            self.announcer.note(output.watermark)
             self.leaders.note(replica.shard, self.turn_began)
         return bool(output.to_nodes or output.to_shards)
 
@@ -639,11 +643,6 @@ class Shards:
         else:
             name = (ticket.incarnation, ticket.session, ticket.sequence)
             self.send(NodeId(ticket.node), Submitted(*name, reply.results, reply.ts, ticket.attempt))
-
-    def _tell(self, watermark: Watermark, may_wait: bool) -> None:
-        send = self.send_soon if may_wait else self.send
-        for peer in self.peers():
-            send(peer, Announced(watermark, self.knowledge.heard_version))
 
     def _to_coordinator(self, node: int, answer: CoordinatorMessage) -> None:
         if node == self.node:
@@ -674,6 +673,8 @@ class Shards:
         if replica is not None and participant is not None:
             self._refresh(replica)
             participant.step(message)
+            if type(message) is Commit:
+                self.announcer.participating(shard, message)
         elif isinstance(message, Prepare):
             self._to_coordinator(message.coordinator, Refused(message.id, shard, 0, Refusal.NOT_SERVING))
 

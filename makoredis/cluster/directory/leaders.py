@@ -31,16 +31,18 @@ class Leaders:
         self.known_at: dict[int, float] = {}
         """As of when a shard's watermark is known at least."""
         self.silent_seconds = SILENT_SECONDS_MIN
+        self.announce_seconds = 0.0
+        """Between two announcements of a leader. It is not silent before it has left out two."""
         self.quiesced: set[ShardId] = set()
         """Local groups that were quiesced when they were looked at last."""
         self._quiesced_at: dict[ShardId, float] = {}
         """When they were seen so last."""
         self._quiesced_due = 0.0  # when they are looked at again
-        self._stated: dict[int, tuple[float, int]] = {}
-        """Of remote shards that are quiesced: when their leaders stated so last, and their watermarks then."""
-        self._announced_ts: dict[int, int] = {}
+        self._stated: dict[int, float] = {}
+        """Of remote shards that are quiesced: when their leaders stated so last."""
         self._announcers: dict[int, tuple[int, int]] = {}
         """By shard, who has announced the watermark of its latest leadership, as (leader, term)."""
+        self._epochs_heard = 0
         self._now = 0.0
 
     # -- time
@@ -81,11 +83,15 @@ class Leaders:
         self.heard_at[shard] = max(at, self.heard_at.get(shard, 0.0))
         self.known_at[shard] = max(at, self.known_at.get(shard, 0.0))
 
-    def hear(self, sender: NodeId, watermark: Watermark, since: float) -> None:
+    def hear(self, sender: NodeId, watermark: Watermark, since: float, *, is_quiesced: bool = False) -> None:
         """A node has announced a shard's watermark, after `since`."""
         if watermark.epoch > self._announcers.get(watermark.shard, (0, 0))[1]:
             self._announcers[watermark.shard] = (int(sender), watermark.epoch)
-        self._announced_ts[watermark.shard] = watermark.ts
+            self._epochs_heard += watermark.shard not in self.replicas
+        if is_quiesced and watermark.shard not in self.replicas:
+            self._stated[watermark.shard] = self._now
+        else:
+            self._stated.pop(watermark.shard, None)
         if not self._is_quiesced(ShardId(watermark.shard)):
             self.note(watermark.shard, since)  # else statements say it (`quiescence`)
 
@@ -93,7 +99,7 @@ class Leaders:
         """A node has stated, after `since`, that a group which it leads is quiesced."""
         shard = ShardId(group.shard)
         if shard not in self.replicas and self.of(shard) == (sender, group.term):
-            self._stated[shard] = (self._now, self._announced_ts[shard])
+            self._stated[shard] = self._now
             self.note_quiesced(shard, since - group.age_ms / 1000)
 
     def rouse(self, shard: ShardId) -> bool:
@@ -109,9 +115,7 @@ class Leaders:
         if replica is not None:
             return replica.core.quiesced() is not None
         stated = self._stated.get(shard)
-        if stated is None:
-            return False
-        return self._now - stated[0] < ANNOUNCER_SECONDS and stated[1] == self._announced_ts[shard]
+        return stated is not None and self._now - stated < ANNOUNCER_SECONDS
 
     # -- what is known
 
@@ -132,6 +136,10 @@ class Leaders:
             return announced  # a node that was removed may have stood for election once more, in a term of its own
         return replica.leader or 0, replica.term
 
+    def leaderships(self) -> list[tuple[int, int]]:
+        """Changes when `of` does for any group. It is cheap enough for every turn: remote shards are only counted."""
+        return [(len(self.groups), self._epochs_heard)] + [self.of(shard) for shard in self.replicas]
+
     def silent(self) -> frozenset[ShardId]:
         """Shards whose leaders are not likely to answer."""
         return frozenset(shard for shard in self.groups if shard != METADATA and not self.answers(shard))
@@ -143,7 +151,8 @@ class Leaders:
             return leader != 0
         # Who was quiesced until now had no reason to be heard.
         heard_at = max(self.heard_at.get(shard, 0.0), self._quiesced_at.get(shard, 0.0))
-        is_heard = self._now - heard_at < self.silent_seconds or (shard in self._stated and self._is_quiesced(shard))
+        silent_seconds = max(self.silent_seconds, 3 * self.announce_seconds)
+        is_heard = self._now - heard_at < silent_seconds or (shard in self._stated and self._is_quiesced(shard))
         return is_heard and self.is_connected(NodeId(leader))
 
     def all_known_at(self) -> float:

@@ -1,7 +1,7 @@
 """What a node knows of the shards that it does not hold: their sizes, for INFO, CLUSTER and WAIT.
 
 A leader sends a shard's summary to the nodes that are not its voters, whenever it has changed and at most every
-`INTERVAL_SECONDS`. An idle shard sends nothing.
+`INTERVAL_SECONDS`, less often in a large cluster. An idle shard sends nothing.
 """
 
 from itertools import islice
@@ -54,7 +54,7 @@ class ShardSummaries:
         """Sends what has changed."""
         if now < self._due:
             return
-        self._due = now + INTERVAL_SECONDS
+        self._due = now + max(INTERVAL_SECONDS, 3 * self._shards.leaders.announce_seconds)
         shards, news = self._shards, dict[NodeId, list[ShardSummary]]()
         for shard, replica in shards.replicas.items():
             peers = [peer for peer in shards.peers() if not _is_voter(replica.core.state.configuration, peer)]

@@ -145,11 +145,13 @@ class ToCoordinator(Wire, tag=21):
 
 
 class Announced(Wire, tag=22):
-    """What the leader of a shard makes known of its log."""
+    """The watermarks of groups that the sender leads."""
 
-    watermark: Watermark
+    watermarks: list[Watermark]
     set_version: int
     """Of the newest shard set that the sender knows to exist."""
+    quiesced: list[int] = field(default_factory=list)
+    """Those of the groups that are quiesced. Only statements say as of when their watermarks hold."""
 
 
 class Submit(Wire, tag=23):
@@ -200,10 +202,10 @@ class Followed(Wire, tag=40):
 
 
 class Advance(Wire, tag=41):
-    """For a shard's leader: somebody waits for its watermark to get to this timestamp."""
+    """For the leader of some shards: the sender waits for their watermarks."""
 
-    shard: int
-    ts: int
+    wanted: dict[int, int]
+    """By shard, a timestamp."""
 
 
 class AskReplicas(Wire, tag=42):

@@ -112,11 +112,6 @@ class Outbox:
         if self.transport is not None:
             self.transport.send(node, message)
 
-    def send_soon(self, node: NodeId, message: PeerMessage) -> None:
-        """With the next thing that this node is sent, or some milliseconds later."""
-        if self.transport is not None:
-            self.transport.send_encoded(node, encode_peer_message(message), may_wait=True)
-
     # -- leaving
 
     def flush(self) -> None:

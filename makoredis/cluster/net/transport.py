@@ -151,6 +151,8 @@ class Transport:
         self.delay_to: Callable[[NodeId], float] = lambda node: 0.0
         """How many seconds later every frame for a peer leaves; for tests and benchmarks."""
         self.links: dict[NodeId, _Link] = {}
+        self._unflushed: dict[NodeId, _Link] = {}
+        """Those that may have something in `out`, so that a turn does not cost more with more peers."""
         self._numbers = count(hello.incarnation)  # others may still know what an earlier process has lent
         self.guests: set[NodeId] = set()
         """Nodes that called and are no members: they are dialled as long as their call lasts."""
@@ -252,6 +254,7 @@ class Transport:
             return
         link.is_held = may_wait and (link.is_held or not link.out)
         link.out.append(encoded)
+        self._unflushed[node] = link
         if link.is_held:
             self.held_last_at = self.now()
             self.held_at = self.held_at or self.held_last_at
@@ -340,7 +343,7 @@ class Transport:
     def release(self) -> None:
         """Nothing may wait any longer: the next `flush` sends everything."""
         self.held_at = 0.0
-        for link in self.links.values():
+        for link in self._unflushed.values():
             link.is_held = False
 
     def is_up(self, node: NodeId) -> bool:
@@ -353,8 +356,11 @@ class Transport:
 
     def flush(self) -> None:
         """Ends the turn: one frame per peer."""
-        for link in self.links.values():
-            if link.out and not link.is_held:
+        links, self._unflushed = self._unflushed, {}
+        for link in links.values():
+            if link.is_held:
+                self._unflushed[link.node] = link
+            elif link.out:
                 self._end_frame(link)
                 if link.queued_bytes > QUEUE_BYTES_MAX and _waiting_bytes(link) > QUEUE_BYTES_MAX:
                     self._down(link, "it reads too slowly")

@@ -7,8 +7,7 @@ the others, as often as somebody looks at the snapshot or waits for it.
 from math import inf
 from typing import TYPE_CHECKING
 
-from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.net.messages import Advance
+from makoredis.base.ids import ShardId
 from makoredis.cluster.watermark.recency import Recency
 
 if TYPE_CHECKING:
@@ -43,7 +42,8 @@ class Freshness:
     def tick(self, now: float) -> None:
         """One heartbeat has passed."""
         shards = self.shards
-        snapshot, knowledge, earliest = shards.snapshot, shards.knowledge, now - FOLLOW_SECONDS
+        snapshot, knowledge = shards.snapshot, shards.knowledge
+        earliest = now - max(FOLLOW_SECONDS, shards.leaders.announce_seconds)
         if self._followed_at <= earliest and self._is_watched(now):
             self._have_followed(now)
         self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
@@ -53,50 +53,37 @@ class Freshness:
         if now - self._followed_at >= HURRY_SECONDS:
             self._have_followed(now)
 
-    def keep_up(self, now: float) -> float | None:
+    def keep_up(self, now: float, waiting_ts: int = 0) -> float | None:
         """Has the snapshot follow the latest watermark closely, since clients are told of what it shows.
 
+        Args:
+            waiting_ts: of the latest change that waits for the snapshot; its watermark may not have been heard yet.
         Returns: in how many seconds to call again; 0 if the shards were asked now; None if there is nothing to ask.
         """
         knowledge = self.shards.knowledge
-        highest = max([ts for _, ts in knowledge.watermarks.values()], default=0)
+        highest = max(knowledge.highest_ts, waiting_ts)
         if highest <= knowledge.global_ts or knowledge.global_ts < self._wanted_ts:
             return None
         if now < self._followed_at + KEEP_UP_SECONDS:
             return self._followed_at + KEEP_UP_SECONDS - now
-        self._have_followed(now)
+        self._have_followed(now, highest)
         return 0.0
 
     def _is_watched(self, now: float) -> bool:
         """Whether somebody here is told of what the snapshot shows, or reads it."""
         return self.shards.reports or now - self.read_at < WATCHED_SECONDS
 
-    def _have_followed(self, now: float) -> None:
+    def _have_followed(self, now: float, ts: int = 0) -> None:
         """Has the shards go on whose watermarks hold up the others'."""
         self._followed_at = now
-        watermarks = self.shards.knowledge.watermarks
-        highest = self._wanted_ts = max((ts for _, ts in watermarks.values()), default=0)
-        for shard in self.shards.knowledge.shards:
-            if watermarks.get(shard, (0, 0))[1] < highest:
-                self._want(ShardId(shard), highest)
+        self._wanted_ts = max(ts, self.shards.knowledge.highest_ts)
+        self.want(self._wanted_ts)
 
     def want(self, ts: int) -> None:
         """Has the watermarks of all shards get to a timestamp, however idle they are."""
-        for shard in self.shards.knowledge.shards:
-            self._want(ShardId(shard), ts)
-
-    def _want(self, shard: ShardId, ts: int) -> None:
         shards = self.shards
-        leader, _ = shards.leaders.of(shard)
-        if leader == shards.node:
-            self.wanted(Advance(shard, ts))
-        elif leader:
-            shards.wake(shard)
-            shards.send(NodeId(leader), Advance(shard, ts))
-
-    def wanted(self, message: Advance) -> None:
-        """A node waits for a shard that is led here."""
-        replica = self.shards.replicas.get(ShardId(message.shard))
-        participant = None if replica is None else replica.participant
-        if participant is not None and participant.is_serving:
-            participant.want(message.ts)
+        for shard in shards.knowledge.shards:
+            if shards.knowledge.watermarks.get(shard, (0, 0))[1] < ts:
+                shards.wake(ShardId(shard))
+                shards.announcer.want(shard, ts)
+        shards.announcer.flush()

@@ -286,7 +286,7 @@ class Waiting:
         for waiter in [waiter for waiter in self._trying.values() if self._has_timed_out(waiter)]:
             self.requests.give_up(waiter.session)
         shards = self.shards
-        leaderships = [shards.leaders.of(shard) for shard in shards.slots.shards] if self.waiters else []
+        leaderships = shards.leaders.leaderships() if self.waiters else []
         if leaderships != self._leaderships:
             self._leaderships = leaderships
             for waiter in list(self.waiters.values()):

@@ -21,6 +21,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from makoredis.base.ids import ShardId
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
 from makoredis.server.crossshard.parts import Missing
@@ -206,11 +207,12 @@ class Bundles:
         Args:
             are_apart: whether no set joins another.
         """
-        leaders = {int(shard): self.shards.leaders.of(shard)[0] for shard in self.shards.slots.shards}
+        used = {shard for members in sets for one in members for shard in one.divided}
+        leaders = {shard: self.shards.leaders.of(ShardId(shard))[0] for shard in used}
         bundles: list[Bundle] = []
         last: dict[frozenset[int], Bundle] = {}
         for members in sets:
-            nodes = frozenset([self.shards.node, *[leaders.get(each, 0) for one in members for each in one.divided]])
+            nodes = frozenset([self.shards.node, *[leaders[each] for one in members for each in one.divided]])
             bundle = None if are_apart else last.get(nodes)
             for member in members:
                 if bundle is None or not bundle.has_room(member):

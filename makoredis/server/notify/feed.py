@@ -239,7 +239,8 @@ class Feed:
             self._keep_up()
 
     def _keep_up(self) -> None:
-        seconds = self.node.shards.freshness.keep_up(self.node.now())
+        waiting_ts = max([change.ts for change in self.stream.waiting], default=0)
+        seconds = self.node.shards.freshness.keep_up(self.node.now(), waiting_ts)
         if seconds:
             self.timer.wake_at(self.clock.now_ms + ceil(1000 * seconds))
         elif seconds is not None:

@@ -400,7 +400,7 @@ class Requests:
         if not self.waiting:
             return
         shards = self.shards
-        leaderships = [shards.leaders.of(shard) for shard in shards.all_groups()]
+        leaderships = shards.leaders.leaderships()
         if leaderships != self._leaderships:
             self._leaderships = leaderships
             for outstanding in list(self.waiting.values()):

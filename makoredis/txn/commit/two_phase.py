@@ -344,7 +344,6 @@ class TwoPhaseCommit:
         cross = CrossShard(id, decision.vector, decision.effects, decision.notices)
         record_ = TransactionRecord(decision.ts, effects, None, notices, [], cross)
         item = participant.append(PendingTransaction(record_, vector))
-        participant.shared_ts = max(participant.shared_ts, decision.ts)
         self.outcomes[id] = Outcome(decision.ts, vector, decision.effects, decision.notices)
         if participant.is_synchronous:
             item.lock_owner = id

@@ -113,8 +113,6 @@ class Participant:
         self._locked: deque[PendingTransaction] = deque()
         """Synchronous execution: what holds its locks until its entry is chosen."""
         self.held = Held()
-        self.shared_ts = 0
-        """Of the last transaction over several shards: others wait for the watermark to get there."""
         self._wanted_ts = 0
         """Somebody waits for the watermark to get here."""
         self._last_entry_us = 0
@@ -130,10 +128,8 @@ class Participant:
         self.now_us = now_us
         self.two_phase.tick(now_us)
         self.history.forget(self.wall_us, self.pending.kept_ts)
-        if now_us - self._last_entry_us >= IDLE_ADVANCE_US:
-            highest = max((ts for _, ts in self.knowledge.watermarks.values()), default=0)
-            if highest > self.closed_ts:
-                self.want(highest)
+        if now_us - self._last_entry_us >= IDLE_ADVANCE_US and self.knowledge.highest_ts > self.closed_ts:
+            self.want(self.knowledge.highest_ts)
 
     def submit(self, ticket: Hashable, part: Part, request: RequestRecord | None = None, attempt: int = 1) -> bool:
         """A transaction of this shard alone. A `Reply` follows when it is final, or `Turned`.
