@@ -234,8 +234,8 @@ class Membership(GroupMembership):
         """
         core = self.group.core
         status = core.status()
-        if target != status.configuration:
-            target = completed(target, self.labels, [node for node, peer in status.peers.items() if not peer.is_live])
+        down = [node for node, peer in status.peers.items() if not peer.is_live]
+        target = completed(status.configuration, target, self.labels, down)
         index = core.propose_configuration(numbered(status.configuration, target))
         self._dial_members(core.status(), [shard.group.core.status() for shard in self.shards.values()])
         return index

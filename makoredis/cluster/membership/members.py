@@ -83,7 +83,8 @@ def notes_of(configuration: Configuration) -> Notes:
     encoded = configuration.notes
     if not encoded:
         return _NO_NOTES
-    return _decode_short(encoded) if len(encoded) <= _SHORT_NOTES_BYTES else _decode_long(encoded)
+    notes: Notes = _decode_short(encoded) if len(encoded) <= _SHORT_NOTES_BYTES else _decode_long(encoded)
+    return notes
 
 
 def set_version_of(configuration: Configuration) -> int:
@@ -169,15 +170,15 @@ def replaced(current: Configuration, old: Collection[NodeId], new: dict[NodeId, 
     if current.is_joint:
         raise ClientError("TRYAGAIN another membership change is in progress")
     placement = placement_of(current)
-    present = current.members() if placement.replicas and not notes.goal else {*current.voters}
+    # With a factor any member may hold shards, and the goal tells the new ones from them.
+    present = current.members() if placement.replicas else frozenset(current.voters)
     for node in old:
-        if node not in (current.members() if placement.replicas else present):
+        if node not in present:
             raise ClientError(f"ERR node {node} is not a voter of the cluster")
     for node in new:
-        if node in present:
+        if node in present and not (placement.replicas and notes.goal):
             raise ClientError(f"ERR node {node} is already a voter; REPLACE can only add new nodes")
-    standing = current.members() if placement.replicas else {*current.voters, *_observers(current)}
-    goal = {*standing}.difference(old).union(new)
+    goal = {*present, *_observers(current)}.difference(old).union(new)
     if notes.goal and set(notes.goal) != goal:
         raise ClientError("TRYAGAIN another membership change is in progress")
     _check_data_kept(current, goal)
@@ -231,7 +232,9 @@ def with_placement(current: Configuration, placement: Placement) -> Configuratio
     return _noted(current, changed(notes_of(current), placement=placement))
 
 
-def completed(target: Configuration, labels: Mapping[NodeId, Labels], down: Collection[NodeId]) -> Configuration:
+def completed(
+    current: Configuration, target: Configuration, labels: Mapping[NodeId, Labels], down: Collection[NodeId]
+) -> Configuration:
     """A target whose placement covers its new members and new shards.
 
     Args:
@@ -240,11 +243,11 @@ def completed(target: Configuration, labels: Mapping[NodeId, Labels], down: Coll
     """
     notes = notes_of(target)
     placement, known = placement_of(target), notes.shard_set
-    if known is None:
+    if known is None or target == current:
         return target
     storing = {int(node): each for node, each in labels.items() if node not in target.witnesses}
     placement = changed(placement, labels={**storing, **placement.labels}).among(target.members())
-    if known.founding and placement.replicas and not known.placed:
+    if known.founding and placement.replicas and known.version > set_version_of(current):  # founders never change
         placement = with_new_shards(placement, known.founding, {*down, *(target.members() - wanted_members(target))})
         placed = with_placement(target, placement)
         known = changed(known, placed={shard: [*wanted_group(placed, shard).voters] for shard in known.founding})
