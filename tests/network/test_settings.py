@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 import redis
 
+from tests.http_client import Http
 from tests.server_process import ServerProcess
+from tools.ports import free_ports
 
 ServerFactory = Callable[..., ServerProcess]
 
@@ -27,11 +29,14 @@ def accepts(server: ServerProcess, password: str | None, user: str | None = None
 
 @pytest.mark.parametrize("durability", ["sync", "memory"])
 def test_what_is_set_survives_a_kill(new_server: ServerFactory, durability: str) -> None:
-    server = new_server(durability=durability).start()
+    http = Http(free_ports(1)[0])
+    options = {"settings": {"http_api": True}, "arguments": ["--http-port", str(http.port)]}
+    server = new_server(durability=durability, **options).start()
     with server.client() as client:
         client.execute_command("ACL", "SETUSER", "ann", "on", ">word", "+@all")
         client.config_set("maxmemory", "1gb", "timeout", "9", "requirepass", "secret")
     restart(server)
+    assert http("GET", "/kv/key").status == 401
     assert not accepts(server, None) and accepts(server, "word", "ann")
     with server.client(password="secret") as client:
         assert client.config_get("maxmemory", "timeout") == {"maxmemory": str(1 << 30), "timeout": "0"}

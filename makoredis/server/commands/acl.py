@@ -76,7 +76,7 @@ def acl_setuser(server: "Server", session: Session, name: bytes, *rules: bytes) 
     server.acl.set_user(name, list(rules))
     hashed = [hashed_rule(rule) for rule in join_selectors(list(rules))]
     edit = Edit(USER + name, before, hashed, server.acl.allows_all_channels(), request=(request, 0))
-    return server.settings.changed(session, [edit], OK)
+    return server.settings.replicate(session, [edit], OK)
 
 
 @session_command("ACL|DELUSER", "Deletes ACL users, and terminates their connections.")
@@ -89,7 +89,7 @@ def acl_deluser(server: "Server", session: Session, *names: bytes) -> Reply:
         return count
     deleted = [name for name in names if server.acl.delete_user(session, name)]
     edits = [Edit(USER + name, None, request=(request, len(deleted))) for name in deleted]
-    return server.settings.changed(session, edits, len(deleted))
+    return server.settings.replicate(session, edits, len(deleted))
 
 
 @session_command("ACL|CAT", "Lists the ACL categories, or the commands inside a category.")
@@ -175,7 +175,7 @@ def acl_load(server: "Server", session: Session) -> Reply:
     server.acl.load(session)
     users = local.users([*before, *server.acl.users])
     local.note_file(users)
-    return server.settings.changed(session, local.edits(users), OK)
+    return server.settings.replicate(session, local.edits(users), OK)
 
 
 @session_command("ACL|SAVE", "Saves the effective ACL rules in the configured ACL file.")

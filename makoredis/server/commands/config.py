@@ -29,7 +29,7 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
     changes = [(printable(name), _text(value)) for name, value in zip(pairs[::2], pairs[1::2])]
     server.config.set_many(changes)
     local = server.settings.local
-    return server.settings.changed(session, local.edits(local.parameters(name for name, _ in changes)), OK)
+    return server.settings.replicate(session, local.edits(local.parameters(name for name, _ in changes)), OK)
 
 
 @session_command("CONFIG|RESETSTAT", "Resets the server's statistics.")

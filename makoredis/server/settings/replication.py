@@ -13,7 +13,7 @@ from math import inf
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
-from makoredis.base.record import wire_encode
+from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
@@ -85,6 +85,8 @@ class SharedSettings:
         self._awaited_since: dict[NodeId, float] = {}
         self._inbox: dict[NodeId, SettingsRequest] = {}
         """At the leader."""
+        self._proven: dict[NodeId, tuple[int, int]] = {}
+        """Without leases: the incarnation of each node for which this leader has committed a version, and the term."""
 
     def start(self) -> None:
         """Raises: Fatal."""
@@ -103,7 +105,7 @@ class SharedSettings:
 
     # -- commands
 
-    def changed(self, session: Session, edits: list[Edit], reply: Reply) -> Reply:
+    def replicate(self, session: Session, edits: list[Edit], reply: Reply) -> Reply:
         """Replicates what a command has changed on this node. Returns what its handler returns. Raises: ClientError."""
         if not edits:
             return reply
@@ -247,11 +249,14 @@ class SharedSettings:
             settings = edited(local.committed, peer, decode_edits(request.edits))
             if request.has_joined and not settings.shares_files:
                 settings = with_files(settings, local.stated)
+            if group.reads_by_quorum and self._proven.get(peer) != (request.incarnation, group.term):
+                settings = changed(settings, version=settings.version + 1)  # a deposed leader cannot commit it
             if settings is local.committed:
                 del self._inbox[peer]
                 encoded = wire_encode(settings) if request.version < settings.version else b""
                 self._send(peer, SettingsNews(encoded, False, request.incarnation, request.number))
             elif self._node.full_disk.refusal is None:
+                self._proven[peer] = (request.incarnation, group.term)
                 self._write(participant, settings)
                 return
 

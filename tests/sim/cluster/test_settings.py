@@ -173,3 +173,24 @@ def test_the_log_and_checkpoints_have_the_settings_too() -> None:
         each.start()
     assert answer(world, 2, "GET k") == ["NOAUTH Authentication required."]
     assert answer(world, 2, "AUTH secret", "ACL USERS") == ["OK", ["default", "u"]]
+
+
+def test_without_leases_a_leader_confirms_nothing_without_its_quorum() -> None:
+    world = World(size=5, lease_reads=False)
+    old, behind = world.leader(0), world.follower(0)
+    others = [each.id for each in world.up() if each not in (old, behind)]
+    behind.crash()
+    ways = [(one.id, other) for one in (old, behind) for other in others]
+    world.cut(*ways, *[way[::-1] for way in ways], is_noticed=False)
+    behind.start()
+    world.run(2000)
+    assert not behind.server.admission.is_confirmed
+
+
+def test_a_node_that_joins_gets_the_values_of_the_files_too() -> None:
+    world = World()
+    for each in world.up():
+        each.server.settings.local.stated[b"maxmemory-policy"] = [b"allkeys-lfu"]
+    new = world.add_node(has_joined=True)
+    assert world.ask(1, f"MAKO ADD {new.id} {new.settings.listen[0]}:{new.settings.listen[1]}") == "OK"
+    assert world.ask(new.id, "CONFIG GET maxmemory-policy") == ["maxmemory-policy", "allkeys-lfu"]
