@@ -240,6 +240,35 @@ def test_a_lone_replica_keeps_its_log_for_a_reader_and_reports_a_gap() -> None:
     assert cache.session.closed_reason
 
 
+def test_the_message_of_a_void_transaction_is_not_delivered() -> None:
+    """Shard 1 commits its part with the message. Shard 2 loses its part, so the transaction runs again."""
+    world, witness = deploy("witness", shards=2, spreads_leaders=True)
+    world.until(lambda: world.is_led() and world.leader(1) is not world.leader(2))
+    subscriber, doomed = listen(world, witness, "SUBSCRIBE news"), world.leader(2)
+    doomed.group(2).send = lambda shard, messages: None
+    client = world.send(witness.id, "MULTI", "INCR a", "INCR b", "PUBLISH news once", "EXEC")
+    world.until(lambda: witness.server.feed.stream.waiting)
+    doomed.crash()
+    world.until(lambda: len(replies(client)) == 5)
+    world.run(500)
+    assert replies(client)[-1] == [1, 1, 1] and replies(subscriber) == [["message", "news", "once"]]
+
+
+def test_a_replica_that_leaves_hands_over_what_it_has_not_applied() -> None:
+    world = World(size=3, shards=2, replication_factor=2)
+    process, two_phase = world.follower(1), world.leader(2).group(2).participant.two_phase
+    process.node.shards.snapshot.patience_seconds = 60.0
+    subscriber = listen(world, process, "SUBSCRIBE news")
+    two_phase.closable_ts = lambda last_ts: 0  # the message has to wait for shard 2
+    world.ask(process.id, "PUBLISH news once")
+    move(world, 1, [world.leader(1).id, world.stranger(1).id])
+    world.until(lambda: not process.has_group(1))
+    assert not replies(subscriber)
+    del two_phase.closable_ts
+    world.run(1500)
+    assert replies(subscriber) == [["message", "news", "once"]]
+
+
 def test_the_first_replica_of_a_node_counts_uses() -> None:
     world, process = deploy("no shard")
     world.ask(process.id, "CONFIG SET maxmemory-policy allkeys-lfu", "SET b 1")
