@@ -34,7 +34,7 @@ nodes:
     # empty and waits to be added.
     dir: ./makoredis-data/n1
     join: false
-    # A witness votes but stores no data, never leads and does not serve clients. Use it as a cheap third machine.
+    # A witness votes but stores no data, never leads and is not advertised to clients. Use it as a cheap third machine.
     witness: false
     # Behind NAT or a container's port mapping: the addresses that clients and other nodes should connect to. Empty or
     # 0: the address the node listens on. With `host: 0.0.0.0`, other nodes dial `announce_host`.
