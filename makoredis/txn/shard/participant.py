@@ -174,9 +174,9 @@ class Participant:
         """The payload to propose now, None if there is no need for one; `proposed` has to follow.
 
         Args:
-            is_single: it gets only one transaction, unless those that wait share a gate.
+            is_single: it gets only one transaction, unless those that wait share a gate or open the epoch.
         """
-        if is_single and len(self.proposals.turn) > 1 and self.in_place.entry_gate is None:
+        if is_single and self.opening_index and len(self.proposals.turn) > 1 and self.in_place.entry_gate is None:
             return encode_payload(self.proposals.take_first(self.closed_ts))
         return encode_payload(self._close_entry()) if self.has_entry() else None
 

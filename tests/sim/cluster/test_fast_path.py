@@ -114,6 +114,19 @@ def test_a_snapshot_at_the_acknowledged_timestamp_has_a_recovered_write() -> Non
     assert 0 < group.participant.written.of(0, b"k") <= client.session.seen_ts
 
 
+def test_all_recovered_requests_are_in_the_first_entry() -> None:
+    """Also at a leader that gives each transaction its own. The pools are emptied when that entry is committed."""
+    story = Story()
+    story.silence_leader()
+    assert _is_fast(story, "SET a 1") and _is_fast(story, "SET b 2")
+    story.lose_entries()
+    group = story.successor().group()
+    while not (group.participant and group.participant.opening_index):
+        group.logs_singly = True
+        story.clock.run_next()
+    assert [item.index for item in group.participant.pending.items] == [group.participant.opening_index] * 2
+
+
 def test_a_request_that_was_not_acknowledged_runs_once() -> None:
     """The recovery executes it, and its retry finds the result."""
     story = Story()
