@@ -22,6 +22,8 @@ _FOR_ANYONE = frozenset((
 ))  # fmt: skip
 _WITH_PASSWORD = ("CONFIG|", "CLIENT|LIST", "CLIENT|KILL", "ACL|", "LATENCY|", "SHUTDOWN", "SAVE", "BGSAVE")
 """Prefixes of the commands on the node itself. The last known password is enough for them."""
+_TUNED = frozenset((b"request-timeout-ms", b"loglevel"))
+"""A client on this machine may set these without a password, and stop the node."""
 _CHANGES_USERS = ("ACL|SETUSER", "ACL|DELUSER", "ACL|LOAD")
 
 
@@ -64,7 +66,8 @@ class Admission:
             return not self._is_refused_login(argv)
         if route.name in _FOR_ANYONE or route.name.startswith(("COMMAND|", "SENTINEL|")):
             return route.name != "SENTINEL|FAILOVER"
-        if route.name == "SHUTDOWN" and session.sock is not None and is_local(session.sock):
+        is_tuning = route.name == "CONFIG|SET" and _TUNED.issuperset(name.lower() for name in argv[2::2])
+        if (is_tuning or route.name == "SHUTDOWN") and session.sock is not None and is_local(session.sock):
             return True
         return route.name.startswith(_WITH_PASSWORD) and self._acl.has_early_password(session)
 
