@@ -19,7 +19,8 @@ from makoredis.admin.repair import Repair, advice, put_aside
 from makoredis.admin.serving import serve
 from makoredis.admin.settings import configure, labels_of
 from makoredis.admin.survivor import carry_on
-from makoredis.admin.workers import WORKERS_MAX, Workers, prepare_first_worker
+from makoredis.admin.worker_setup import WORKERS_MAX
+from makoredis.admin.workers import Workers, prepare_first_worker, recording
 from makoredis.base import console
 from makoredis.base.config import (
     DEFAULT_DIRECTORY,
@@ -34,6 +35,7 @@ from makoredis.base.config import (
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
+from makoredis.cluster.node import Node
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
 from makoredis.storage.directory import MEMBER_FILE, worker_directories
@@ -105,12 +107,12 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
         settings = replace(settings, first_labels=in_file)
     if options.observer and settings.members:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
-    before_clients = None
+    before_clients = None if new is None else recording(new, directory)
     if options.repair and not options.join:
         before_clients = _repair(Repair(file, node, config.tls.of_tools()), directory)
         settings = replace(settings, members=(), witnesses=())
     if has_workers:
-        return Workers(config, settings, count, new).run(before_clients, stops_with_stdin=options.stop_with_stdin)
+        return Workers(config, settings, count).run(before_clients, stops_with_stdin=options.stop_with_stdin)
     return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
 
 
@@ -254,7 +256,7 @@ def _pick_node(file: FileConfig, name: str | None) -> NodeConfig:
     return file.nodes[0] if file.nodes else NodeConfig("n1", 1)
 
 
-def _repair(repair: Repair, directory: Path) -> Callable[[], None]:
+def _repair(repair: Repair, directory: Path) -> Callable[[Node], None]:
     """Makes the node one that was never there. Returns what has it added again."""
     repair.check(directory)
     repair.remove()
@@ -262,4 +264,4 @@ def _repair(repair: Repair, directory: Path) -> Callable[[], None]:
     aside = put_aside(directory)
     if aside is not None:
         console.log("info", f"the old data is in {aside} now; delete it when you no longer need it")
-    return repair.add
+    return lambda _: repair.add()

@@ -107,7 +107,7 @@ def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
 
 
 def start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[], None] | None = None
+    config: Config, settings: NodeSettings, before_clients: Callable[[Node], None] | None = None
 ) -> tuple[Server, "Web | None"]:
     """Listens, then loads the data while `Loading` answers. It changes no setting of the process, and after an error
     it holds no port and no directory, because the library calls it too.
@@ -131,7 +131,7 @@ def start(
             server = Server(config, node, memory)
             _listen_for_peers(server, loading.report)
             if before_clients is not None:
-                before_clients()
+                before_clients(node)
         undo.pop_all()
     server.listeners.take_over(listeners)
     loading.hand_over(server.reactor.doors)
@@ -139,13 +139,13 @@ def start(
 
 
 def _start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[], None] | None
+    config: Config, settings: NodeSettings, before_clients: Callable[[Node], None] | None
 ) -> tuple[Server, "Web | None"]:
     """`start`, for a node that has the process to itself."""
 
-    def loaded() -> None:
+    def loaded(node: Node) -> None:
         if before_clients is not None:
-            before_clients()
+            before_clients(node)
         _tame_collector()
 
     # A second process is refused before it can replace the first one's Unix socket.
@@ -163,7 +163,7 @@ def _start(
 def serve(
     config: Config,
     settings: NodeSettings,
-    before_clients: Callable[[], None] | None = None,
+    before_clients: Callable[[Node], None] | None = None,
     *,
     stops_with_stdin: bool = False,
     supervision: Supervision | None = None,

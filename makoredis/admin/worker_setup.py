@@ -6,6 +6,7 @@ added for them: elsewhere their number is the operator's decision.
 """
 
 import shutil
+from collections.abc import Collection
 from contextlib import closing
 from pathlib import Path
 from typing import Any, Protocol
@@ -21,6 +22,8 @@ from makoredis.cluster.membership.joining import Roster
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.storage.directory import WORKER_PREFIX, DataDirectory
+
+WORKERS_MAX = 64
 
 
 class Supervisor(Protocol):
@@ -75,6 +78,9 @@ class WorkerSetup:
             ask_to_add(wire, self._config, self._request, nodes[1], roster.addresses[nodes[1]])
             self._add(wire, missing[0], roster)
             return f"worker {missing[0]} has joined as node {roster.next_node}"
+        if absent := self._without_directory(roster, nodes.values()):
+            wire.ask(b"MAKO", b"REMOVE", b"%d" % absent[0])
+            return f"removing node {absent[0]}, a worker that has no directory"
         if surplus := [number for number in nodes if number > workers.count]:
             if nodes[surplus[-1]] not in roster.leaving:
                 wire.ask(b"MAKO", b"REMOVE", b"%d" % nodes[surplus[-1]])
@@ -82,6 +88,15 @@ class WorkerSetup:
         return (
             self._divide(wire) if roster.addresses.keys() - roster.leaving <= {*nodes.values()} else self._advise(wire)
         )
+
+    def _without_directory(self, roster: Roster, running: Collection[NodeId]) -> list[int]:
+        """Members that a supervisor has added as further workers, but has not lived to start."""
+        workers = self._workers
+        addresses = {workers.peer_address(number) for number in range(workers.count + 1, WORKERS_MAX + 1)}
+        own = [node for node, machine in roster.machines.items() if machine == workers.labels.machine]
+        return [
+            node for node in own if roster.addresses.get(node) in addresses and node not in (*running, *roster.leaving)
+        ]
 
     def _add(self, wire: Wire, number: int, roster: Roster) -> None:
         directory, (host, port) = self._workers.directory(number), self._workers.peer_address(number)

@@ -19,7 +19,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
@@ -51,14 +51,15 @@ from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR
+from makoredis.cluster.node import Node
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.start_checks import check_members
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import open_listeners
 from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, worker_directories
 from makoredis.version import VERSION
 
-WORKERS_MAX = 64
 PORT_STEP = 100
 """It leaves room for nodes on consecutive ports of one machine."""
 CLIENT_IDS_PER_WORKER = 10**12
@@ -85,7 +86,7 @@ def _shifted(port: int, number: int) -> int:
 
 
 def prepare_first_worker(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> Member | None:
-    """Checks that a node can have workers. Returns what a standalone one becomes; `Workers.run` records that.
+    """Checks that a node can have workers. Returns the member that a standalone one is to become.
 
     Raises: ConfigError, Fatal, OSError.
     """
@@ -110,18 +111,26 @@ def prepare_first_worker(options: argparse.Namespace, file: FileConfig, node: No
     return member
 
 
+def recording(member: Member, directory: Path) -> Callable[[Node], None]:
+    """Writes that member file, once the loaded data has shown that the node is standalone."""
+
+    def write(node: Node) -> None:
+        check_members(node.metadata.core.status().configuration, node.settings.id, (), is_alone=True)
+        write_member(directory, member)
+
+    return write
+
+
 class Workers:
     """The supervisor. It has no thread and no event loop, so it can fork."""
 
-    def __init__(self, config: Config, settings: NodeSettings, count: int, new: Member | None) -> None:
+    def __init__(self, config: Config, settings: NodeSettings, count: int) -> None:
         """
         Args:
             settings: of the first worker, as a member of a cluster.
-            new: its member file, if that is still to be written.
         """
         assert settings.listen is not None
         self.count = count
-        self._new = new
         self._config = config
         self._listen = settings.listen
         self._directory = Path(config.directory)
@@ -136,7 +145,7 @@ class Workers:
         """The exit status, once the workers are being stopped."""
         self._kill_at = 0.0
         self._is_daemon = False
-        self._before_first: Callable[[], None] | None = None
+        self._before_first: Callable[[Node], None] | None = None
 
     # -- what `WorkerSetup` needs
 
@@ -247,7 +256,7 @@ class Workers:
 
     # -- the supervisor
 
-    def run(self, before_first: Callable[[], None] | None, *, stops_with_stdin: bool) -> int:
+    def run(self, before_first: Callable[[Node], None] | None, *, stops_with_stdin: bool) -> int:
         """Supervises until all workers have stopped. Returns the exit status. Raises: ConfigError, Fatal, OSError.
 
         Args:
@@ -255,10 +264,8 @@ class Workers:
         """
         config = self._config
         numbers = sorted({1, *worker_directories(self._directory)})
-        with closing(DataDirectory(self._directory)):
-            self._check_ports(max(self.count, *numbers))
-            if self._new is not None:
-                write_member(self._directory, self._new)
+        DataDirectory(self._directory).close()
+        self._check_ports(max(self.count, *numbers))
         has_supervisor = stops_with_stdin or "NOTIFY_SOCKET" in os.environ
         self._is_daemon = config.table["daemonize"] == "yes" and not has_supervisor
         detach = go_on_alone() if self._is_daemon else None

@@ -1,10 +1,13 @@
 """`makoredis --workers N` and `makoredis demo`, with real processes."""
 
+import fcntl
 import os
 import re
 import signal
 import socket
 import subprocess
+import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -13,6 +16,7 @@ import redis
 from makoredis.admin import makoctl
 from tests.cluster.commands import Command, Commands, free_series
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.release import extract_release
 from tools.server_command import server_command
 
 KEYS = {f"key:{number}": f"{number}" for number in range(200)}
@@ -119,6 +123,18 @@ def test_what_cannot_have_workers_is_refused(tmp_path: Path, words: tuple[str, .
         assert not server.data.exists()
 
 
+def test_a_member_that_is_given_workers_without_its_file_stays_as_it_was(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 2) as cluster, Commands(tmp_path) as commands:
+        cluster[1].start()
+        wait_for(lambda: "ready on" in cluster[1].output(), "the ready line")
+        cluster[1].kill()
+        server = commands.new()
+        server.data = cluster[1].data
+        assert server.start("--workers", "2").process.wait(WAIT_SECONDS) == 1
+        assert "this directory belongs to a cluster of nodes 1, 2" in server.output()
+        assert not (server.data / "member.json").exists()
+
+
 @pytest.mark.long
 def test_machines_with_workers_never_hold_a_shard_twice(tmp_path: Path) -> None:
     with Cluster(tmp_path, 2, shards=4, replication_factor=3) as cluster, Commands(tmp_path) as commands:
@@ -173,3 +189,34 @@ def test_workers_start_as_a_daemon_from_a_redis_conf(tmp_path: Path) -> None:
         if pid_file.exists():
             os.kill(int(pid_file.read_text()), signal.SIGTERM)
     wait_for(lambda: not pid_file.exists(), "it stops")
+
+
+@pytest.mark.long
+def test_no_key_is_lost_when_the_number_changes_and_the_server_is_killed_meanwhile(tmp_path: Path) -> None:
+    release = extract_release(tmp_path / "release")
+    with Commands(tmp_path) as commands:
+        server = commands.new()
+        words = ["-m", "makoredis", "--port", str(server.port), "--dir", str(server.data)]
+        with subprocess.Popen([sys.executable, *words], cwd=release, stdout=subprocess.DEVNULL) as old:
+            try:
+                wait_for(lambda: server.client().mset(KEYS), "the release takes the keys")
+            finally:
+                old.terminate()
+        for count, line in [(3, "has joined"), (3, "dividing the slots"), (2, "moving the shards"), (4, "has joined")]:
+            server.start("--workers", str(count))
+            wait_for(lambda line=line: line in server.output(), line)
+            children = Path(f"/proc/{server.process.pid}/task/{server.process.pid}/children").read_text().split()
+            server.kill()
+            for pid in children:
+                with suppress(ProcessLookupError):
+                    os.kill(int(pid), signal.SIGKILL)
+            wait_for(lambda: all(map(_is_unlocked, server.data.rglob("lock"))), "the workers have ended")
+        server.start("--workers", "2").ready()
+        wait_for(lambda: len(server.members()) == len({*_leaders(server)}) == 2, "two workers have the shards")
+        assert _has_all_keys(server)
+
+
+def _is_unlocked(path: Path) -> bool:
+    with path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    return True

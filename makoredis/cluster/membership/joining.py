@@ -64,6 +64,7 @@ class Roster(Struct):
     addresses: dict[int, Address]
     leaving: list[int]
     replication_factor: int
+    machines: dict[int, str]
 
 
 def proof(secret: str, request: bytes) -> bytes:
@@ -81,7 +82,8 @@ def roster(current: Configuration, addresses: Mapping[NodeId, Address], reserved
     next_node = max(notes.last_node, *current.members(), *reserved, 0) + 1
     placement, members = placement_of(current), current.members()
     known = {int(node): at for node, at in addresses.items() if node in members}
-    return Roster(notes.cluster_id, next_node, known, placement.leaving, placement.replication_factor)
+    machines = {node: labels.machine for node, labels in placement.labels.items()}
+    return Roster(notes.cluster_id, next_node, known, placement.leaving, placement.replication_factor, machines)
 
 
 def founded(
