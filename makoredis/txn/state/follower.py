@@ -103,6 +103,7 @@ class Snapshot:
 
     def tick(self, now: float) -> None:
         """Time has passed; monotonic seconds. `advance` has to follow."""
+        self.is_behind |= any(local.ts < min(self.ts, local.complete_to) for local in self.local.values())
         marks = self._marks
         if not marks or now - marks[-1][0] >= self.patience_seconds / MARKS:
             marks.append((now, {shard: local.complete_to for shard, local in self.local.items()}))

@@ -4,8 +4,9 @@ from itertools import count
 
 import pytest
 
+from makoredis.data.parts import LARGE_LENGTH
 from makoredis.txn.state.follower import PATIENCE_SECONDS
-from tests.sim.cluster.world import Client, World, replies
+from tests.sim.cluster.world import Client, World, in_turn, replies
 
 LOST, KEPT, OTHER = 1, 2, 3
 PATIENCE_MS = int(1000 * PATIENCE_SECONDS)
@@ -58,14 +59,18 @@ def write_for(world, seconds, key):
     return 10 * seconds
 
 
-def leave_undecided(world):
-    """Both shards execute a transaction, and only one can commit its entry. Returns its keys."""
+def leave_undecided(world, more=""):
+    """Both shards execute a transaction, and only one can commit its entry. Returns its keys.
+
+    Args:
+        more: Lua that it runs besides.
+    """
     lost, kept = key_in(world, LOST, "both"), key_in(world, KEPT, "both")
     assert world.ask(1, f"MSET {lost} old {kept} old") == "OK"
     world.run(200)
     lose_majority(world)
-    world.send(world.leader(KEPT).id, ["EVAL", "redis.call('APPEND', KEYS[1], '+') redis.call('APPEND', KEYS[2], '+')",
-                                       "2", lost, kept])  # fmt: skip
+    script = f"redis.call('APPEND', KEYS[1], '+') redis.call('APPEND', KEYS[2], '+') {more}"
+    world.send(world.leader(KEPT).id, ["EVAL", script, "3", lost, kept, key_in(world, KEPT, "list")])
     world.until(lambda: stored(world.leader(KEPT), kept) == "old+")
     return lost, kept
 
@@ -84,6 +89,17 @@ def test_other_shards_apply_checkpoint_and_truncate(world):
     assert_goes_on(world, key_in(world, KEPT))
 
 
+def test_the_same_when_two_nodes_of_six_are_down():
+    labels = in_turn(6, zone="abc")
+    world = World(size=6, shards=4, replication_factor=3, labels=labels, log_bytes_per_checkpoint=LOG_BYTES)
+    down = [each for each in world.holders(LOST) if not each.has_group(KEPT)][:2]
+    assert len(down) == 2
+    for process in down:
+        process.crash()
+    assert_goes_on(world, key_in(world, KEPT))
+    assert not any(each.group(LOST).is_leader for each in world.holders(LOST))
+
+
 def test_they_go_around_a_transaction_that_needs_the_lost_shard(world):
     _, kept = leave_undecided(world)
     assert_goes_on(world, key_in(world, KEPT))
@@ -92,8 +108,12 @@ def test_they_go_around_a_transaction_that_needs_the_lost_shard(world):
 
 @pytest.mark.parametrize("survives", [True, False], ids=["committed", "void"])
 def test_checkpoints_leave_that_transaction_open(world, survives):
-    """Every node starts again from a checkpoint that was written meanwhile."""
-    lost, kept = leave_undecided(world)
+    """Every node starts again from a checkpoint that was written meanwhile. A large list is stored in parts."""
+    large = key_in(world, KEPT, "list")
+    assert world.ask(1, ["RPUSH", large, *map(str, range(LARGE_LENGTH))]) == LARGE_LENGTH
+    for process in world.up():
+        process.node.keepers.request()
+    lost, kept = leave_undecided(world, "redis.call('RPUSH', KEYS[3], 'last')")
     key, origin = key_in(world, KEPT), world.leader(LOST)
     written = write_for(world, 6, key)
     for process in world.up():
@@ -106,6 +126,7 @@ def test_checkpoints_leave_that_transaction_open(world, survives):
     expected = "old+" if survives else "old"
     assert world.ask(1, f"MGET {lost} {kept} {key}") == [expected, expected, "x" * written]
     world.run(3000)
+    assert {len(local(each).space.by_id[0].get(large.encode())) for each in world.up()} == {LARGE_LENGTH + survives}
     assert [(stored(each, kept), stored(each, key)) for each in world.up()] == [(expected, "x" * written)] * 3
 
 
