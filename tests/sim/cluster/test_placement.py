@@ -304,3 +304,29 @@ def test_under_faults_and_random_moves_nothing_is_lost(seeds: range, seconds: in
         world.play(seconds)
         counts += world.counts
     assert min(counts[name] for name in ("moves", "deleted", "writes", "reads")) >= len(seeds)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("victim", ["old", "new", "leader"])
+def test_a_move_and_its_way_back_survive_a_crash_behind_every_write(victim: str) -> None:
+    world = MovingWorld()
+    world.has_faults = True
+    first = world.voters(1)
+    nodes = {"old": world.follower(1), "new": world.stranger(1), "leader": world.leader(1)}
+    process, crashes = nodes[victim], 0
+    for voters in (sorted([nodes["new"].id, *{*first} - {nodes["old"].id}]), first):
+        world.change(replicas={1: voters})
+        for _ in range(12):
+            before = _rows_of(process, 1)
+            end_us = world.clock.now + 1_500_000
+            world.until(lambda before=before, end_us=end_us: _rows_of(process, 1) != before or world.clock.now > end_us)
+            crashes += _rows_of(process, 1) != before
+            process.crash()
+            process.start()
+        world.wait(world.is_placed)
+    world.finish()
+    assert crashes >= 4
+
+
+def _rows_of(process: Any, shard: int) -> dict[bytes, bytes]:
+    return {key: value for key, value in process.rows.by_key.items() if key_shard(key) == shard}
