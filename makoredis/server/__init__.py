@@ -2,7 +2,7 @@
 
 `server` builds the stages and lists their order. All of them may use `clock` (the time of the turn), `timer`,
 `routes` (each command's handler), `conditions` (what refuses requests) and `topology` (the cluster as clients are shown
-it). `indexing` keeps search indexes current between requests.
+it).
 
 The folders, in the order of a request:
 

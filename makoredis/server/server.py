@@ -20,12 +20,12 @@ from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.config.hooks import install_hooks
 from makoredis.server.config.persistence import Persistence
-from makoredis.server.indexing import Indexing
 from makoredis.server.info.client_info import ClientInfo
 from makoredis.server.info.latency import LatencyMonitor
 from makoredis.server.info.rates import Rates
 from makoredis.server.info.slowlog import SlowLog
 from makoredis.server.info.stats import Stats
+from makoredis.server.jobs.indexing import Indexing
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
 from makoredis.server.memory.meter import MemoryMeter
