@@ -235,7 +235,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     argv = [b"MAKO", b"TRANSFER", id, *shard]
     numbers, members = server.node.shards.slots.set.replicated(), server.node.metadata.core.status().configuration
     main = numbers[0] if len(numbers) == 1 else METADATA
-    if shard or main in notes_of(members).pinned or main in placement_of(members).leaders:
+    if shard or main in notes_of(members).pinned or _has_preference(server):
         shards = _shard_numbers(server, shard) if shard else [main]
         return _change(server, session, argv, lambda current: _led_by(current, node, shards))
     if session is not server.scripting.nobody:
@@ -249,6 +249,11 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
             raise ClientError(f"ERR node {node} cannot lead: it is not caught up")
     _try(lambda: group.transfer_leadership(node))
     return OK
+
+
+def _has_preference(server: "Server") -> bool:
+    """Whether the planner would undo a transfer that pins nothing."""
+    return bool(server.node.settings.leader_region or server.node.settings.preferred_leader)
 
 
 def _led_by(current: Configuration, node: NodeId, shards: list[ShardId]) -> Configuration:
@@ -283,7 +288,7 @@ def mako_spread(server: "Server", session: Session) -> Reply:
     balancer, shards = server.node.balancer, server.node.shards.slots.set.replicated()
 
     def target_of(current: Configuration) -> Configuration:
-        if placement_of(current).leaders:
+        if placement_of(current).replication_factor or _has_preference(server):
             cluster = balancer.cluster(pinned(current, {}))
             return balancer.ordering(pinned(current, {}), cluster, even_leaders(cluster))
         is_automatic = server.node.settings.spreads_leaders or len(shards) == 1
