@@ -27,7 +27,8 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
         client.call("MAKO", "BALANCER", options.state)
         return {"balancer": int(options.state == "on"), "text": f"the balancer is {options.state}"}
     plan: Facts = client.call("MAKO", "PLAN")
-    lines = [*map(move_line, plan["moves"]), *(step["text"] for step in plan["steps"])] or ["nothing to do"]
+    waits = [f"shard {shard}: waiting for a leader; nothing is balanced meanwhile" for shard in plan["leaderless"]]
+    lines = [*waits, *map(move_line, plan["moves"]), *(step["text"] for step in plan["steps"])] or ["nothing to do"]
     if not plan["balancer"]:
         lines.insert(0, "the balancer is off; after `makoctl balancer on`:")
     return {**plan, "text": "\n".join(lines)}

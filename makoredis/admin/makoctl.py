@@ -373,7 +373,8 @@ def _goal(options: argparse.Namespace, before: Status) -> tuple[Callable[[Status
 def _has_joined(status: Status, id: int) -> bool:
     """Whether a node votes, or follows the cluster in a role that has no vote."""
     is_standing = any(
-        node["id"] == id and node["role"] in ("member", "observer") and node["live"] for node in status["nodes"]
+        node["id"] == id and node["role"] in ("member", "observer") and node["state"] == "replicate"
+        for node in status["nodes"]
     )
     return (id in voters(status) or (is_standing and not status["goal"])) and not status["is_changing"]
 

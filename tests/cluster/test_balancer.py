@@ -29,7 +29,8 @@ def test_a_cluster_grows_heals_and_shrinks(tmp_path, capsys):
         assert ctl("balancer", "off") == "the balancer is off\n"
         new = cluster.add_node(zone="a", region="eu", machine="rack7", http_port=http.port)
         ctl("add", 4, f"{new.host}:{new.peer_port}")
-        assert "add a replica on node 4, then remove the replica on node 1 (balance)" in ctl("plan")
+        step = "add a replica on node 4, then remove the replica on node 1 (balance)"
+        wait_for(lambda: step in ctl("plan"), "the plan has a move")
         assert nodes_by_shard(node=4) == {1: [1, 2, 3], 2: [1, 2, 3]}
 
         ctl("balancer", "on")

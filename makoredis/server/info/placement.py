@@ -87,6 +87,7 @@ class PlacementView:
                 (b"balancer", int(placement.is_balancing)),
                 (b"is_settled", int(is_settled)),
                 (b"moves", self._moves()),
+                (b"leaderless", [shard for shard in cluster.shards if shard not in cluster.groups]),
                 (b"steps", [_step(step) for step in steps]),
             ]
         )

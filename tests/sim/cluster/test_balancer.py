@@ -157,6 +157,7 @@ def test_a_removal_that_would_lose_the_last_copy_changes_nothing():
     before = world.configuration()
     assert "node 4 has the last copy of shard 4" in str(world.mako("REMOVE 4"))
     assert world.configuration() == before
+    assert world.mako("PLAN")["leaderless"] == [4]
 
 
 def test_workers_divide_the_shards_and_other_machines_add_replicas():
