@@ -3,6 +3,7 @@
 In the end every group has three living voters, and no node has any other replica.
 """
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from random import Random
@@ -91,10 +92,13 @@ class Faults(shards_chaos.Faults):
 
     def _voters(self) -> list[set[int]]:
         """Of every group, as each node sees it. A replica that is still empty knows no members."""
-        statuses = [_status(node) for node in self.cluster.living()]
-        shards = [(shard["replicas"], "node") for status in statuses for shard in status["shards"]]
-        groups = [*shards, *((status["nodes"], "id") for status in statuses)]
-        return [{each[id] for each in members if each["role"] != "learner"} for members, id in groups if members]
+        groups = []
+        for node in self.cluster.living():
+            metadata = node.info("raft")
+            groups.append({*map(int, re.findall(r"\d+", f"{metadata['raft_voters']} {metadata['raft_outgoing']}"))})
+            for shard in _status(node)["shards"]:
+                groups.append({each["node"] for each in shard["replicas"] if each["role"] != "learner"})
+        return [voters for voters in groups if voters]
 
     def end(self) -> None:
         wait_for(self._has_converged, "every shard is on three living nodes", ANSWER_SECONDS)

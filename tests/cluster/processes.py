@@ -245,6 +245,9 @@ class Cluster:
     def destroy(self, node: Node) -> None:
         """Kills a node for good, with its data."""
         self.dead.append(node)
+        for (_, called), proxy in self.proxies.items():
+            if called is node:
+                proxy.target_port = 0  # its port may be given to another process
         node.kill()
         shutil.rmtree(node.data)
 

@@ -40,7 +40,7 @@ class Proxy:
             except OSError:
                 return
             try:
-                if self.is_cut:
+                if self.is_cut or not self.target_port:
                     raise ConnectionRefusedError
                 target = socket.create_connection(("127.0.0.1", self.target_port), 2)
             except OSError:
