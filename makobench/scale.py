@@ -5,7 +5,7 @@ equal CPU quota per node. Clients go to each shard's leader. The numbers of shar
 """
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 
@@ -114,7 +114,7 @@ class Scale:
         starts = {name: self._start(FACTOR, consensus=name) for name in ("raft", "paxos")}
         return self._compare("consensus", starts, self._load())
 
-    def _compare(self, title: str, starts: dict[str, AbstractContextManager[Deployment]], load: Load) -> str:
+    def _compare(self, title: str, starts: Mapping[str, AbstractContextManager[Deployment]], load: Load) -> str:
         found = {}
         for name, start in starts.items():
             with start as deployment:

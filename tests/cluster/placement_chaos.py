@@ -34,6 +34,7 @@ class Faults(shards_chaos.Faults):
     def __init__(self, cluster: Cluster, rng: Random) -> None:
         super().__init__(cluster, rng)
         self._leaving: list[Node] = []
+        self._has_removed = False
 
     def kinds(self) -> dict[str, Callable[[], str]]:
         own = {"join": self.join, "leave": self.leave, "die": self.die, "move slots": self.move_slots}
@@ -56,6 +57,7 @@ class Faults(shards_chaos.Faults):
     def leave(self) -> str:
         if not self._staying():
             return self.move_slots() if self._leaving else self.join()
+        self._has_removed = True
         self._leaving.append(self.rng.choice(self._staying()))
         self._ask("MAKO", "REMOVE", self._leaving[-1].id)
         return f"began to remove {self._leaving[-1]}"
@@ -63,7 +65,7 @@ class Faults(shards_chaos.Faults):
     def die(self) -> str:
         """Not before the last one has been replaced everywhere: a group of three survives one."""
         dead = {node.id for node in self.cluster.dead}
-        if not self._staying() or any(dead & voters for voters in self._voters()):
+        if not self._staying() or any(dead & voters or len(voters) < FACTOR for voters in self._voters()):
             return self.move_slots()
         self.cluster.destroy(node := self.rng.choice(self._staying()))
         return f"destroyed {node}"
@@ -87,7 +89,8 @@ class Faults(shards_chaos.Faults):
             else:
                 self._leaving.remove(node)
                 self.cluster.destroy(node)
-        small = [voters for voters in self._voters() if len(voters) < FACTOR]
+        least = FACTOR - self._has_removed  # one that is down while it leaves is not always replaced at once
+        small = [voters for voters in self._voters() if len(voters) < least]
         assert not small, f"groups have only the voters {small}"
 
     def _voters(self) -> list[set[int]]:

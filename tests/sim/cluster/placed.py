@@ -46,6 +46,8 @@ class Placed(faults.World):
         self.quorums = Quorums(self, FACTOR)
         self._joining: set[NodeId] = set()
         self._leaving: set[NodeId] = set()
+        self._disturbed: set[NodeId] = set()
+        """Leaving nodes that were down, paused or cut off at some time."""
         self._rest = (Configuration(), 0)
         """The metadata group's configuration, and since when."""
 
@@ -55,6 +57,14 @@ class Placed(faults.World):
     def pick(self, rng: Random) -> Process | None:
         process = super().pick(rng)
         return None if process is None or process.id in self._joining else process
+
+    def written_off(self) -> set[NodeId]:
+        """The nodes whose replicas the planner may drop without a replacement: they leave, and may seem to be down."""
+        links = {node for way in (*self.cuts, *self.slow) for node in way}
+        self._disturbed |= {
+            node for node in self._leaving if node in links or not self.node(node).is_up or self.node(node).is_paused
+        }
+        return self._disturbed
 
     def story(self) -> str:
         return f"{super().story().replace(str(self.settings['labels']), repr(self.zones))} {dict(self.quorums.counts)}"
@@ -67,6 +77,7 @@ class Placed(faults.World):
         return usual + [fault for fault in own if self.rng.random() < 0.7] * 2
 
     def _relieve(self) -> None:
+        self.written_off()
         super()._relieve()
         self._operate()
 
@@ -91,7 +102,8 @@ class Placed(faults.World):
         for process in self.processes.values():
             for cluster in (process.node.shards.cluster(), process.group(0).core.state.configuration):
                 named.update(*placement_of(cluster).replicas.values())
-        if not named & self.dead.keys() and (staying := self._staying()):
+        is_whole = all(len(each.voters) in (0, FACTOR) for each in self._configurations())
+        if is_whole and not named & {*self.dead, *self.written_off()} and (staying := self._staying()):
             self.kill(self.node(self.rng.choice(staying)))
             self.events["deaths"] += 1
 
@@ -141,6 +153,10 @@ class Placed(faults.World):
             self._command(f"MAKO REMOVE {node}")
 
     # -- peace
+
+    def _make_peace(self) -> None:
+        self.written_off()
+        super()._make_peace()
 
     def _await_answers(self) -> None:
         """A node that is stopped later would take the last read with it."""

@@ -1,7 +1,8 @@
 """Checks after every turn that no change of members weakens a group.
 
 * A node gets a vote only when its log has what was committed before it joined the group.
-* No configuration has fewer voters than the replication factor, or lacks a majority of nodes that still exist.
+* No configuration lacks a majority of nodes that still exist.
+* None has fewer voters than the replication factor, unless the operator removes a node that does not answer.
 * No node deletes a replica that has a vote in the group's committed configuration.
 """
 
@@ -50,7 +51,9 @@ class Quorums:
         if status.configuration_index <= index:
             return  # nothing new, or a deposed leader
         voters = {*new.voters}
-        assert len(voters) >= self.factor, f"group {number} has only the voters {new.voters}"
+        dropped = {*committed.voters} - voters
+        is_excused = index >= 0 and dropped <= self.world.written_off()
+        assert len(voters) >= self.factor or is_excused, f"group {number} has only the voters {new.voters}"
         assert 2 * len(voters - self.world.dead.keys()) > len(voters), f"group {number} has no majority: {new.voters}"
         for node in voters.difference(committed.voters):
             process = (self.world.processes | self.world.dead)[node]

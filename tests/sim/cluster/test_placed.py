@@ -1,0 +1,36 @@
+"""Random faults while nodes join, leave and die, and the planner moves replicas."""
+
+import pytest
+
+from makoredis.consensus.progress import Progress
+from tests.sim.cluster import placed
+
+WORLDS = [placed.Crowd, placed.Pipelines, placed.Foretold, placed.Listening]
+
+
+@pytest.mark.parametrize(("kind", "seed"), [(placed.Crowd, 3), (placed.Listening, 2)])
+def test_replicas_move_under_faults(kind: type[placed.Placed], seed: int) -> None:
+    world = kind(seed)
+    world.run(4000)
+    assert world.quorums.counts["moves"], world.story()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(50))
+@pytest.mark.parametrize("kind", WORLDS)
+def test_replicas_move_under_many_faults(kind: type[placed.Placed], seed: int) -> None:
+    kind(seed).run()
+
+
+class MovesToCrashedNodes(placed.Crowd):
+    """Little data is copied faster than the next step is taken, unless the target is down."""
+
+    def _draw_faults(self) -> list:
+        return [self._move_replica, self._move_replica, self._crash_one]
+
+
+def test_removing_a_replica_before_its_replacement_has_caught_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Progress, "is_caught_up", lambda *arguments: True)
+    with pytest.raises(AssertionError, match="before it has caught up"):
+        for seed in range(1, 8):
+            MovesToCrashedNodes(seed, 2, size=4).run(3000)
