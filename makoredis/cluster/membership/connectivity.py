@@ -32,8 +32,9 @@ from makoredis.placement.reports import NodeReport
 
 REPORT_SECONDS = 0.5
 """Between two reports while nothing changes. A node whose groups are quiesced looks only once a second."""
-SILENT_SECONDS_MIN = 1.5
-"""A node whose last report is older, and older than an election timeout, is not heard."""
+SILENT_SECONDS_MIN = 1.8
+"""A node whose last report is older, and older than an election timeout, is not heard. A node that becomes idle just
+before its next report is silent for 1.7 s. If that counted, it would wake its groups again."""
 CONFIRM_SECONDS = 1.5
 """A lesser reach that lasts so long is a cut link. Nodes notice at different times that a peer has gone or is back: a
 connection is dialled again after up to a second."""
