@@ -4,11 +4,14 @@ from functools import partial
 from typing import Any
 
 from makoredis.data.eviction import footprint
+from makoredis.server.memory.eviction import NOISE_BYTES
 from makoredis.server.memory.victims import KEY_TABLES_BYTES, replaced_bytes
 from tests.sim.cluster.world import World, in_turn
 
 VALUE = "x" * 50_000
 KEY_BYTES = footprint(b"{0}:00", VALUE.encode()) + KEY_TABLES_BYTES
+KEYS_MAX = 40 + NOISE_BYTES // KEY_BYTES
+"""With a limit of 40: a reading that differs by less than the noise is ignored."""
 
 
 def key_count(process: Any) -> int:
@@ -53,10 +56,10 @@ def test_a_full_follower_gets_relief_from_the_leader() -> None:
     for follower in followers:
         follower.deliver(lambda p=follower: p.server.config.set_many([("maxmemory", str(40 * KEY_BYTES))]))
     world.run(3000)
-    assert 37 <= world.ask(1, "DBSIZE") <= 40, "what two followers want is evicted once"
+    assert 37 <= world.ask(1, "DBSIZE") <= KEYS_MAX, "what two followers want is evicted once"
     fill(world, 1, 80)
     world.run(1000)
-    assert 35 <= world.ask(1, "DBSIZE") <= 40
+    assert 35 <= world.ask(1, "DBSIZE") <= KEYS_MAX
     assert [each.id for each in world.up() if each.server.eviction.evicted_count] == [leader.id]
 
 
@@ -66,7 +69,7 @@ def test_one_limit_keeps_every_node_within_it() -> None:
     for shard in (1, 2, 3):
         fill(world, shard, 50)
     world.run(2000)
-    assert 30 <= max(map(key_count, world.up())) <= 40
+    assert 30 <= max(map(key_count, world.up())) <= KEYS_MAX
 
 
 def test_writes_are_refused_for_the_shards_of_a_full_node_only() -> None:
