@@ -12,7 +12,7 @@ from makoredis.admin import demo, examples, follow, rdb_tool
 from makoredis.admin.check_config import describe
 from makoredis.admin.container import volume_or
 from makoredis.admin.data_path import directory_in_use, expanded
-from makoredis.admin.joining import Joiner, read_seeds
+from makoredis.admin.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.launcher import launch
 from makoredis.admin.member import configured, describes_cluster, founder
 from makoredis.admin.repair import Repair, advice, put_aside
@@ -105,6 +105,8 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
     config, settings = configured(options, file, node, member or new)
     if describes_cluster(file, node):
         settings = replace(settings, first_labels=in_file)
+    if count > 1 and not settings.replication_factor:
+        raise ConfigError(NEEDS_FACTOR)
     if options.observer and settings.members:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
     before_clients = None if new is None else recording(new, directory)

@@ -24,7 +24,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
 
-from makoredis.admin.joining import NEEDS_FACTOR
 from makoredis.admin.launcher import STOP_SECONDS_MAX
 from makoredis.admin.member import (
     LOOPBACK,
@@ -99,12 +98,8 @@ def prepare_first_worker(options: argparse.Namespace, file: FileConfig, node: No
     if describes_cluster(file, node):
         if node.witness:
             raise ConfigError("--workers: a witness has no shards to divide")
-        if not file.replication_factor:
-            raise ConfigError(NEEDS_FACTOR)
         return None
     if (member := read_member(directory)) is not None and (has_data(directory) or not member.is_founder):
-        if not (file.replication_factor or member.keys.get("replication_factor")):
-            raise ConfigError(NEEDS_FACTOR)
         return None
     member = founder(file, node, LOOPBACK, peer_port_of(node, config))
     member.keys = {"replication_factor": DEFAULT_REPLICATION_FACTOR}

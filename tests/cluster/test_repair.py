@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from makoredis.admin import repair
-from makoredis.base.config import FileConfig, NodeConfig, load_config
+from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.storage.store import open_store
@@ -132,10 +132,9 @@ def test_a_directory_that_cannot_be_renamed_is_emptied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
     data, rename = tmp_path / "data", Path.rename
-    file = FileConfig(nodes=[NodeConfig("n1", 1), NodeConfig("n2", 2)])
 
     def stored_files() -> set[str]:
-        open_store(data, cluster=file.cluster, node_id=NodeId(1), now_ms=0, ballast_bytes=0).close()
+        open_store(data, cluster="makoredis", node_id=NodeId(1), now_ms=0, ballast_bytes=0).close()
         return {path.name for path in data.iterdir()}
 
     def rename_all_but_data(path: Path, target: Path) -> Path:
@@ -145,7 +144,7 @@ def test_a_directory_that_cannot_be_renamed_is_emptied(
 
     before = stored_files()
     monkeypatch.setattr(Path, "rename", rename_all_but_data)
-    aside = repair.Repair(file, file.nodes[0]).put_aside(data)
+    aside = repair.put_aside(data)
     assert {path.name for path in data.iterdir()} == {"lock", aside.name}
     assert stored_files() == before | {aside.name}
     assert {path.name for path in aside.iterdir()} == before - {"lock"}

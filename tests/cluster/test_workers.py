@@ -123,6 +123,13 @@ def test_what_cannot_have_workers_is_refused(tmp_path: Path, words: tuple[str, .
         assert not server.data.exists()
 
 
+def test_workers_are_refused_where_every_node_holds_every_shard(tmp_path: Path) -> None:
+    with Cluster(tmp_path, 2) as cluster:
+        assert cluster[1].start("--workers", "2").process.wait(WAIT_SECONDS) == 1
+        assert "the cluster has no replication_factor" in cluster[1].output()
+        assert not cluster[1].data.exists()
+
+
 def test_a_member_that_is_given_workers_without_its_file_stays_as_it_was(tmp_path: Path) -> None:
     with Cluster(tmp_path, 2) as cluster, Commands(tmp_path) as commands:
         cluster[1].start()
