@@ -1,8 +1,11 @@
-"""`python -m tests.sim.cluster.scale NODES:SHARDS… [--load set|transfer|hot|idle]`: what a request costs each node.
+"""`python -m tests.sim.cluster.scale NODES:SHARDS… [--loads set transfer hot idle]`: what a request costs each node.
 
 Real nodes with a replication factor of 3 run in simulated time. Every shard has the same number of clients, which are
 connected to its leader and send at a fixed rate. CPU time is the real time of the nodes' turns, uncompiled and without
 system calls; messages and frames are those that the nodes receive.
+
+The nodes take turns on one core, so the more there are, the colder its caches are at each turn. The number of function
+calls measures the work without that effect, and is the same in every run.
 """
 
 import argparse
@@ -32,6 +35,8 @@ class Costs:
     cpu_seconds: Counter = field(default_factory=Counter)
     messages: Counter = field(default_factory=Counter)
     frames: Counter = field(default_factory=Counter)
+    calls: Counter = field(default_factory=Counter)
+    """Of functions, if the run was profiled."""
     kinds: Counter = field(default_factory=Counter)
     """Messages by type."""
     entries: int = 0
@@ -41,18 +46,20 @@ class Costs:
         """At a node, for each request of its own clients; the mean over all nodes."""
         return counter.total() / self.requests
 
-    def busiest_us(self) -> float:
-        """CPU time of the busiest node for each request to the cluster."""
-        return 1e6 * max(self.cpu_seconds.values()) / self.requests
+    def busiest(self, counter: Counter) -> float:
+        """At the busiest node, for each request to the cluster."""
+        return max(counter.values()) / self.requests
 
 
 class ScaleWorld(World):
     """Counts what its nodes do."""
 
-    def __init__(self, nodes: int, shards: int, **settings) -> None:
+    def __init__(self, nodes: int, shards: int) -> None:
         labels = in_turn(nodes, zone="abc")
-        super().__init__(1, nodes, shards=shards, replication_factor=3, labels=labels, **settings)
+        super().__init__(1, nodes, shards=shards, replication_factor=3, labels=labels, quiesce_seconds=1.0)
         self.costs = Costs(0)
+        self.clients: list[_Client] = []
+        self._profiles: dict[int, cProfile.Profile] = {}
         self.keys = self._keys()
         for process in self.up():
             self._meter(process)
@@ -84,7 +91,10 @@ class ScaleWorld(World):
 
         def timed_turn() -> None:
             started = time.thread_time()
-            turn()
+            if self._profiles:
+                self._profiles[process.id].runcall(turn)
+            else:
+                turn()
             self.costs.cpu_seconds[process.id] += time.thread_time() - started
 
         def counted_take(sender, message) -> None:
@@ -106,12 +116,22 @@ class ScaleWorld(World):
 
         socket.send = counted_send
 
-    def start_load(self, load: str, clients: int, pause_ms: int) -> None:
-        """Each client sends a request so long after the last reply, on average."""
+    def set_load(self, load: str, clients: int = 2, pause_ms: int = 100) -> None:
+        """Returns when the load is steady. A client pauses so long between a reply and its next request, on average."""
+        for client in self.clients:
+            client.is_stopped = True
         shards = {"idle": [], "hot": [1]}.get(load, list(self.keys))
-        for shard in shards:
-            for _ in range(clients):
-                _Client(self, shard, TRANSFER_SHARE if load == "transfer" else 0.0, pause_ms)
+        share = TRANSFER_SHARE if load == "transfer" else 0.0
+        self.clients = [_Client(self, shard, share, pause_ms) for shard in shards for _ in range(clients)]
+        self.run(2000 if load == "hot" else 2 * pause_ms)
+        if load == "idle":
+            self.until(self._is_idle)
+
+    def _is_idle(self) -> bool:
+        """Whether every shard has followed the last write, and has quiesced."""
+        known = [process.node.shards.knowledge for process in self.up()]
+        has_followed = min(each.global_ts for each in known) == max(each.highest_ts for each in known)
+        return has_followed and all(process.server.is_idle() for process in self.up())
 
     def measure(self, milliseconds: int) -> Costs:
         before = self._entries()
@@ -126,6 +146,17 @@ class ScaleWorld(World):
         costs.entries = self._entries() - before
         return costs
 
+    def profile(self, milliseconds: int) -> tuple[Costs, pstats.Stats]:
+        """Counts function calls too, which spoils the CPU times."""
+        profiles = self._profiles = {process.id: cProfile.Profile() for process in self.up()}
+        costs = self.measure(milliseconds)
+        self._profiles, stats = {}, pstats.Stats()
+        for node, profile in profiles.items():
+            costs.calls[node] = sum(entry.callcount for entry in profile.getstats())
+            if costs.calls[node]:
+                stats.add(profile)
+        return costs, stats
+
     def _entries(self) -> int:
         groups = [group for process in self.up() for group in process.node.shards.groups.values()]
         return sum(group.core.state.log.last_index for group in groups if group.is_leader)
@@ -136,6 +167,7 @@ class _Client(Connection):
         leader = next(each for each in world.holders(shard) if each.group(shard).is_leader)
         super().__init__(ClientSocket(leader, self._answered))
         self.world, self.shard, self.transfer_share, self.pause_ms = world, shard, transfer_share, pause_ms
+        self.is_stopped = False
         self.rng = Random(world.rng.random())
         self._pause()
 
@@ -144,6 +176,8 @@ class _Client(Connection):
 
     def _send(self) -> None:
         keys, rng = self.world.keys, self.rng
+        if self.is_stopped:
+            return
         key = rng.choice(keys[self.shard])
         if rng.random() < self.transfer_share:
             self.say([b"MSET", key, b"value", rng.choice(keys[rng.randint(1, len(keys))]), b"value"])
@@ -154,14 +188,6 @@ class _Client(Connection):
         assert data == b"+OK\r\n", data
         self.world.costs.requests += 1
         self._pause()
-
-
-def run(nodes: int, shards: int, load: str, *, clients: int = 2, pause_ms: int = 40, milliseconds: int = 1000) -> Costs:
-    """Starts a cluster, and measures once the load is steady; an idle one once it has quiesced."""
-    world = ScaleWorld(nodes, shards, quiesce_seconds=1.0)
-    world.start_load(load, clients, pause_ms)
-    world.run(5000 if load in ("idle", "hot") else 300)
-    return world.measure(milliseconds)
 
 
 def describe(nodes: int, costs: Costs) -> str:
@@ -175,7 +201,7 @@ def describe(nodes: int, costs: Costs) -> str:
         text += (
             f"\n  per request: {costs.per_request(costs.messages):.2f} messages, "
             f"{costs.per_request(costs.frames):.2f} frames, {1e6 * costs.per_request(costs.cpu_seconds):.0f} µs; "
-            f"busiest node {costs.busiest_us():.1f} µs; {costs.requests} requests"
+            f"busiest node {1e6 * costs.busiest(costs.cpu_seconds):.1f} µs; {costs.requests} requests"
         )
     return text + "\n  " + ", ".join(f"{kind} {count}" for kind, count in costs.kinds.most_common())
 
@@ -183,22 +209,26 @@ def describe(nodes: int, costs: Costs) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("sizes", nargs="+", metavar="NODES:SHARDS")
-    parser.add_argument("--load", choices=["set", "transfer", "hot", "idle"], default="set", help="hot: one shard only")
+    loads = ["set", "transfer", "hot", "idle"]
+    parser.add_argument("--loads", nargs="+", choices=loads, default=["set"], help="hot: on one shard only")
     parser.add_argument("--clients", type=int, default=2, help="per shard")
-    parser.add_argument("--pause-ms", type=int, default=40)
+    parser.add_argument("--pause-ms", type=int, default=100)
     parser.add_argument("--milliseconds", type=int, default=1000)
-    parser.add_argument("--profile", action="store_true")
+    parser.add_argument("--profile", type=int, default=0, metavar="MILLISECONDS", help="after each measurement")
     arguments = parser.parse_args()
-    profile = cProfile.Profile()
-    if arguments.profile:
-        measure = ScaleWorld.measure
-        ScaleWorld.measure = lambda world, milliseconds: profile.runcall(measure, world, milliseconds)
     for size in arguments.sizes:
         nodes, shards = map(int, size.split(":"))
-        options = {name: getattr(arguments, name) for name in ("clients", "pause_ms", "milliseconds")}
-        print(f"{nodes} nodes, {shards} shards\n  {describe(nodes, run(nodes, shards, arguments.load, **options))}")
-    if arguments.profile:
-        pstats.Stats(profile).sort_stats("tottime").print_stats(45)
+        world = ScaleWorld(nodes, shards)
+        for load in arguments.loads:
+            world.set_load(load, arguments.clients, arguments.pause_ms)
+            costs = world.measure(arguments.milliseconds)
+            print(f"{nodes} nodes, {shards} shards, {load}\n  {describe(nodes, costs)}", flush=True)
+            if arguments.profile:
+                costs, stats = world.profile(arguments.profile)
+                if costs.requests:
+                    mean, busiest = costs.per_request(costs.calls), costs.busiest(costs.calls)
+                    print(f"  per request: {mean:.0f} function calls; busiest node {busiest:.0f}", flush=True)
+                stats.sort_stats("tottime").print_stats(30)
 
 
 if __name__ == "__main__":

@@ -7,7 +7,9 @@ from tests.sim.txn.mutations import MUTATIONS, is_noticed
 AT_ONCE = [
     "abort-alone",
     "answer-before-watermark",
+    "apply-stragglers",
     "break-promise",
+    "checkpoint-stragglers",
     "final-too-high",
     "in-place-late-copies",
     "in-place-past-locks",
@@ -19,6 +21,7 @@ AT_ONCE = [
     "regress-watermark",
     "relabel-watermark",
     "serve-too-early",
+    "show-passed",
     "skip-watch",
     "unlock-early",
 ]
@@ -43,6 +46,7 @@ events."""
 AT_ONCE_ON_REAL_CORES = [
     "checkpoint-too-early",
     "forget-undo",
+    "ignore-remote-watermark",
     "max-for-min",
     "never-void",
     "pass-locks",
