@@ -187,7 +187,7 @@ class Node:
         if self.metadata.is_settled():
             return True
         if self.settings.is_witness:
-            return self._definitions.is_adopted
+            return self._definitions.copy_ts > 0
         return self._has_caught_up() and not self.shards.definitions.local[METADATA].waiting_count()
 
     def _make_space(self) -> Keyspace:
@@ -324,9 +324,12 @@ class Node:
         return self._definitions.of(self.shards.definitions)
 
     def adopt_definitions(self, copy: Definitions) -> None:
-        """A witness has fetched them from the metadata leader."""
-        self._definitions.adopt(copy.libraries, copy.catalog)
-        self.shards.definitions.ts = copy.ts
+        """A node whose replica gets none has fetched them from the metadata leader."""
+        self._definitions.adopt(copy.libraries, copy.catalog, copy.ts)
+
+    def definitions_ts(self) -> int:
+        """The timestamp of `definitions`."""
+        return max(self.shards.definitions.ts, self._definitions.copy_ts)
 
     def main_group(self) -> ShardReplica:
         """The group that INFO and MAKO STATUS mean where they speak of one: the only shard if it is here, else the

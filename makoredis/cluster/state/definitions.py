@@ -17,17 +17,17 @@ class CommittedDefinitions:
         self._space = space
         self._source: Local | None = None
         self._ts = 0
-        self.is_adopted = False
-        """Whether the state comes from another node: a witness's own replica has none."""
+        self.copy_ts = 0
+        """Of the last copy from the metadata leader. It counts until this node's own replica is as new."""
 
-    def adopt(self, libraries: dict[bytes, bytes], catalog: dict[bytes, bytes]) -> None:
+    def adopt(self, libraries: dict[bytes, bytes], catalog: dict[bytes, bytes], ts: int) -> None:
         """Takes the metadata leader's state."""
-        self._space.libraries, self._space.catalog, self.is_adopted = libraries, catalog, True
+        self._space.libraries, self._space.catalog, self.copy_ts = libraries, catalog, ts
 
     def of(self, snapshot: Snapshot) -> Keyspace:
         """The state at the timestamp of that group's snapshot."""
         local, space = snapshot.local[METADATA], self._space
-        if not self.is_adopted and (local is not self._source or snapshot.ts != self._ts):
+        if snapshot.ts >= self.copy_ts and (local is not self._source or snapshot.ts != self._ts):
             self._source, self._ts = local, snapshot.ts
             space.libraries, space.catalog = dict(local.space.libraries), dict(local.space.catalog)
             for item in reversed(local.pending.items) if isinstance(local, Participant) else ():

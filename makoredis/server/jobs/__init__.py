@@ -6,5 +6,5 @@
 * commands on all keys: `all_keys`, `shares` (a cluster client's part), `ranges`, `searching`; `indexing` keeps
   search indexes current between requests
 * `snapshot_reads` answers READONLY sessions; `definitions` are the functions and indexes of the metadata group,
-  which a witness gets by `definition_copy`
+  which a witness or a removed node gets by `definition_copy`
 """

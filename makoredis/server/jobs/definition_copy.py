@@ -1,4 +1,4 @@
-"""Gives a witness the definitions. Its log of the metadata group has no payloads, so it polls that group's leader.
+"""Gives the definitions to a node whose log lacks them, a witness or a removed node. It polls the metadata leader.
 
 The copy is whole each time, and in memory only. After a restart the commands that need it wait (`recovery`).
 """
@@ -10,23 +10,28 @@ from makoredis.cluster.node import Node
 
 
 class DefinitionCopy:
-    """Both sides: a witness's request, and the requests that are parked at the leader."""
+    """Both sides: this node's request, and the requests that are parked at the leader."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._shards = node.shards
-        self._is_witness = node.settings.is_witness
+        self._polls = node.settings.is_witness
         self._asked = (0, 0)
         """The leader and term that have this node's request."""
         self._parked: dict[NodeId, int] = {}
-        """The timestamp of each witness's copy."""
+        """The timestamp of each node's copy."""
 
     def peer_message(self, sender: NodeId, message: FetchDefinitions | Definitions) -> None:
         if isinstance(message, FetchDefinitions):
             self._parked[sender] = message.ts
-        elif self._is_witness and message.ts > self._shards.definitions.ts:
+        elif message.ts > self._node.definitions_ts():
             self._node.adopt_definitions(message)
             self._asked = (0, 0)
+
+    def tick(self) -> None:
+        polls = self._node.settings.is_witness or not self._node.is_member()
+        if polls != self._polls:
+            self._polls, self._asked = polls, (0, 0)
 
     def peer_connected(self, node: NodeId) -> None:
         """Messages on the old connection may have been lost."""
@@ -35,11 +40,11 @@ class DefinitionCopy:
 
     def end_turn(self) -> None:
         shards = self._shards
-        if self._is_witness:
+        if self._polls:
             leadership = shards.leaders.of(METADATA)
             if leadership[0] and leadership != self._asked:
                 self._asked = leadership
-                shards.send(NodeId(leadership[0]), FetchDefinitions(shards.definitions.ts))
+                shards.send(NodeId(leadership[0]), FetchDefinitions(self._node.definitions_ts()))
         elif self._parked and self._node.metadata.is_settled():
             for node in [node for node, ts in self._parked.items() if ts < shards.definitions.ts]:
                 del self._parked[node]

@@ -79,8 +79,7 @@ class Propagation:
             self._node.outbox.send(peer, AwaitDefinitions(self._wanted_ts))
 
     def _has(self, ts: int) -> bool:
-        """A node that is no member never gets definitions."""
-        return self._node.shards.definitions.ts >= ts or not self._node.is_member()
+        return self._node.definitions_ts() >= ts
 
     def _is_everywhere(self, ts: int, now: float) -> bool:
         return self._has(ts) and not any(

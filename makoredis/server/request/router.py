@@ -285,6 +285,7 @@ class Router:
         self.combining.bundles.tick()
         self.batcher.multi_shard.begin_due()
         self.batcher.fast_path.tick()
+        self.definition_copy.tick()
         self.leader.tick()
         self.waiting.tick()
         if self.searching.unknown:

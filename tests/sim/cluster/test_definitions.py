@@ -6,7 +6,7 @@ import pytest
 
 from makoredis.server.jobs.definitions import PATIENCE_SECONDS
 from tests.sim.cluster.spread import SpreadWorld
-from tests.sim.cluster.world import replies
+from tests.sim.cluster.world import Client, World, replies
 
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return %d end)"
 NODES = (1, 2, 3)
@@ -72,3 +72,19 @@ def test_a_change_is_not_shown_before_it_is_committed(world: SpreadWorld) -> Non
     listing = world.send(number, "FUNCTION LIST")
     world.run(10)
     assert replies(listing) == [[]]
+
+
+def test_a_removed_node_calls_the_library_that_it_has_just_replaced() -> None:
+    def load(reply: int) -> list[bytes]:
+        source = b"#!lua name=one\nredis.register_function('f', function() return %d end)" % reply
+        return [b"FUNCTION", b"LOAD", b"REPLACE", source]
+
+    world = World(size=4, shards=3)
+    removed = world.processes[4]
+    client = Client(removed, [load(1), [b"FCALL", b"f", b"0"]])
+    world.until(lambda: len(replies(client)) == 2)
+    assert world.ask(1, "MAKO REMOVE 4") == "OK"
+    world.until(lambda: not removed.node.is_member())
+    client.say(load(2), [b"FCALL", b"f", b"0"])
+    world.until(lambda: len(replies(client)) == 4)
+    assert replies(client) == ["one", 1, "one", 2]
