@@ -27,6 +27,7 @@ from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
+from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.feed_messages import Definitions
 from makoredis.cluster.net.inbox import Inbox
@@ -255,6 +256,7 @@ class Node:
             FORMAT_VERSION,
             cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
             zone=self.zone_of(settings.id),
+            founding=notes_of(self.metadata.core.status().configuration).founding,
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional

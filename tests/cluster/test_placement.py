@@ -32,3 +32,13 @@ def test_each_node_has_half_of_the_shards_and_a_zone_can_be_lost(tmp_path: Path)
             node.kill()
         write_file(cluster, tmp_path / "new.yml", "new", joining=tuple(node.name for node in cluster.nodes[1:]))
         assert "node n1 has no replica of shard" in refusal(tmp_path / "new.yml", "n1")
+
+
+def test_a_first_member_whose_file_places_the_shards_differently_is_refused(tmp_path: Path) -> None:
+    """Otherwise two sets of nodes could each found the same shard."""
+    with Cluster(tmp_path, 4, shards=4, replication_factor=3) as cluster:
+        odd = cluster[4]
+        odd.config.write_text(yaml.safe_dump(yaml.safe_load(odd.config.read_text()) | {"replication_factor": 1}))
+        cluster[1].start()
+        odd.start()
+        wait_for(lambda: "node 4 was first started with other nodes, labels" in cluster[1].output(), "it is refused")

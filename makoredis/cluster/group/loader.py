@@ -3,15 +3,24 @@
 import time
 from collections.abc import Callable, Sequence
 from random import Random, SystemRandom
+from zlib import crc32
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.base.record import record
+from makoredis.base.record import changed, record, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set, first_set
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.membership.members import first_group, located, preferred_leader, with_placement, with_shards
+from makoredis.cluster.membership.members import (
+    first_group,
+    located,
+    notes_of,
+    preferred_leader,
+    with_notes,
+    with_placement,
+    with_shards,
+)
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
@@ -96,7 +105,9 @@ class GroupLoader:
         labels = {int(node): (settings.first_labels or settings.labels).get(node, Labels()) for node in storing}
         preference = Preference(settings.leader_region, settings.preferred_leader or 0)
         cluster = with_shards(cluster, first_set(settings.shards, settings.first_shards, version=1))
-        cluster = with_placement(cluster, first_placement(labels, groups[1:], settings.replication_factor, preference))
+        placement = first_placement(labels, groups[1:], settings.replication_factor, preference)
+        cluster = with_placement(cluster, placement)
+        cluster = with_notes(cluster, changed(notes_of(cluster), founding=crc32(wire_encode(placement.replicas)) | 1))
         first = {shard: first_group(cluster, shard) for shard in groups}
         return {shard: each for shard, each in first.items() if shard == METADATA or settings.id in each.members()}
 

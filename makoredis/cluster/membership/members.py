@@ -68,6 +68,8 @@ class Notes(Wire):
     """The highest id that a member has ever had."""
     cluster_id: str = ""
     """Random, from the first join on: it tells clusters of the same name apart."""
+    founding: int = 0
+    """A checksum of the first placement, which each first member has computed from its own file; 0: unknown."""
 
 
 _NO_NOTES = Notes()

@@ -347,6 +347,11 @@ class Callers:
             raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")
         if not compare_digest(hello.secret, own.secret):
             raise _BadPeer(f"node {hello.node} has a different masterauth; set the same secret on all nodes")
+        if hello.founding and own.founding not in (0, hello.founding):
+            raise _BadPeer(
+                f"node {hello.node} was first started with other nodes, labels, shards or replication_factor; correct "
+                "the file that differs, and start its node with --repair"
+            )
         if hello.called not in (0, own.node):
             raise _BadPeer(f"node {hello.node} is calling node {hello.called}, which had this address before")
 

@@ -55,6 +55,8 @@ class Hello(Wire, tag=1):
     zone: str = ""
     called: int = 0
     """The node that the caller expects at this address; 0: any."""
+    founding: int = 0
+    """See `Notes.founding`."""
 
 
 class Consensus(Wire, tag=2):
