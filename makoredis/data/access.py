@@ -59,7 +59,6 @@ class Access:
         "notices",
         "now_ms",
         "number",
-        "origin",
         "protocol",
         "rng",
         "space",
@@ -77,7 +76,6 @@ class Access:
         self.effects: list[Effect] = []
         self.undo: list[Undo] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
-        self.origin = 0
         self.notes_new = bool(space.config.notify_events & events.NEW)
         self.notes_misses = False
         self.leaves_no_trace = False
@@ -308,7 +306,7 @@ class Access:
         other = Access(self.space, self.rng, number, self.now_ms, self.protocol)
         other.effects, other.undo, other.notices = self.effects, self.undo, self.notices
         other.is_replica = self.is_replica
-        other.origin, other.notes_misses = self.origin, self.notes_misses
+        other.notes_misses = self.notes_misses
         return other
 
     def rollback(self) -> None:

@@ -311,7 +311,7 @@ class Leader:
     def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
         access = participant.in_place.access
         self.clock.advance()
-        access.now_ms, access.origin = self.clock.now_ms, 0
+        access.now_ms = self.clock.now_ms
         access.notes_new = self.conditions.notes_new
         access.count_receivers = self.pubsub.count_receivers
         # A read deletes what has expired only if no other transaction can be reading it.

@@ -267,12 +267,7 @@ class _ScratchAccess(Access):
             self._ranges,
         )  # fmt: skip
         other.select(number)
-        other.now_ms, other.protocol, other.is_replica, other.origin = (
-            self.now_ms,
-            self.protocol,
-            self.is_replica,
-            self.origin,
-        )
+        other.now_ms, other.protocol, other.is_replica = self.now_ms, self.protocol, self.is_replica
         other.effects, other.undo, other.notices = self.effects, self.undo, self.notices
         other._walked, other._applied = self._walked, self._applied
         return other

@@ -49,7 +49,7 @@ class Victims:
         """
         in_place = self.participant.in_place
         access = in_place.access
-        access.now_ms, access.origin, access.is_replica = now_ms, 0, False
+        access.now_ms, access.is_replica = now_ms, False
         numbers = access.space.numbers()
         names: list[Name] = []
         freed = 0

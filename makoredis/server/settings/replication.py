@@ -262,7 +262,7 @@ class SharedSettings:
 
     def _write(self, participant: Participant, settings: Settings) -> None:
         access = participant.in_place.access
-        access.origin, access.is_replica = 0, False
+        access.is_replica = False
         access.apply(SetString(0, KEY, wire_encode(settings)))
         participant.in_place.commit([(0, KEY)])
         self._requests.clients.defer(nothing)  # the next turn proposes it

@@ -506,7 +506,7 @@ class Participant:
         else:
             ts = self.clock.tick(self.wall_us)
         record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
-        item = PendingTransaction(record_, vector, origin=access.origin)
+        item = PendingTransaction(record_, vector)
         item.request_count = count or item.request_count
         undo = access.undo
         access.effects, access.undo, access.notices = [], [], []

@@ -30,14 +30,11 @@ NO_SHARDS: frozenset[int] = frozenset()
 class PendingTransaction:
     """One transaction in the leader's memory."""
 
-    def __init__(
-        self, record: TransactionRecord, vector: Vector, index: int = 0, origin: int = 0, *, is_told: bool = False
-    ) -> None:
+    def __init__(self, record: TransactionRecord, vector: Vector, index: int = 0, *, is_told: bool = False) -> None:
         """
         Args:
             record: what it did.
             index: its entry's place in the log; 0: not proposed yet.
-            origin: the client of this node whose transaction it was.
             is_told: whether this node has reported it as final, in a leadership before this one.
         """
         self.record = record
@@ -45,7 +42,6 @@ class PendingTransaction:
         self.shards = frozenset([shard for shard, _ in vector]) if vector else NO_SHARDS
         """Those in its vector."""
         self.index = index
-        self.origin = origin
         self.is_told = is_told
         self.position = 0
         """Its place in the order of execution."""
