@@ -63,7 +63,7 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
         client.publish("news", "after the gap")
         for sock in socks:
             assert b"after the gap" not in read_until(sock, None)
-        wait_for(lambda: "a snapshot has replaced part of the log" in victim.output(), "it says why")
+        wait_for(lambda: "no longer has the changes that this node lacks" in victim.output(), "it says why")
 
         cluster.wait_equal()
         for attempts_left in range(shards, -1, -1):  # each group's snapshot closes the listeners once
