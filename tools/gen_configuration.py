@@ -178,6 +178,7 @@ MEANINGS = {
     "tls-dh-params-file": "Diffie-Hellman parameters.",
     "tls-key-file": "Private key of `tls-cert-file`.",
     "tls-key-file-pass": "Passphrase of `tls-key-file`.",
+    "tls-replication": "Whether `--join` uses TLS to reach the member's client port.",
     "tls-port": "Port for TLS clients; 0 = none. With a TLS port, `port: 0` disables the plain port.",
     "tls-prefer-server-ciphers": "Whether the server's cipher order takes precedence over the client's.",
     "tls-protocols": "Allowed TLS versions, from the oldest to the newest listed. Default: TLS 1.2 and 1.3.",

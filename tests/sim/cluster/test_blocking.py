@@ -123,6 +123,7 @@ def test_who_waits_for_a_key_that_its_user_has_lost_gets_nothing(client_is_local
     world = World()
     process = world.leader() if client_is_local else world.follower()
     Client(process, [[b"ACL", b"SETUSER", b"carl", b"on", b"nopass", b"+@all", b"~*"]])
+    world.run(100)
     waiters = [Client(process, [[b"AUTH", b"carl", b""], [b"BLPOP", key, b"0"]]) for key in (b"a", b"b")]
     world.run(500)
     Client(process, [[b"ACL", b"SETUSER", b"carl", b"resetkeys", b"~b"]])

@@ -11,8 +11,8 @@ from makoredis.server.config.parameters import PARAMETERS
 from tools import gen_configuration
 
 _TABLES = ("table", "table.integer", "table.hooks", "self.values")
-_WITHOUT_LITERAL_NAMES = {"enable-debug-command", "enable-module-command"}
-"""`Server.allows_protected` makes these names from the command's."""
+_WITHOUT_LITERAL_NAMES = {"enable-debug-command", "enable-module-command", "availability-zone"}
+"""`Server.allows_protected` makes the first two from the command's name. The third is read from the file."""
 
 
 def _looked_at() -> set[str]:
