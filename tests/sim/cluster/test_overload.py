@@ -118,7 +118,7 @@ def world() -> SpreadWorld:
 @pytest.mark.parametrize("fault", [kill_a_leader, pause_a_leader, move_a_leader, hold_a_lock])
 def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[SpreadWorld, Crowd], None]) -> None:
     crowd = Crowd(world)
-    crowd.run(2000)  # at first the rate is higher than it stays
+    crowd.run(3000)  # at first the rate is higher than it stays
     rate_before, _ = crowd.run(1000)
     fault(world, crowd)
     crowd.run(1500)
