@@ -246,6 +246,8 @@ class Router:
 
     def end_turn(self) -> None:
         """Hands out answers and asks anew, until nothing is left to do."""
+        if self._inbox:
+            self._hear_own()  # results of reads, mostly, for which the shards have nothing to do
         if not self.shards.is_at_rest() or self._has_work():
             self._end_turn()
             if self.shards.snapshot.is_behind or self.shards.definitions.is_behind:
