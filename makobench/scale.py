@@ -6,7 +6,7 @@ equal CPU quota per node. Clients go to each shard's leader. The numbers of shar
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field, replace
 
 from makobench import machine
@@ -23,6 +23,7 @@ from makobench.workloads.tpcc.workload import Tpcc
 
 PARTS = ("nodes", "workers", "changes", "paxos")
 FACTOR = 3
+ROUNDS = 5
 CLIENTS_PER_SHARD = 10
 CLIENT_CORES = 0.6
 """What the nodes' quotas leave to the client."""
@@ -115,10 +116,14 @@ class Scale:
         return self._compare("consensus", starts, self._load())
 
     def _compare(self, title: str, starts: Mapping[str, AbstractContextManager[Deployment]], load: Load) -> str:
-        found = {}
-        for name, start in starts.items():
-            with start as deployment:
-                found[name] = self._measure(self._run(deployment, App(self.keys)), load)
+        """The deployments take turns, so that a slow moment of the machine does not decide. Each shows its median."""
+        rounds: dict[str, list[Result]] = {name: [] for name in starts}
+        with ExitStack() as stack:
+            runs = {name: self._run(stack.enter_context(start), App(self.keys)) for name, start in starts.items()}
+            for _ in range(ROUNDS):
+                for name, run in runs.items():
+                    rounds[name].append(self._measure(run, replace(load, seconds=load.seconds / 2)))
+        found = {name: sorted(each, key=_rate)[ROUNDS // 2] for name, each in rounds.items()}
         first = next(iter(found.values())).transactions_per_second
         rows = [
             (name, *_beside(each.transactions_per_second, first), f"{each.client_cpu_share:.0%}")
@@ -167,6 +172,10 @@ class Scale:
         if took > load.seconds:
             log(f"{name}: the moves outlasted the measurement; raise --seconds")
         return _change_row(name, result, normal, took)
+
+
+def _rate(result: Result) -> float:
+    return result.transactions_per_second
 
 
 def _key_counts(deployment: Deployment) -> list[int]:
