@@ -132,6 +132,7 @@ OF_BATCHES = {
 FIRST_SEEDS = {
     "run-without-locks": 3,
     "answer-part-early": 2,
+    "series-past-locks": 2,
     "forget-void-part": 2,
     "watch-past-the-series": 6,
     "forget-watches-when-handed-back": 2,
