@@ -408,7 +408,7 @@ def _check_data_kept(current: Configuration, goal: set[NodeId]) -> None:
 
 
 def preferred_leader(configuration: Configuration, shard: int, *, is_spread: bool) -> NodeId | None:
-    """Who shall lead a group: whom an operator or else the placement names; or the first node, or the nodes in turn.
+    """A group's preferred leader: the operator's or the placement's choice, else the first node or each in turn.
 
     A lone shard stays where it was elected, and the metadata group follows it (`membership`).
     """
@@ -424,7 +424,7 @@ def preferred_leader(configuration: Configuration, shard: int, *, is_spread: boo
 
 
 def spread_pins(configuration: Configuration, shards: Collection[int]) -> dict[int, int]:
-    """Who shall lead which of these shards so that every node leads about as many. Placed shards need no pin."""
+    """Pins for these shards, so that every node leads about as many. Placed shards need no pin."""
     able, placed = _able_to_lead(configuration), placement_of(configuration).replicas
     ranks = {shard: _rank(configuration, shard) or 0 for shard in shards if able and shard not in placed}
     return {shard: int(able[rank % len(able)]) for shard, rank in ranks.items()}

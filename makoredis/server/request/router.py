@@ -245,7 +245,7 @@ class Router:
         return bool(is_waiting) or self.leader.has_ready() or self.combining.bundles.has_work()
 
     def end_turn(self) -> None:
-        """Hands out answers and asks anew, until nothing is left to do."""
+        """Hands out results and retries, until nothing is left to do."""
         if self._inbox:
             self._hear_own()  # results of reads, mostly, for which the shards have nothing to do
         if not self.shards.is_at_rest() or self._has_work():

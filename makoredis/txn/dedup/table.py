@@ -71,7 +71,7 @@ class RequestTable:
         return undo
 
     def record(self, request: RequestRecord) -> None:
-        """The same for an answer that will not be taken back."""
+        """The same for a response that will not be rolled back."""
         self._record(request.incarnation, request.session, request.sequence, request.reply)
 
     def record_all(self, answers: JointAnswers) -> None:

@@ -329,7 +329,7 @@ class Participant:
 
     @property
     def ts(self) -> int:
-        """See `Replica`: what is final up to here is not taken back."""
+        """See `Replica`: what is final up to here is not rolled back."""
         return self.pending.kept_ts
 
     @property

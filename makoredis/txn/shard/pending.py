@@ -74,7 +74,7 @@ class PendingList:
         self.handovers: list[PendingTransaction] = []
         """Those not final that moved keys between shards."""
         self.kept_ts = kept_ts
-        """What is final up to here is never taken back. The rest up to here are stragglers."""
+        """What is final up to here is never rolled back. The rest up to here are stragglers."""
         self.stuck: set[tuple[int, int]] = set()
         """Shard and epoch of the dependencies that stragglers wait for."""
         self.executed = 0

@@ -295,7 +295,7 @@ def test_an_added_observer_votes_once_it_is_promoted() -> None:
     ("seeds", "seconds"), [(range(1, 2), 3), pytest.param(range(20), 12, marks=pytest.mark.long)], ids=str
 )
 def test_under_faults_and_random_moves_nothing_is_lost(seeds: range, seconds: int) -> None:
-    """Shards are added and removed meanwhile, and moves are taken back before they are done."""
+    """Shards are added and removed meanwhile, and moves are cancelled before they are done."""
     counts: Counter[str] = Counter()
     for seed in seeds:
         print("seed", seed)
