@@ -133,10 +133,11 @@ FIRST_SEEDS = {
     "run-without-locks": 3,
     "answer-part-early": 2,
     "series-past-locks": 2,
-    "forget-void-part": 2,
+    "forget-void-part": 10,
     "watch-past-the-series": 6,
-    "forget-watches-when-handed-back": 2,
-    "hand-back-unasked": 19,
+    "forget-watches-when-handed-back": 10,
+    "unnamed-keys-past-locks": 7,
+    "hand-back-unasked": 23,
 }
 """Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
 
