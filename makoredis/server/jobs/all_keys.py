@@ -99,6 +99,8 @@ class AllKeys:
         everything = [int(each) for each in self.shards.slots.shards]
         shards = everything if route.name in SELECTIONS else self.shares.shards_of(session)
         if not shards or (self.snapshot.may_read(session) and self._is_local(shards)):
+            if shards == everything:  # the snapshot may still have keys in a shard that is closing
+                shards = [int(each) for each in self.shards.slots.set.replicated()]
             self._reply(session, route, argv, [self.snapshot.look(operation, shard)[0] for shard in shards])
             return
         encoded = wire_encode(operation)
