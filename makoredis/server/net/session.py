@@ -226,7 +226,7 @@ class Session:
         """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
         if self.blocked is None:
             return bool(self.backlog)
-        return self.blocked in (Wait.REPLY, Wait.BARRIER, Wait.LONG_VALUE)
+        return self.blocked in (Wait.REPLY, Wait.BARRIER, Wait.LONG_VALUE, Wait.SETTINGS, Wait.DEFINITIONS)
 
     def leave_transaction(self) -> None:
         """Leaves MULTI and forgets watched keys."""
