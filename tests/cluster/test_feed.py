@@ -79,7 +79,7 @@ def test_a_snapshot_closes_listeners_and_so_does_a_removal(tmp_path: Path, shard
         wait_for(lambda: client.execute_command("MAKO", "REMOVE", victim.id), "the node is removed")
         for sock in socks:
             read_until(sock, None)
-        wait_for(lambda: "this node has no replica" in victim.output(), "it says why")
+        wait_for(lambda: "this node is not a member" in victim.output(), "it says why")
         with connect(victim, b"SUBSCRIBE news\r\n", b"-CLUSTERDOWN") as late:
             assert b"subscribe at another node" in read_until(late, None)
 
