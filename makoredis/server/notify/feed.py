@@ -277,6 +277,8 @@ class Feed:
         self.clients.close_listeners(reason, self._listens)
 
     def _listens(self, session: Session) -> bool:
+        if session.close_after_reply:
+            return False  # it may still have to get the error that says why
         is_admitted = session in self._expected and session not in self._waiting
         return is_admitted or session.tracking is not None or _subscribes(session)
 
