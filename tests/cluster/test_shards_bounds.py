@@ -25,17 +25,16 @@ def counted_bytes(client: redis.Redis) -> int:
     return int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
 
 
-def limit_everywhere(cluster: Cluster, policy: str, room: int) -> dict[Node, int]:
-    """Returns the limits; room 0: as much as there is now."""
-    limits = {}
-    for node in cluster.nodes:
-        client = node.client()
-        client.config_set("maxmemory", 0)
-        client.config_set("maxmemory-policy", policy)
+def limit_everywhere(cluster: Cluster, policy: str, room: int) -> int:
+    """Sets the cluster's limit to what the fullest node has now, plus `room`, and returns it."""
+    clients = [node.client() for node in cluster.nodes]
+    clients[0].config_set("maxmemory", 0)
+    clients[0].config_set("maxmemory-policy", policy)
+    for client in clients:
         client.config_set("maxmemory-samples", 10)  # with five, what was just used goes too, once in a long while
-        limits[node] = counted_bytes(client) + room
-        client.config_set("maxmemory", limits[node])
-    return limits
+    limit = max(map(counted_bytes, clients)) + room
+    clients[0].config_set("maxmemory", limit)
+    return limit
 
 
 def keys_here(node: Node) -> list[bytes]:
@@ -49,15 +48,15 @@ def test_writes_go_on_and_memory_stays_near_the_limit(cluster: Cluster) -> None:
     clients = [node.client() for node in cluster.nodes]
     for client in clients:
         wait_for(lambda: client.info("mako")["shards_led"] == 1, "each node leads a shard")  # noqa: B023
-    limits = limit_everywhere(cluster, "allkeys-lru", ROOM)
+    limit = limit_everywhere(cluster, "allkeys-lru", ROOM)
     clients[0].set("used", VALUE)
     for number in range(0, KEYS, 4):
         client = clients[number // 4 % 3]
         client.set(f"key:{number}", VALUE)
         client.mset({f"key:{number + each}": VALUE for each in (1, 2, 3)})
         clients[1].get("used")
-    for node, client in zip(cluster.nodes, clients):
-        wait_for(lambda: counted_bytes(client) < limits[node] + ROOM // 2, "memory is near the limit")  # noqa: B023
+    for client in clients:
+        wait_for(lambda: counted_bytes(client) < limit + ROOM // 2, "memory is near the limit")  # noqa: B023
     for client in clients:
         client.config_set("maxmemory", 0)
     evicted = [client.info("stats")["evicted_keys"] for client in clients]
