@@ -147,6 +147,7 @@ class Node:
         self.membership = Membership(
             settings.id, self.metadata, settings.addresses, self._dial, self._report, self._formats, settings.labels
         )
+        self.membership.is_connected = self.is_connected
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
         replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)

@@ -178,6 +178,8 @@ class Membership(GroupMembership):
         """Those of the shards with a replica on this node."""
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick; the group that commands change has number 0."""
+        self.is_connected: Callable[[NodeId], bool] = lambda node: True
+        """A leader that was just elected takes every peer for live, also one that has long been dead."""
         self.avoided: set[NodeId] = set()
         """The nodes at the ends of a cut link (`connectivity`)."""
         self._dialled: dict[NodeId, Address] = {}
@@ -234,7 +236,7 @@ class Membership(GroupMembership):
         """
         core = self.group.core
         status = core.status()
-        down = [node for node, peer in status.peers.items() if not peer.is_live]
+        down = [node for node, peer in status.peers.items() if not (peer.is_live and self.is_connected(node))]
         target = completed(status.configuration, target, self.labels, down)
         index = core.propose_configuration(numbered(status.configuration, target))
         self._dial_members(core.status(), [shard.group.core.status() for shard in self.shards.values()])
