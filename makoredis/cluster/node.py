@@ -92,7 +92,7 @@ class Node:
         self.reports = GroupReports()
         self.catching_up = CatchingUp(uptime_seconds())
         self.quiescence = Quiescence(settings.id, settings.max_staleness_seconds)
-        self.clocks = PeerClocks(settings.max_clock_offset_ms, _wall_us, uptime_seconds)
+        self.clocks = PeerClocks(settings.max_clock_offset_ms, _wall_us)
         self.clients: Clients
         """Set by the server, before anything is heard of peers."""
         self.now = uptime_seconds
@@ -273,8 +273,11 @@ class Node:
         if self.transport is not None:
             self.transport.set_peers(addresses)
 
+    def _hellos(self) -> Mapping[NodeId, Hello]:
+        return {} if self.transport is None else self.transport.callers.hellos
+
     def _formats(self) -> Mapping[NodeId, int]:
-        return {} if self.transport is None else self.transport.callers.formats
+        return {node: hello.format for node, hello in self._hellos().items()}
 
     def _report(self, node: NodeId, report: Followed) -> None:
         if node == self.settings.id:
@@ -297,25 +300,25 @@ class Node:
         Args:
             has_tls: for a client that speaks TLS; who listens only for such, or for no such, is named in either case.
         """
-        transport = self.transport
-        known = {**self.settings.clients, **({} if transport is None else transport.callers.clients)}
-        tls_ports = {**self.settings.tls_ports, **({} if transport is None else transport.callers.tls_ports)}
-        addresses: dict[NodeId, tuple[str, int]] = {}
         members = self.metadata.core.status().configuration.members()
-        for node, (host, port) in known.items():
-            if node in members:
-                tls_port = tls_ports.get(node, 0)
-                addresses[node] = (host, (tls_port or port) if has_tls else (port or tls_port))
-        return addresses
+        known = {node: (*at, self.settings.tls_ports.get(node, 0)) for node, at in self.settings.clients.items()}
+        for node, hello in self._hellos().items():
+            if hello.client_port or hello.client_tls_port:
+                known[node] = (hello.client_host, hello.client_port, hello.client_tls_port)
+        return {
+            node: (host, (tls_port or port) if has_tls else (port or tls_port))
+            for node, (host, port, tls_port) in known.items()
+            if node in members
+        }
 
     def zone_of(self, node: NodeId) -> str:
         """As that node has announced it, or else as this node's file says; empty for none."""
-        announced = None if self.transport is None else self.transport.callers.zones.get(node)
-        return self.settings.labels.get(node, Labels()).zone if announced is None else announced
+        hello = self._hellos().get(node)
+        return self.settings.labels.get(node, Labels()).zone if hello is None else hello.zone
 
     def cluster_client_addresses(self, *, has_tls: bool) -> dict[NodeId, tuple[str, int]]:
         """The same for cluster clients: a member's port for them, where it has one."""
-        heard = {} if self.transport is None else self.transport.callers.cluster_client_ports
+        heard = {node: hello.cluster_client_ports for node, hello in self._hellos().items()}
         ports = {**self.settings.cluster_client_ports, **heard}
         return {
             node: (host, ports.get(node, (0, 0))[int(has_tls)] or port)
@@ -375,7 +378,8 @@ class Node:
         """Where a node says that it listens for its peers, if it has said so to this one."""
         if node == self.settings.id:
             return self.settings.peer_address
-        return None if self.transport is None else self.transport.callers.addresses.get(node)
+        hello = self._hellos().get(node)
+        return None if hello is None else (hello.host, hello.peer_port)
 
     def _average_write_seconds(self) -> float:
         return self.disk.average_write_seconds

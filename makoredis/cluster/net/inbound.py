@@ -7,6 +7,7 @@ is left unread of its older connection is dropped.
 import errno
 import socket
 from collections.abc import Sequence
+from functools import partial
 from hmac import compare_digest
 from typing import TYPE_CHECKING, Protocol
 
@@ -15,9 +16,8 @@ import msgspec
 from makoredis.base.addresses import family_of, locate
 from makoredis.base.ids import NodeId
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, Greetings, Tls, begins_tls
-from makoredis.cluster.net.chunked_stream import PIECE, Assembly, Bytes
+from makoredis.cluster.net.chunked_stream import PIECE, Assembly
 from makoredis.cluster.net.messages import (
-    LONG_BYTES,
     PROTOCOL_VERSION,
     Clock,
     Hello,
@@ -55,7 +55,7 @@ class Receiver(Protocol):
         """A new connection to this node is up: what was sent before may be lost."""
         ...
 
-    def peer_called(self, peer: NodeId, incarnation: int) -> None:
+    def peer_called(self, peer: NodeId) -> None:
         """A node has connected: what it sent before may be lost."""
         ...
 
@@ -81,9 +81,7 @@ class Receiver(Protocol):
 class _Caller:
     """A connection that a peer dialled."""
 
-    __slots__ = ("_transport", "assembly", "emptied_at", "held_bytes", "node", "parser", "sock")
-
-    def __init__(self, sock: socket.socket, transport: "Transport") -> None:
+    def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
         self.emptied_at = 0.0
         """When everything that had come was read last."""
@@ -92,11 +90,7 @@ class _Caller:
         self.parser = RequestParser(LIMITS, authenticated=False, is_binary=True)
         self.node: NodeId | None = None
         """None until it has said hello, which is all that it has memory for."""
-        self.assembly = Assembly(self._take_back, transport.begin_if_long)
-        self._transport = transport
-
-    def _take_back(self, number: int) -> Bytes | None:
-        return None if self.node is None else self._transport.take_back(self.node, number)
+        self.assembly = _NOTHING
 
 
 class Callers:
@@ -112,23 +106,14 @@ class Callers:
         self.is_tls_optional = transport.is_tls_optional
         self.greetings = Greetings(self.poller, self.now)
         self.by_fd: dict[int, _Caller] = {}
-        self.addresses: dict[NodeId, tuple[str, int]] = {}
-        """Where they say that they listen for their peers."""
-        self.clients: dict[NodeId, tuple[str, int]] = {}
-        """Where they listen for clients."""
-        self.tls_ports: dict[NodeId, int] = {}
-        """The same for those who speak TLS."""
-        self.cluster_client_ports: dict[NodeId, tuple[int, int]] = {}
-        """The same for cluster clients, without and with TLS."""
-        self.zones: dict[NodeId, str] = {}
-        self.formats: dict[NodeId, int] = {}
-        """The latest format of data that each reads."""
+        self._by_node: dict[NodeId, _Caller] = {}
+        """Those that have said hello."""
+        self.hellos: dict[NodeId, Hello] = {}
+        """The last one of each node, also of those that have hung up."""
         self.format = 1
         """In which the cluster writes."""
         self.came_since = 0.0
         """The message under way came after this, monotonic seconds: this node may have been stopped meanwhile."""
-        self.moving: set[NodeId] = set()
-        """Of whom a part of a long message has come (`Transport.take_moving`)."""
         self._started_at = self.now()
         self._heard_at: dict[NodeId, float] = {}
         self._buffer = memoryview(bytearray(READ_BYTES))
@@ -173,7 +158,7 @@ class Callers:
 
     def has(self, node: NodeId) -> bool:
         """Whether a node has called and not hung up."""
-        return any(caller.node == node for caller in self.by_fd.values())
+        return node in self._by_node
 
     def silent_seconds(self, node: NodeId) -> float:
         """Since anything came from a node, or since the start if nothing has."""
@@ -181,16 +166,16 @@ class Callers:
 
     def hang_up(self, node: NodeId) -> None:
         """Ends a node's call, if there is one."""
-        for caller in [each for each in self.by_fd.values() if each.node == node]:
-            self._hang_up(caller)
+        if node in self._by_node:
+            self._hang_up(self._by_node[node])
 
     def coming_bytes(self, node: NodeId) -> int:
         """How much has come of a node's message that is not there whole."""
-        return max([each.held_bytes for each in self.by_fd.values() if each.node == node], default=0)
+        return self._by_node[node].held_bytes if node in self._by_node else 0
 
     def assembly(self, node: NodeId) -> Assembly:
         """What has come from a node in pieces, and is kept."""
-        return next((each.assembly for each in self.by_fd.values() if each.node == node), _NOTHING)
+        return self._by_node[node].assembly if node in self._by_node else _NOTHING
 
     def _accept(self, event: int) -> None:
         assert self._listener is not None
@@ -227,7 +212,7 @@ class Callers:
         strangers = [caller for caller in self.by_fd.values() if caller.node is None]
         if len(strangers) >= STRANGERS_MAX:
             self._hang_up(strangers[0])
-        caller = _Caller(sock, self.transport)
+        caller = _Caller(sock)
         self.by_fd[sock.fileno()] = caller
         self.poller.watch(sock.fileno(), READABLE, lambda event: self._receive(caller))
 
@@ -252,19 +237,14 @@ class Callers:
         try:
             self._hear(caller, data)
         except (msgspec.DecodeError, _BadPeer) as error:
-            self.transport.say(f"refused a peer: {error}")
-            self._hang_up(caller)
-            return
-        except _BadClock as error:
-            if self.clocks.is_worth_a_line(error.node):
-                self.receiver.log("warning", f"refused a peer: {error}")
+            self.transport.say(f"refused a peer: {error}", error.subject if isinstance(error, _BadPeer) else "")
             self._hang_up(caller)
             return
         caller.held_bytes = caller.parser.held_bytes
         if caller.node is not None:
             self._heard_at[caller.node] = now
             if caller.held_bytes:
-                self.moving.add(caller.node)
+                self.transport.moving.add(caller.node)
         if caller.parser.broken:
             self.transport.say("refused a peer: it does not use the peer protocol; clients must use the client port")
             self._hang_up(caller)
@@ -281,17 +261,15 @@ class Callers:
 
     def _hear(self, caller: _Caller, data: bytes) -> None:
         was_stranger = caller.node is None
-        held_bytes = caller.held_bytes
         frames = caller.parser.parse(data)
-        if frames and held_bytes > LONG_BYTES:
-            self.receiver.begin_long_value(held_bytes)
+        if frames:
+            self.transport.begin_if_long(caller.held_bytes)
         for frame in frames:
             if len(frame) == 3 and frame[0] == PIECE and caller.node is not None:
-                self.moving.add(caller.node)
+                self.transport.moving.add(caller.node)
                 whole = caller.assembly.take(frame)
-                if whole is None:
-                    continue
-                self._handle(caller, decode_peer_message(whole), caller.assembly.lately_borrowed)
+                if whole is not None:
+                    self._handle(caller, decode_peer_message(whole), caller.assembly.lately_borrowed)
                 continue
             for encoded in frame:
                 try:
@@ -305,13 +283,7 @@ class Callers:
 
     def _handle(self, caller: _Caller, message: PeerMessage, borrowed: Sequence[int] = ()) -> None:
         if isinstance(message, Hello):
-            self._check_hello(message)
-            node = NodeId(message.node)
-            self._check_clock(node, message.clock_us)
-            self.hang_up(node)
-            caller.node = node
-            self._welcome(node, message)
-            self.receiver.peer_called(node, message.incarnation)
+            self._welcome(caller, message)
         elif caller.node is None:
             raise _BadPeer("no hello")
         elif type(message) is Clock:
@@ -320,16 +292,18 @@ class Callers:
         else:
             self.receiver.peer_message(caller.node, message, borrowed)
 
-    def _welcome(self, node: NodeId, hello: Hello) -> None:
-        self.addresses[node] = (hello.host, hello.peer_port)
-        self.zones[node] = hello.zone
-        self.formats[node] = hello.format
-        if hello.client_port or hello.client_tls_port:
-            self.clients[node] = (hello.client_host, hello.client_port)
-            self.tls_ports[node] = hello.client_tls_port
-            self.cluster_client_ports[node] = hello.cluster_client_ports
+    def _welcome(self, caller: _Caller, hello: Hello) -> None:
+        if caller.node is not None:
+            raise _BadPeer(f"node {caller.node} says hello twice")
+        node = NodeId(hello.node)
+        self._check_hello(hello)
+        self._check_clock(node, hello.clock_us)
+        self.hang_up(node)
+        caller.node, self._by_node[node], self.hellos[node] = node, caller, hello
+        caller.assembly = Assembly(partial(self.transport.take_back, node), self.transport.begin_if_long)
         if hello.peer_port:
             self.transport.call_back(node, (hello.host, hello.peer_port))
+        self.receiver.peer_called(node)
 
     def _check_hello(self, hello: Hello) -> None:
         own = self.transport.hello
@@ -358,7 +332,7 @@ class Callers:
     def _check_clock(self, node: NodeId, clock_us: int) -> None:
         refusal = self.clocks.refusal(node, clock_us)
         if refusal is not None:
-            raise _BadClock(node, refusal)
+            raise _BadPeer(refusal, f"the clock of node {node}")
 
     def _hang_up(self, caller: _Caller) -> None:
         fd = caller.sock.fileno()
@@ -367,18 +341,14 @@ class Callers:
             caller.sock.close()
             node = caller.node
             if node is not None:
+                del self._by_node[node]
                 self.receiver.peer_gone(node)
-                if not self.has(node):
-                    self.transport.forget_guest(node)
+                self.transport.forget_guest(node)
 
 
 class _BadPeer(Exception):
     """Why a connection is not taken."""
 
-
-class _BadClock(Exception):
-    """Why a peer is not listened to now."""
-
-    def __init__(self, node: NodeId, why: str) -> None:
+    def __init__(self, why: str, subject: str = "") -> None:
         super().__init__(why)
-        self.node = node
+        self.subject = subject

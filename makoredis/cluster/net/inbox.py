@@ -122,7 +122,7 @@ class Inbox:
         self.node.slot_gossip.peer_connected(peer)
         self.node.clients.peer_connected(peer)
 
-    def peer_called(self, peer: NodeId, incarnation: int) -> None:
+    def peer_called(self, peer: NodeId) -> None:
         self.node.wake()
         self.node.clients.peer_connected(peer)
 

@@ -164,8 +164,8 @@ class Transport:
         """When the last one was."""
         self.dropped = 0
         """Messages for a peer that could not be reached."""
-        self._moving: set[NodeId] = set()
-        """Peers that have taken a part of a long message since `take_moving`."""
+        self.moving: set[NodeId] = set()
+        """Peers that have taken or sent a part of a long message since `take_moving`."""
         self.callers = Callers(self, receiver)
 
     # -- set-up
@@ -403,7 +403,7 @@ class Transport:
                 return
             link.queued_bytes -= sent
             if sent < len(frame):
-                self._moving.add(link.node)
+                self.moving.add(link.node)
                 link.queue[0] = (0.0, memoryview(frame)[sent:])  # not copied: a frame may have 100 MB
             else:
                 link.queue.popleft()
@@ -416,7 +416,7 @@ class Transport:
         frame = link.lanes.take(self.now())
         if frame is None:
             return False
-        self._moving.add(link.node)
+        self.moving.add(link.node)
         link.queue.appendleft((0.0, frame))
         link.queued_bytes += len(frame)
         if not link.lanes.by_name and link.sock is not None:
@@ -465,8 +465,7 @@ class Transport:
     def take_moving(self) -> set[NodeId]:
         """Peers that have taken or sent a part of a long message since the last call. They live, though nothing else is
         heard of them until it is over."""
-        moving = self._moving | self.callers.moving
-        self._moving, self.callers.moving = set(), set()
+        moving, self.moving = self.moving, set()
         return moving
 
     def is_complete(self) -> bool:
@@ -591,12 +590,16 @@ class Transport:
                 self.receiver.log("warning", f"connection to node {link.node} lost: {reason}")
             self.receiver.peer_lost(link.node)
 
-    def say(self, what: str) -> None:
-        """Logs why a call was in vain, now and then: the next one comes soon, and is in vain too."""
+    def say(self, what: str, subject: str = "") -> None:
+        """Logs why a call was in vain, now and then: the next one comes soon, and is in vain too.
+
+        Args:
+            subject: what makes it the same as before, if its text differs each time.
+        """
         now = self.now()
         self._said = {text: at for text, at in self._said.items() if now - at < REFUSAL_SECONDS}
-        if what not in self._said:
-            self._said[what] = now
+        if (subject or what) not in self._said:
+            self._said[subject or what] = now
             self.receiver.log("warning", what)
 
 

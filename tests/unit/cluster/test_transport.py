@@ -81,7 +81,7 @@ class Peers:
     def unwatch(self, fd: int) -> None:
         self.events.pop(fd, None)
 
-    def peer_called(self, node: NodeId, incarnation: int) -> None:
+    def peer_called(self, node: NodeId) -> None:
         self.said.append(f"node {node} has called")
 
     def peer_message(self, sender: NodeId, message: PeerMessage, borrowed: Sequence[int] = ()) -> None:
@@ -106,7 +106,7 @@ def connected() -> Iterator[tuple[Transport, RequestParser, socket.socket]]:
     """A transport with a link to node 2, and the other end of that."""
     peers: Any = Peers()
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0, lambda: 5.0))
+    transport = Transport(hello, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         transport.set_peers({NodeId(2): listener.getsockname()})
         other, _ = listener.accept()
@@ -186,7 +186,7 @@ def test_a_peer_of_another_version_is_refused_and_not_spoken_of_each_time_it_cal
     peers: Any = Peers()
     now = [100.0]
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0, lambda: now[0]))
+    transport = Transport(hello, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0))
     transport.callers.listen("127.0.0.1", 0)
     assert transport.callers._listener is not None
     address = transport.callers._listener.getsockname()
@@ -219,7 +219,7 @@ def test_a_peer_that_hangs_up_at_once_is_called_less_often_and_spoken_of_now_and
     peers: Any = Peers()
     now = [100.0]
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0, lambda: now[0]))
+    transport = Transport(hello, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0))
     calls = 0
     with socket.create_server(("127.0.0.1", 0)) as listener:
         transport.set_peers({NodeId(2): listener.getsockname()})
@@ -246,7 +246,7 @@ def test_a_call_that_nobody_takes_is_begun_anew() -> None:
     peers: Any = Peers()
     now = [100.0]
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0, lambda: now[0]))
+    transport = Transport(hello, peers, peers, lambda: now[0], PeerClocks(250, lambda: 0))
     with socket.create_server(("127.0.0.1", 0), backlog=0) as listener, contextlib.ExitStack() as stack:
         for _ in range(2):  # there is room for one; whoever else calls is not answered
             caller = stack.enter_context(socket.socket())
@@ -286,7 +286,7 @@ def test_who_is_not_found_does_not_end_the_node() -> None:
     """A name that is looked up in vain: the machine is gone, or MAKO ADD had a slip in it."""
     peers: Any = Peers()
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, time.monotonic, PeerClocks(250, lambda: 0, time.monotonic))
+    transport = Transport(hello, peers, peers, time.monotonic, PeerClocks(250, lambda: 0))
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
         transport.set_peers({NodeId(2): ("no..name", port), NodeId(3): ("localhost", port)})
@@ -309,7 +309,7 @@ def called(*frames: bytes, callers: int = 1) -> Iterator[tuple[Transport, list[s
     """A transport that has heard what each of so many callers has said, and what came of it."""
     peers: Any = Peers()
     transport = Transport(
-        Hello(PROTOCOL_VERSION, "test", 1, 7, 0), peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0, lambda: 5.0)
+        Hello(PROTOCOL_VERSION, "test", 1, 7, 0), peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0)
     )
     transport.callers.listen("127.0.0.1", 0)
     assert transport.callers._listener is not None
@@ -331,6 +331,29 @@ def test_what_comes_with_the_hello_is_heard() -> None:
     with called(encode_command([HELLO]) + more[:15_000], more[15_000:]) as (_, said):
         refused = "refused a peer: Expected `array`, got `int`"
         assert said[:3] == ["node 2 has called", "node 2: Followed", refused]
+
+
+def test_a_second_hello_on_one_connection_is_refused() -> None:
+    with called(encode_command([HELLO, HELLO])) as (transport, said):
+        assert said == ["node 2 has called", "refused a peer: node 2 says hello twice", "node 2 has gone"]
+        assert not transport.callers.has(NodeId(2))
+
+
+def test_a_peer_whose_clock_is_ahead_does_not_fill_the_log() -> None:
+    with called() as (transport, said):
+        listener = transport.callers._listener
+        for now, node, ahead_ms in ((5.0, 2, 300), (5.0, 2, 301), (5.0, 3, 302), (5.0 + REFUSAL_SECONDS, 2, 303)):
+            transport.now = lambda now=now: now
+            hello = Hello(PROTOCOL_VERSION, "test", node, 8, 1000 * ahead_ms)
+            with socket.create_connection(listener.getsockname()) as caller:
+                transport.poller.events[listener.fileno()](READABLE)
+                caller.sendall(encode_command([encode_peer_message(hello)]))
+                inbound = [*transport.callers.by_fd.values()][-1]
+                inbound.sock.setblocking(True)  # what was sent is on its way
+                transport.poller.events[inbound.sock.fileno()](READABLE)
+        assert [text.partition(" ms ahead")[0] for text in said] == [
+            f"refused a peer: the clock of node {each}" for each in ("2 is 300", "3 is 302", "2 is 303")
+        ]
 
 
 def test_who_has_not_said_hello_cannot_fill_the_memory() -> None:
@@ -359,7 +382,7 @@ def test_callers_wait_for_the_next_tick_if_no_more_files_may_be_opened() -> None
     """The listener stays readable, and would keep the node's loop busy."""
     peers: Any = Peers()
     hello = Hello(PROTOCOL_VERSION, "test", 1, 7, 0)
-    transport = Transport(hello, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0, lambda: 5.0))
+    transport = Transport(hello, peers, peers, lambda: 5.0, PeerClocks(250, lambda: 0))
     transport.callers.listen("127.0.0.1", 0)
     [(listener, on_event)] = peers.events.items()
     with socket.socket(fileno=os.dup(listener)) as same, socket.create_connection(same.getsockname()):
