@@ -467,8 +467,7 @@ class Node:
             self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
             self.format.follow(self.membership.statuses[METADATA], is_alone=False)
             self.transport.callers.format = self.format.number
-            connected = [node for node in self.transport.links if self.transport.is_up(node)]
-            for level, text in self.reports.look(self.membership.statuses, connected, self.now()):
+            for level, text in self.reports.look(self.membership.statuses, self.transport.connected(), self.now()):
                 console.log(level, text)
         self.full_disk.look(self.now())
         if self.full_disk.refusal is not None and self.is_replicated:

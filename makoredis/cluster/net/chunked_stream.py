@@ -111,16 +111,6 @@ class Lanes:
         """What either may leave out."""
         self._numbers = numbers
 
-    def put(self, name: Hashable, parts: list[Bytes], due: float) -> None:
-        """Has a message leave behind all others of its lane.
-
-        Args:
-            name: None: it has a lane of its own.
-            parts: they are one message, and are not copied.
-            due: before this, monotonic seconds, nothing of it may leave.
-        """
-        self._append(self._own_if_none(name), self._parcel(parts, due))
-
     def put_ahead(self, value: bytes, due: float, *, is_kept: bool = False) -> int:
         """Sends a value that a message will have, or several if it is kept. Returns its number."""
         parcel = self._parcel([value], due)
@@ -130,7 +120,7 @@ class Lanes:
         return parcel.number
 
     def put_and_lend(self, name: Hashable, message: bytes, due: float) -> None:
-        """The same as `put`. What is long in it is lent to the peer."""
+        """Like `put_with_gaps`, but what is long in the message is lent to the peer."""
         name = self._own_if_none(name)
         view, end = memoryview(message), 0
         parts: list[Bytes] = []
@@ -146,9 +136,12 @@ class Lanes:
         self._append_with_gaps(name, self._parcel([*parts, view[end:]], due), gaps, message)
 
     def put_with_gaps(self, name: Hashable, head: bytes, payload: bytes, due: float, here: "Assembly") -> None:
-        """The same as `put` for a message that ends with this payload. What the peer has of that is left out.
+        """Has a message leave behind all others of its lane. What the peer has of its payload is left out.
 
         Args:
+            name: None: it has a lane of its own.
+            head, payload: they are one message, and are not copied.
+            due: before this, monotonic seconds, nothing of it may leave.
             here: what has come from that peer.
         """
         name = self._own_if_none(name)

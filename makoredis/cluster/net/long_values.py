@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.net.messages import PeerMessage, Submit, may_come_back
+from makoredis.cluster.net.messages import PeerMessage, Submit
 from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
 
@@ -109,9 +109,8 @@ class LongValues:
 
     def holds(self, sender: NodeId, message: PeerMessage, borrowed: Sequence[int]) -> bool:
         """Whether another node's request has to wait here for a long value."""
-        if not borrowed or not may_come_back(message) or self.outbox.transport is None:
+        if not borrowed or type(message) is not Submit or self.outbox.transport is None:
             return False
-        assert isinstance(message, Submit)
         values = self.outbox.transport.callers.assembly(sender).borrowed
         known = [values[number] for number in borrowed if number in values]
         ahead = self.send(known, [ShardId(message.shard)], sender, borrowed)

@@ -4,8 +4,6 @@ A frame is one RESP array of bulk strings, each of them one encoded message. The
 `Hello` alone. Tags and field order are a wire format: append, never reorder, never reuse a tag.
 """
 
-from collections.abc import Hashable
-
 from makoredis.base.ids import Index, Term
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
@@ -21,7 +19,6 @@ PROTOCOL_VERSION = 8
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
 LONG_BYTES = 8 * 1024 * 1024
 """A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""
-
 
 
 class Hello(Wire, tag=1):
@@ -400,21 +397,6 @@ PeerMessage = (
     | Summaries
     | ShardPeerMessage
 )
-
-
-
-def lane_of(message: PeerMessage) -> Hashable:
-    """What a message has to arrive in order with, whatever else may pass it (`chunked_stream`); None: nothing.
-
-    What consensus, and transactions over shards, say to each other may come in any order.
-    """
-    return Listeners if type(message) is Listeners else None
-
-
-def may_come_back(message: PeerMessage) -> bool:
-    """Whether it asks a leader for something that its log will have, and that it sends to this node, too."""
-    return type(message) is Submit
-
 
 encode_peer_message = wire_encode
 _EMPTY_BYTES = b"\xc4\x00"

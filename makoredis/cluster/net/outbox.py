@@ -6,7 +6,7 @@ from typing import Protocol
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
-from makoredis.cluster.net.messages import LONG_BYTES, Consensus, PeerMessage, encode_long, encode_peer_message
+from makoredis.cluster.net.messages import Consensus, PeerMessage, encode_long, encode_peer_message
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import Outgoing
@@ -88,7 +88,8 @@ class Outbox:
         last, encoded = None, b""
         for node, message in messages:
             if type(message) is AppendRequest and message.entries and len(message.entries[-1].payload) > AHEAD_BYTES:
-                self._send_long(transport, node, shard, message)
+                head, payload = encode_long(shard, message)
+                transport.send_encoded(node, payload, head=head, lane=(AppendRequest, shard))
                 continue
             lane = (type(message), shard) if type(message) in (AppendRequest, SnapshotChunk) else None
             if lane is not None and _is_repeated(message) and transport.is_under_way(node, lane):
@@ -100,12 +101,6 @@ class Outbox:
             else:
                 may_wait = type(message) is AppendRequest and len(encoded) <= SPARE_BYTES_MAX and node in spares
             transport.send_encoded(node, encoded, may_wait=may_wait, lane=lane)
-
-    def _send_long(self, transport: Transport, node: NodeId, shard: ShardId, request: AppendRequest) -> None:
-        encoded, value = encode_long(shard, request)
-        transport.send_long(node, encoded, value, (AppendRequest, shard))
-        if len(value) > LONG_BYTES:
-            self.begin_long_value(len(value))  # it is yet to be written here
 
     def send(self, node: NodeId, message: PeerMessage) -> None:
         """With the next `flush`."""

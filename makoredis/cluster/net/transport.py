@@ -29,11 +29,11 @@ from makoredis.cluster.net.messages import (
     LONG_BYTES,
     Clock,
     Hello,
+    Listeners,
     PeerMessage,
     QuiescedGroup,
+    Submit,
     encode_peer_message,
-    lane_of,
-    may_come_back,
 )
 from makoredis.cluster.net.names import Lookup
 from resp.encode import encode_command
@@ -64,26 +64,6 @@ SILENT_SECONDS_MAX = 3 * CLOCK_SECONDS
 
 class _Link:
     """The connection that this node dialled to one peer."""
-
-    __slots__ = (
-        "address",
-        "backoff",
-        "delay_seconds",
-        "is_blocked",
-        "is_held",
-        "is_plain",
-        "lanes",
-        "lookup",
-        "node",
-        "on_event",
-        "out",
-        "queue",
-        "queued_bytes",
-        "retry_at",
-        "sock",
-        "state",
-        "up_at",
-    )
 
     def __init__(self, node: NodeId, address: tuple[str, int], numbers: Iterator[int]) -> None:
         self.node = node
@@ -217,17 +197,18 @@ class Transport:
 
     def send(self, node: NodeId, message: PeerMessage) -> None:
         """Queues a message for this turn's frame; dropped when there is no connection."""
-        encoded = encode_peer_message(message)
-        link = self.links.get(node)
-        has_lane = len(encoded) > PIECE_BYTES or (link is not None and link.lanes.by_name)
-        lends = len(encoded) > AHEAD_BYTES and may_come_back(message)
-        self.send_encoded(node, encoded, lane=lane_of(message) if has_lane else None, lends=lends)
+        encoded, kind = encode_peer_message(message), type(message)
+        # What consensus, and transactions over shards, say to each other may come in any order.
+        lane = Listeners if kind is Listeners else None
+        # A leader's log will have what it is asked for, and it sends that to this node, too.
+        self.send_encoded(node, encoded, lane=lane, lends=kind is Submit and len(encoded) > AHEAD_BYTES)
 
     def send_encoded(
         self,
         node: NodeId,
         encoded: bytes,
         *,
+        head: bytes = b"",
         may_wait: bool = False,
         lane: Hashable = None,
         lends: bool = False,
@@ -235,6 +216,7 @@ class Transport:
         """The same for bytes that may be for several peers.
 
         Args:
+            head: the beginning of a message whose rest is a long entry of the log. That is not copied then.
             may_wait: whether `flush` may keep it back until `release`, or until there is something that may not wait.
             lane: what has to arrive in order with it, even if that is long (`chunked_stream`).
             lends: whether the peer may soon have long parts of it to send.
@@ -244,12 +226,12 @@ class Transport:
             self.dropped += 1
             return
         self.begin_if_long(len(encoded))  # more than one copy is made of it
-        if len(encoded) > PIECE_BYTES or lane in link.lanes.by_name:
+        if head or len(encoded) > PIECE_BYTES or lane in link.lanes.by_name:
             self._prepare_lanes(link)
             if lends:
                 link.lanes.put_and_lend(lane, encoded, self._due(link))
             else:
-                link.lanes.put_with_gaps(lane, b"", encoded, self._due(link), self.callers.assembly(node))
+                link.lanes.put_with_gaps(lane, head, encoded, self._due(link), self.callers.assembly(node))
             self._write_lanes(link)
             return
         link.is_held = may_wait and (link.is_held or not link.out)
@@ -258,16 +240,6 @@ class Transport:
         if link.is_held:
             self.held_last_at = self.now()
             self.held_at = self.held_at or self.held_last_at
-
-    def send_long(self, node: NodeId, encoded: bytes, value: bytes, lane: Hashable = None) -> None:
-        """Sends a message that ends with a long value, at once, behind what this turn has so far. Nothing is copied."""
-        link = self.links.get(node)
-        if link is None or link.state != "up":
-            self.dropped += 1
-            return
-        self._prepare_lanes(link)
-        link.lanes.put_with_gaps(lane, encoded, value, self._due(link), self.callers.assembly(node))
-        self._write_lanes(link)
 
     def send_ahead(self, node: NodeId, value: bytes, *, is_kept: bool = False) -> int:
         """Sends a long value that an entry of the log will have, while others pass it.
@@ -349,6 +321,9 @@ class Transport:
     def is_up(self, node: NodeId) -> bool:
         link = self.links.get(node)
         return link is not None and link.state == "up"
+
+    def connected(self) -> list[NodeId]:
+        return [node for node, link in self.links.items() if link.state == "up"]
 
     def is_alive(self, node: NodeId) -> bool:
         """Whether a peer is connected and has been heard lately: the machine of a hung process keeps its connection."""
@@ -458,9 +433,8 @@ class Transport:
         """Tells everybody the time, and which groups are quiesced here."""
         self._clock_due = self.now() + CLOCK_SECONDS
         message = Clock(self.clocks.wall_us(), quiesced)
-        for node, link in self.links.items():
-            if link.state == "up":
-                self.send(node, message)
+        for node in self.connected():
+            self.send(node, message)
 
     def take_moving(self) -> set[NodeId]:
         """Peers that have taken or sent a part of a long message since the last call. They live, though nothing else is
@@ -553,11 +527,6 @@ class Transport:
         link.state = "up"
         link.up_at = self.now()
         link.delay_seconds = self.delay_to(link.node)
-        link.queue.clear()
-        link.queued_bytes = 0
-        link.lanes = Lanes(self._numbers)
-        link.out = []
-        link.is_held = False
         hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node)
         link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
         self._write(link)
@@ -581,6 +550,7 @@ class Transport:
         link.queued_bytes = 0
         link.lanes = Lanes(self._numbers)
         link.out.clear()
+        link.is_held = False
         if was_up:
             if not is_failure:
                 self.receiver.log("info", f"closed the connection to node {link.node}: {reason}")

@@ -39,7 +39,7 @@ class Way:
 
 def test_pieces_make_the_message_again() -> None:
     way = Way()
-    way.lanes.put("a", [b"head", LONG], 0.0)
+    way.lanes.put_with_gaps("a", b"head", LONG, 0.0, NOTHING)
     frames = list(way.frames())
     assert len(frames) == 2 + len(LONG) // PIECE_BYTES and all(frame[0] == PIECE for frame in frames)
     assert [way.assembly.take(frame) for frame in frames] == [None] * (len(frames) - 1) + [b"head" + LONG]
@@ -48,18 +48,18 @@ def test_pieces_make_the_message_again() -> None:
 
 def test_lanes_take_turns_and_each_keeps_its_order() -> None:
     way = Way()
-    way.lanes.put("a", [LONG], 0.0)
-    way.lanes.put("a", [b"behind it"], 0.0)
-    way.lanes.put("b", [b"beside it"], 0.0)
-    way.lanes.put(None, [b"alone"], 0.0)
+    way.lanes.put_with_gaps("a", b"", LONG, 0.0, NOTHING)
+    way.lanes.put_with_gaps("a", b"", b"behind it", 0.0, NOTHING)
+    way.lanes.put_with_gaps("b", b"", b"beside it", 0.0, NOTHING)
+    way.lanes.put_with_gaps(None, b"", b"alone", 0.0, NOTHING)
     assert way.lanes.longest() == len(LONG)
     assert way.arrive() == [b"beside it", b"alone", LONG, b"behind it"]
 
 
 def test_what_is_delayed_does_not_hold_up_other_lanes() -> None:
     way = Way()
-    way.lanes.put("a", [b"later"], 7.0)
-    way.lanes.put("b", [b"now"], 5.0)
+    way.lanes.put_with_gaps("a", b"", b"later", 7.0, NOTHING)
+    way.lanes.put_with_gaps("b", b"", b"now", 5.0, NOTHING)
     assert way.lanes.next_due() == 5.0
     assert way.arrive(6.0) == [b"now"]
     assert way.arrive(7.0) == [b"later"]
@@ -89,9 +89,9 @@ def test_an_entry_leaves_out_what_was_restored() -> None:
 def test_an_entry_waits_for_what_is_still_under_way() -> None:
     way = Way()
     way.lanes.put_ahead(LONG, 0.0)
-    way.lanes.put("log", [b"before"], 0.0)
+    way.lanes.put_with_gaps("log", b"", b"before", 0.0, NOTHING)
     way.lanes.put_with_gaps("log", b"head", LONG, 0.0, NOTHING)
-    way.lanes.put("log", [b"behind"], 0.0)
+    way.lanes.put_with_gaps("log", b"", b"behind", 0.0, NOTHING)
     assert way.arrive() == [b"before", b"head" + LONG, b"behind"]
 
 
@@ -136,7 +136,7 @@ def test_what_is_kept_is_left_out_both_ways_until_it_is_forgotten() -> None:
 def test_what_has_no_lane_has_one_of_its_own() -> None:
     """Whatever else has none would wait behind it: heartbeats, and everybody's answers."""
     way = Way()
-    way.lanes.put(None, [LONG], 0.0)
+    way.lanes.put_with_gaps(None, b"", LONG, 0.0, NOTHING)
     way.lanes.put_with_gaps(None, b"", LONG, 0.0, NOTHING)
     way.lanes.put_and_lend(None, b"\xc6" + len(LONG).to_bytes(4, "big") + LONG, 0.0)
     assert len(way.lanes.by_name) == 3 and None not in way.lanes.by_name

@@ -409,7 +409,7 @@ def test_a_long_value_is_sent_as_it_is_in_order_with_the_rest() -> None:
     assert payload is value
     with connected() as (transport, _, other):
         transport.send_encoded(NodeId(2), b"a", may_wait=True)
-        transport.send_long(NodeId(2), encoded, payload, lane="log")
+        transport.send_encoded(NodeId(2), payload, head=encoded, lane="log")
         transport.send_encoded(NodeId(2), b"b", lane="log")
         transport.flush()
         first, long, _ = received_until(transport, other, b"b")
