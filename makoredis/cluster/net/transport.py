@@ -221,11 +221,11 @@ class Transport:
             lane: what has to arrive in order with it, even if that is long (`chunked_stream`).
             lends: whether the peer may soon have long parts of it to send.
         """
+        self.begin_if_long(len(encoded))  # more than one copy is made of it; that flushes, which may end the connection
         link = self.links.get(node)
         if link is None or link.state != "up":
             self.dropped += 1
             return
-        self.begin_if_long(len(encoded))  # more than one copy is made of it
         if head or len(encoded) > PIECE_BYTES or lane in link.lanes.by_name:
             self._prepare_lanes(link)
             if lends:
