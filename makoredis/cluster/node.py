@@ -1,7 +1,7 @@
 """One node: its shards and its disk, in a process. How they are loaded: `groups`."""
 
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from random import Random, SystemRandom
 from typing import Protocol
@@ -101,12 +101,11 @@ class Node:
         self._look_due = 0.0
         self.disk: DiskThread[Token] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
-        self.outbox = Outbox(self, settings, self.now, self._average_write_seconds)
+        self.outbox = Outbox(settings, self.now, self.disk)
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.format = DataFormat(store, config)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
-        self.log_bytes_per_checkpoint = settings.log_bytes_per_checkpoint
         self.rng = Random(SystemRandom().getrandbits(64))
         self.keepers = Keepers()
         self._databases = databases
@@ -171,6 +170,7 @@ class Node:
         settings = self.settings
         slots = SlotMap(count, settings.first_shards)  # until a recorded set is known
         shards = Shards(settings.id, self.incarnation, slots, self.outbox.send, self.rng)
+        self.outbox.groups = shards.groups
         shards.peers = self._peers
         shards.mover.long_values = self.long_values
         shards.write_logs = disk.write_all
@@ -226,13 +226,15 @@ class Node:
             group.on_followed = nothing
 
     def _drive(self) -> None:
-        """One turn without clients, at the start and at the end."""
+        """One turn without clients, at the start and at the end. Raises: DiskFull."""
         self.shards.set_time(_wall_us(), self.now())
         self.shards.gather(self.now())
         self.shards.end_turn()
         time.sleep(0.0002)
         self.disk_written()
-        self._stop_if_full()
+        if self.disk.state is DiskState.FULL:  # nothing goes on without the disk
+            assert self.disk.failure is not None
+            raise self.disk.failure
 
     # -- peers
 
@@ -381,21 +383,6 @@ class Node:
         hello = self._hellos().get(node)
         return None if hello is None else (hello.host, hello.peer_port)
 
-    def _average_write_seconds(self) -> float:
-        return self.disk.average_write_seconds
-
-    def spares(self, shard: ShardId) -> Collection[NodeId]:
-        """Who need not have at once what is sent of a shard."""
-        replica = self.shards.replicas.get(shard)
-        return replica.core.spares() if replica is not None and replica.is_leader else ()
-
-    def is_unchosen(self) -> bool:
-        """Whether an entry of a leader here is still to be chosen."""
-        return any(replica.is_unchosen() for replica in self.shards.groups.values())
-
-    def leads_any(self) -> bool:
-        return self.shards.leads_any()
-
     # -- running
 
     def is_gathering(self) -> bool:
@@ -451,7 +438,7 @@ class Node:
             self._look_due = self.now() + LOOK_SECONDS
             self._look_around()
         is_refusing = self.full_disk.refusal is not None
-        self.keepers.tick(self.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
+        self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
 
     def _resize(self) -> None:
         """Follows the shard set. Commands on all keys wait until every shard has a new one, so that is hurried."""
@@ -504,7 +491,7 @@ class Node:
         self.keepers.request()
         while self.keepers.is_busy():
             self._drive()
-            self.keepers.tick(self.log_bytes_per_checkpoint, self.disk.state, is_refusing=False)
+            self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=False)
 
     def set_secret(self, secret: bytes) -> None:
         """What nodes have to say that connect from now on, and what this one says."""
@@ -517,18 +504,11 @@ class Node:
             self.transport.close()
             self.transport = self.outbox.transport = None
 
-    def _stop_if_full(self) -> None:
-        """For when nothing goes on without the disk, at the start and at the end. Raises: DiskFull."""
-        if self.disk.state is DiskState.FULL:
-            assert self.disk.failure is not None
-            raise self.disk.failure
-
     def close(self, *, saves: bool = True) -> None:
         """Writes what is queued, and releases the directory. Durability `memory` saves all, if `saves`."""
         if self.durability is Durability.MEMORY and saves:
             self.checkpoint_and_wait()
-        if self.transport is not None:
-            self.transport.close()
+        self.disconnect()
         self.keepers.close()
         self.disk.close()
         self.store.close()

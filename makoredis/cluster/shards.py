@@ -688,22 +688,15 @@ class Shards:
         """Whether a followed transaction has notices that wait for the snapshot."""
         return any(replica.notice_ts > self.snapshot.ts for replica in self._everyone)
 
-    def leads_any(self) -> bool:
-        """Whether a shard is led here."""
-        return any(replica.is_leader for replica in self._everyone)
-
     def is_gathering(self) -> bool:
         """Whether an entry of a shard waits for something that no event may end."""
         return any(replica.is_gathering() for replica in self._everyone)
 
-    def gather(self, now: float) -> bool:
-        """Ends the wait of entries that have waited for long enough. Returns whether any has."""
-        has_ended = False
+    def gather(self, now: float) -> None:
+        """Ends the wait of entries that have waited for long enough."""
         for replica in self._everyone:
             if replica.gathering.is_on:
                 replica.gather(now)
-                has_ended |= not replica.gathering.is_on
-        return has_ended
 
     def is_idle(self) -> bool:
         """Whether all shards are quiesced, and nothing here waits for time to pass."""

@@ -1,17 +1,19 @@
 """What a node's groups have for its peers: what leaves at once, what waits for more, and when others are asked to be
 patient because this node will be busy."""
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Protocol
+from collections.abc import Callable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import Consensus, PeerMessage, encode_long, encode_peer_message
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import Outgoing
 from makoredis.consensus.messages import AppendRequest, HeartbeatResponse, Message, SnapshotChunk, encode_message
-from makoredis.consensus.raft import Raft
+from makoredis.storage.disk import DiskThread
 
 SPARE_SECONDS = 0.05
 """Entries for followers that are not needed for a majority are sent together as long as this, but no longer than until
@@ -35,41 +37,16 @@ def _is_repeated(message: Message) -> bool:
     return type(message) is SnapshotChunk or (type(message) is AppendRequest and not message.entries)
 
 
-class Groups(Protocol):
-    """What a node knows of its groups."""
-
-    def cores(self) -> Mapping[ShardId, Raft]: ...
-
-    def spares(self, shard: ShardId) -> Collection[NodeId]:
-        """Who need not have at once what is sent of a shard."""
-        ...
-
-    def leads_any(self) -> bool: ...
-
-    def is_unchosen(self) -> bool:
-        """Whether an entry of a leader here is still to be chosen."""
-        ...
-
-    def is_gathering(self) -> bool:
-        """Whether an entry waits for more."""
-        ...
-
-
 class Outbox:
     """What leaves this node for its peers; nothing does before there is a `transport`, and after it is gone."""
 
-    def __init__(
-        self,
-        groups: Groups,
-        settings: NodeSettings,
-        now: Callable[[], float],
-        average_write_seconds: Callable[[], float],
-    ) -> None:
+    def __init__(self, settings: NodeSettings, now: Callable[[], float], disk: DiskThread[Token]) -> None:
         self.transport: Transport | None = None
-        self._groups = groups
+        self.groups: Mapping[ShardId, ShardReplica] = {}
+        """The node's replicas."""
         self._settings = settings
         self._now = now
-        self._average_write_seconds = average_write_seconds
+        self._disk = disk
         self._said_alive_at = 0.0
         self._long_ends = 0.0
         """When what has begun since the last tick will be done at the latest (`begin_long`); 0: nothing long has."""
@@ -84,7 +61,8 @@ class Outbox:
         if transport is None:
             return
         self._has_spoken = True
-        spares = self._groups.spares(shard)
+        group = self.groups.get(shard)
+        spares = () if group is None or shard == METADATA else group.core.spares()
         last, encoded = None, b""
         for node, message in messages:
             if type(message) is AppendRequest and message.entries and len(message.entries[-1].payload) > AHEAD_BYTES:
@@ -97,10 +75,13 @@ class Outbox:
             if message is not last:  # followers at the same place share one
                 last, encoded = message, encode_peer_message(Consensus(shard, encode_message(message)))
             if type(message) is HeartbeatResponse and message.round:
-                may_wait = self._settings.lease_reads and (transport.holds(node) or self._groups.is_gathering())
+                may_wait = self._settings.lease_reads and (transport.holds(node) or self._is_gathering())
             else:
                 may_wait = type(message) is AppendRequest and len(encoded) <= SPARE_BYTES_MAX and node in spares
             transport.send_encoded(node, encoded, may_wait=may_wait, lane=lane)
+
+    def _is_gathering(self) -> bool:
+        return any(group.is_gathering() for group in self.groups.values())
 
     def send(self, node: NodeId, message: PeerMessage) -> None:
         """With the next `flush`."""
@@ -116,16 +97,16 @@ class Outbox:
             if transport.held_at:
                 self._release_if_due(transport)
             if self._long_ends and self._has_spoken:
-                self._give_signs(max(0, int((self._long_ends - self._now()) / self._settings.tick_seconds)))
+                self._give_signs()
                 self._has_spoken = False
             transport.flush()
 
     def _release_if_due(self, transport: Transport) -> None:
         """What spare followers need not have at once has waited for long enough, or the others are not fast enough."""
-        now = self._now()
-        is_slow = now - transport.held_last_at > self.slow_seconds() and self._groups.is_unchosen()
+        now, groups = self._now(), self.groups.values()
+        is_slow = now - transport.held_last_at > self.slow_seconds() and any(group.is_unchosen() for group in groups)
         is_old = now - transport.held_at > min(SPARE_SECONDS, self._settings.tick_seconds)
-        if is_slow or is_old or not self._groups.leads_any():
+        if is_slow or is_old or not any(group.is_leader for group in groups):
             transport.release()
 
     def is_sparing(self) -> bool:
@@ -134,7 +115,7 @@ class Outbox:
 
     def slow_seconds(self) -> float:
         """If an entry takes longer than this, or nothing has happened for so long, nothing waits for more."""
-        return SLOW_SECONDS + 2 * self._average_write_seconds()
+        return SLOW_SECONDS + 2 * self._disk.average_write_seconds
 
     def hurry(self) -> None:
         """Nothing waits for more any longer."""
@@ -150,7 +131,7 @@ class Outbox:
         if self.transport is None or now - self._said_alive_at < self._settings.tick_seconds:
             return
         self._said_alive_at = now
-        self._give_signs(max(0, int((self._long_ends - now) / self._settings.tick_seconds)))  # what was announced holds
+        self._give_signs()  # what was announced holds
         self.transport.flush()
 
     def begin_long(self, seconds: float) -> None:
@@ -178,6 +159,7 @@ class Outbox:
         """What was begun before is done, or is not long."""
         self._long_ends = 0.0
 
-    def _give_signs(self, patience: int) -> None:
-        for shard, core in self._groups.cores().items():
-            self.send_group(shard, core.signs_of_life(patience))
+    def _give_signs(self) -> None:
+        patience = max(0, int((self._long_ends - self._now()) / self._settings.tick_seconds))
+        for shard, group in self.groups.items():
+            self.send_group(shard, group.core.signs_of_life(patience))
