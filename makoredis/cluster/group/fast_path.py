@@ -9,6 +9,7 @@ Every replica takes part whatever its node's `fast_path` says, so the setting ma
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from makoredis.base import console
@@ -51,19 +52,6 @@ class FastNode:
         self.last_recovery_seconds = 0.0
 
 
-class _Response:
-    """Token of a write that a message waits for."""
-
-    def __init__(self, shared: FastNode, to: NodeId, message: BatchMessage) -> None:
-        self.shared = shared
-        self.to = to
-        self.message = message
-
-    def written(self) -> bool:
-        self.shared.send(self.to, self.message)
-        return True
-
-
 class FastReplica:
     """Of one shard on one node."""
 
@@ -94,7 +82,7 @@ class FastReplica:
             self._promised(sender, message.term, message.records)
         elif message.term == self.owner.term:  # the hard state is what keeps the pool frozen across a restart
             frozen = PoolFrozen(self.shard, message.term, self.pool.prepare(message.term))
-            self.owner.disk.write([], _Response(self.shared, sender, frozen))
+            self.owner.disk.write([], Written(partial(self.shared.send, sender, frozen), is_awaited=True))
 
     def tick(self) -> None:
         """Repeats a prepare, and deletes the rows of dropped records if no vote is likely to do that."""
@@ -141,7 +129,7 @@ class FastReplica:
         for record in records:
             key = pool_key(self.shard, *record.id)
             ops.append((key, seal(key, wire_encode(record))))
-        self.owner.disk.write(ops, _Response(self.shared, to, vote))
+        self.owner.disk.write(ops, Written(partial(self.shared.send, to, vote), is_awaited=True))
 
     def _deletions(self) -> Ops:
         return [(pool_key(self.shard, *id), None) for id in self.pool.take_dropped()]

@@ -7,6 +7,7 @@ that may leave at once, then the write, and what depends on the write when the d
 import os
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Protocol
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
@@ -52,31 +53,17 @@ class Token(Protocol):
         ...
 
 
-class EntriesWritten:
-    """Token of entries and hard state: whose they were, and what was waiting for them."""
-
-    def __init__(self, host: "LogOwner", last: Entry | None, messages: list[Outgoing]) -> None:
-        self.host = host
-        self.last = last
-        self.messages = messages
-
-    def written(self) -> bool:
-        if self.last is not None:
-            self.host.written(self.last)
-        if self.messages:
-            self.host.send(self.host.shard, self.messages)
-        return bool(self.messages)
-
-
 @record
 class Written:
-    """Token of anything else; `then` runs once it is on the disk."""
+    """Token of one write; `then` runs once it is on the disk."""
 
     then: Callable[[], None]
+    is_awaited: bool = False
+    """Whether `then` sends what another node waits for."""
 
     def written(self) -> bool:
         self.then()
-        return False
+        return self.is_awaited
 
 
 class Disk(Protocol):
@@ -148,12 +135,15 @@ class LogOwner:
             self.knows_early = True
         self.core.step(sender, message)
 
-    def written(self, last: Entry) -> None:
-        """The disk has another of the writes that were handed over, which ends with this entry."""
-        self.unwritten -= 1
-        self.core.persisted(last.index, last.term)
-        if self.is_leader and last.index > self.applied_index:
-            self.distance.written(last.index, self.now())
+    def _written(self, last: Entry | None, messages: list[Outgoing]) -> None:
+        """The disk has another write, which ends with this entry, and for which these messages have waited."""
+        if last is not None:
+            self.unwritten -= 1
+            self.core.persisted(last.index, last.term)
+            if self.is_leader and last.index > self.applied_index:
+                self.distance.written(last.index, self.now())
+        if messages:
+            self.send(self.shard, messages)
 
     def note_synced(self, last_number: int, synced_number: int) -> None:
         """Looks how much of the log is safe, by the numbers of the store's last batch and the last one synced."""
@@ -179,27 +169,22 @@ class LogOwner:
         """Messages that may leave at once, then the write with what depends on it, then snapshots."""
         if ready.messages:
             self.send(self.shard, list(ready.messages))
-        if ready.must_sync:
+        if ready.must_sync or ready.messages_after_persist:
             self._write(ready)
-        elif ready.messages_after_persist:
-            self._hand_over([], EntriesWritten(self, None, list(ready.messages_after_persist)))
         if ready.chunk_requests or ready.closed_transfers or ready.chunk_writes or ready.install is not None:
             assert self.snapshots is not None
             self.snapshots.perform(ready)
 
     def _write(self, ready: Ready) -> None:
-        self.flush_peers()  # they write while this node does
+        if ready.must_sync:
+            self.flush_peers()  # they write while this node does
         ops: Ops = []
+        last, messages = None, list(ready.messages_after_persist)
         if ready.hard_state is not None:
             ops.append(hard_state_op(self.shard, ready.hard_state))
         if ready.entries:
             ops += self.log.append_ops(ready.entries)
             self._count(ready.entries)
-        last = ready.entries[-1] if ready.entries else None
-        if last is not None:
+            last = ready.entries[-1]
             self.unwritten += 1
-        self._hand_over(ops, EntriesWritten(self, last, list(ready.messages_after_persist)))
-
-    def _hand_over(self, ops: Ops, token: EntriesWritten) -> None:
-        if self.disk.write(ops, token) and token.written():
-            answer_at_once(self.flush_peers)
+        self.disk.write(ops, Written(partial(self._written, last, messages), bool(messages)))
