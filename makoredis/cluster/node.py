@@ -20,7 +20,7 @@ from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.directory.summaries import ShardSummaries
 from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
-from makoredis.cluster.group.loader import GroupLoader, stored_shards
+from makoredis.cluster.group.loader import GroupLoader, initialise, stored_shards
 from makoredis.cluster.group.local_replicas import LocalReplicas
 from makoredis.cluster.group.log_owner import Token, nothing
 from makoredis.cluster.group.quiescence import Quiescence
@@ -50,7 +50,6 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.placement.model import Labels
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.layout import FORMAT_VERSION
-from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
 from makoredis.txn.state.checkpoint import decode_checkpoint
 from makoredis.upgrade.migration import migrate
@@ -128,18 +127,18 @@ class Node:
         Raises: StorageError when what is on the disk is not what was written.
         """
         settings, engine = self.settings, self.store.engine
-        loader = GroupLoader(self.store, self.disk, self.durability, settings, self.outbox.send_group)
-        loader.initialise()
+        initialise(self.store, settings)
         stored, disk = stored_shards(engine), JointDisk(self.disk, self.outbox.flush)
         if self.durability is Durability.MEMORY:
             check_volatile(len(stored))
         shards = self.shards = self._make_shards(len(stored) or settings.shards, disk)
         self.summaries = ShardSummaries(shards)
-        table = StateTable(engine, METADATA)
-        loaded = loader.shard(shards, table, disk, self._make_space(), self._run_part, progress, None)
-        self.metadata = loaded.replica
-        shards.add(loaded.replica)
-        self.keepers.add(loaded.replica, loaded.checkpointer, loaded.snapshots)
+        loader = GroupLoader(
+            self.store, disk, self.durability, settings, self.outbox.send_group, shards, self.keepers, self._make_space,
+            self._run_part,
+        )  # fmt: skip
+        checkpointer = loader.start(METADATA, progress)
+        self.metadata = checkpointer.replica
         status, first = self.metadata.core.status(), {*settings.members, *settings.witnesses}
         self.format.follow(status, is_alone=not self.is_replicated)
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
@@ -148,15 +147,15 @@ class Node:
         )
         self.membership.is_connected = self.is_connected
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
-        replicas = LocalReplicas(loader, disk, shards, self.membership, self.keepers, self._make_space, self._run_part)
+        replicas = LocalReplicas(loader, self.membership)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
         if not self.is_replicated:
             self._replay(progress)
-        blob = table.checkpoint.blob
+        blob = checkpointer.table.checkpoint.blob
         if not blob or decode_checkpoint(blob).databases != self._databases:
-            self._records_databases = loaded.checkpointer
+            self._records_databases = checkpointer
             self._record_databases()
 
     def _record_databases(self) -> None:

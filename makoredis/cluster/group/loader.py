@@ -1,16 +1,15 @@
 """From a node's disk to the groups that it takes part in: their cores as of their logs, and what drives them."""
 
-import time
 from collections.abc import Callable, Sequence
 from random import Random, SystemRandom
 from zlib import crc32
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.base.record import changed, record, wire_encode
+from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set, first_set
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.fast_path import FastReplica
-from makoredis.cluster.group.log_owner import Disk, Written, nothing
+from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import (
     first_group,
@@ -24,6 +23,7 @@ from makoredis.cluster.membership.members import (
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import load_replica
 from makoredis.cluster.state.row_loading import Progress, leftovers
 from makoredis.cluster.state.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
@@ -52,13 +52,32 @@ GATHER_SECONDS_ALONE = 0.0002
 """The same for a node that only writes its own disk. Where writes are not synced they cost less than such a wait."""
 
 
-@record
-class LoadedShard:
-    """One group's replica with what keeps its log short."""
+def initialise(store: Store, settings: NodeSettings) -> None:
+    """First start: an empty checkpoint of each group says who the first members and which the first shards are,
+    so that a file that is edited later does not change them behind the cluster's back."""
+    if StateTable(store.engine, METADATA).checkpoint.metadata is None:
+        ops: Ops = []
+        for shard, members in _first_groups(settings).items():
+            ops += _empty_checkpoint(StateTable(store.engine, shard), members)
+        store.write_ops(ops, sync=True)
 
-    replica: ShardReplica
-    checkpointer: ShardCheckpointer
-    snapshots: Snapshots
+
+def _first_groups(settings: NodeSettings) -> dict[ShardId, Configuration]:
+    """The groups that this node begins with. Every first member computes the same placement from its file."""
+    groups = [ShardId(shard) for shard in range(settings.shards + 1)]
+    cluster = Configuration(voters=settings.members, witnesses=settings.witnesses)
+    cluster = located(cluster, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
+    if not settings.members:
+        return dict.fromkeys([METADATA] if settings.replication_factor else groups, cluster)
+    storing = [node for node in settings.members if node not in settings.witnesses]
+    labels = {int(node): (settings.first_labels or settings.labels).get(node, Labels()) for node in storing}
+    preference = Preference(settings.leader_region, settings.preferred_leader or 0)
+    cluster = with_shards(cluster, first_set(settings.shards, settings.first_shards, version=1))
+    placement = first_placement(labels, groups[1:], settings.replication_factor, preference)
+    cluster = with_placement(cluster, placement)
+    cluster = with_notes(cluster, changed(notes_of(cluster), founding=crc32(wire_encode(placement.replicas)) | 1))
+    first = {shard: first_group(cluster, shard) for shard in groups}
+    return {shard: each for shard, each in first.items() if shard == METADATA or settings.id in each.members()}
 
 
 class GroupLoader:
@@ -67,96 +86,57 @@ class GroupLoader:
     def __init__(
         self,
         store: Store,
-        disk: Disk,
+        disk: JointDisk,
         durability: Durability,
         settings: NodeSettings,
         send: Callable[[ShardId, list[Outgoing]], None],
+        shards: Shards,
+        keepers: Keepers,
+        make_space: Callable[[], Keyspace],
+        program: Program,
     ) -> None:
         self.store = store
         self.disk = disk
         self.settings = settings
         self.send = send
+        self.shards = shards
+        self.keepers = keepers
+        self.make_space = make_space
+        self.program = program
         self.rng: Random = SystemRandom()
         """Seeds the groups' generators."""
-        self.now: Callable[[], float] = time.monotonic
         self.is_volatile = durability is Durability.MEMORY
         self.gather_seconds = 0.0
         if durability is Durability.SYNC:
             self.gather_seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
-    def initialise(self) -> None:
-        """First start: an empty checkpoint of each group says who the first members and which the first shards are,
-        so that a file that is edited later does not change them behind the cluster's back."""
-        if StateTable(self.store.engine, METADATA).checkpoint.metadata is None:
-            ops: Ops = []
-            for shard, members in self._first_groups().items():
-                ops += _empty_checkpoint(StateTable(self.store.engine, shard), members)
-            self.store.write_ops(ops, sync=True)
-
-    def _first_groups(self) -> dict[ShardId, Configuration]:
-        """The groups that this node begins with. Every first member computes the same placement from its file."""
-        settings = self.settings
-        groups = [ShardId(shard) for shard in range(settings.shards + 1)]
-        cluster = Configuration(voters=settings.members, witnesses=settings.witnesses)
-        cluster = located(cluster, {int(node): at for node, at in settings.addresses.items()}, FORMAT_VERSION)
-        if not settings.members:
-            return dict.fromkeys([METADATA] if settings.replication_factor else groups, cluster)
-        storing = [node for node in settings.members if node not in settings.witnesses]
-        labels = {int(node): (settings.first_labels or settings.labels).get(node, Labels()) for node in storing}
-        preference = Preference(settings.leader_region, settings.preferred_leader or 0)
-        cluster = with_shards(cluster, first_set(settings.shards, settings.first_shards, version=1))
-        placement = first_placement(labels, groups[1:], settings.replication_factor, preference)
-        cluster = with_placement(cluster, placement)
-        cluster = with_notes(cluster, changed(notes_of(cluster), founding=crc32(wire_encode(placement.replicas)) | 1))
-        first = {shard: first_group(cluster, shard) for shard in groups}
-        return {shard: each for shard, each in first.items() if shard == METADATA or settings.id in each.members()}
-
-    def sweep(self, table: StateTable) -> None:
-        """Deletes what interrupted checkpoints have left."""
-        for ops in leftovers(self.store.engine, table):
-            self.store.write_ops(ops, sync=False)
-
-    def shard(
-        self,
-        shards: Shards,
-        table: StateTable,
-        disk: JointDisk,
-        space: Keyspace,
-        program: Program,
-        progress: Progress,
-        members: Configuration | None,
-    ) -> LoadedShard:
-        """One group's replica, which takes its place in the node's snapshot.
+    def start(self, shard: ShardId, progress: Progress, members: Configuration | None = None) -> ShardCheckpointer:
+        """Starts one group's replica, which takes its place in the node's snapshot, and what keeps its log short.
 
         Args:
             members: the first ones of a replica that is created now; None: it is on the disk.
         """
-        settings, shard = self.settings, table.shard
+        settings, shards, engine = self.settings, self.shards, self.store.engine
+        table, space = StateTable(engine, shard), self.make_space()
         snapshot = shards.definitions if shard == METADATA else shards.snapshot
-        snapshot.local[shard] = load_replica(self.store.engine, table, space, snapshot.knowledge, progress)
+        sibling = next(iter(snapshot.local.values()), None)
+        if sibling is not None:
+            space.note_uses_like(sibling.space)
+        snapshot.local[shard] = load_replica(engine, table, space, snapshot.knowledge, progress)
         if members is None:
-            self.sweep(table)
+            for ops in leftovers(engine, table):  # of interrupted checkpoints
+                self.store.write_ops(ops, sync=False)
         else:
-            disk.submit(_empty_checkpoint(table, members), Written(nothing))
+            self.disk.submit(_empty_checkpoint(table, members), Written(nothing))
         metadata = table.checkpoint.metadata
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
         core, log, entries = self._core(shard, table, preferred)
-        replica = ShardReplica(
-            shard,
-            core,
-            log,
-            disk,
-            self.send,
-            snapshot,
-            program,
-            shards.rng,
-            settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0,
-        )
+        offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
+        replica = ShardReplica(shard, core, log, self.disk, self.send, snapshot, self.program, shards.rng, offset_us)
         replica.note_configuration(metadata.configuration)
-        replica.now = self.now
         if shard != METADATA:
-            replica.fast = FastReplica(replica, shards.fast_path, self.store.engine)
+            replica.fast = FastReplica(replica, shards.fast_path, engine)
         replica.is_volatile = self.is_volatile
         replica.is_synchronous = settings.is_synchronous and shard != METADATA
         replica.reads_by_quorum = not settings.lease_reads
@@ -168,7 +148,9 @@ class GroupLoader:
             SnapshotSender(replica, self.store, checkpointer),
             SnapshotReceiver(replica, self.store, table, checkpointer),
         )
-        return LoadedShard(replica, checkpointer, snapshots)
+        shards.add(replica)
+        self.keepers.add(replica, checkpointer, snapshots)
+        return checkpointer
 
     def _core(
         self, shard: ShardId, table: StateTable, preferred: NodeId | None

@@ -7,20 +7,15 @@ replica for as long as the shard exists (docs/adr/0100).
 """
 
 from collections import deque
-from collections.abc import Callable
 
 from makoredis.base.ids import ShardId
 from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
-from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.loader import GroupLoader, stored_set, stored_shards
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.membership.driver import Membership, ShardMembership
-from makoredis.cluster.shards import Shards
-from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.row_loading import Progress
 from makoredis.consensus.types import Configuration, HardState
-from makoredis.data.keyspace import Keyspace
 from makoredis.storage.engine import Ops
 from makoredis.storage.layout import (
     SHARD_SET_KEY,
@@ -32,8 +27,7 @@ from makoredis.storage.layout import (
     table_range,
 )
 from makoredis.storage.log import hard_state_op
-from makoredis.storage.state import DELETE_ROWS, StateTable
-from makoredis.txn.shard.slot_migration import Program
+from makoredis.storage.state import DELETE_ROWS
 
 _TABLES = (b"t", b"l", b"f", b"s", b"p", b"g")
 """Where a shard has rows beside its checkpoint and hard state (`storage.layout`)."""
@@ -44,24 +38,12 @@ SWEEP_BYTES_MAX = 4 << 20
 class LocalReplicas:
     """Keeps the node's shards, their membership drivers, their checkpointers and the disk in step."""
 
-    def __init__(
-        self,
-        loader: GroupLoader,
-        disk: JointDisk,
-        shards: Shards,
-        membership: Membership,
-        keepers: Keepers,
-        make_space: Callable[[], Keyspace],
-        program: Program,
-    ) -> None:
+    def __init__(self, loader: GroupLoader, membership: Membership) -> None:
         self._loader = loader
         self._store = loader.store
-        self._disk = disk
-        self._shards = shards
+        self._disk = loader.disk
+        self._shards = loader.shards
         self._membership = membership
-        self._keepers = keepers
-        self._make_space = make_space
-        self._program = program
         self._garbage: dict[ShardId, deque[tuple[bytes, bytes]]] = {}
         """By shard, ranges of rows that are still to be deleted. An entry stays until the disk has finished."""
         self._unwritten = 0
@@ -88,7 +70,7 @@ class LocalReplicas:
         """Starts the replicas that are on the disk, and resumes the sweeps of others. Only before the node runs."""
         engine = self._store.engine
         for shard in stored_shards(engine):
-            self._start(StateTable(engine, shard), progress, None)
+            self._start(shard, progress, None)
         for table in _TABLES:
             start, stop = table_range(table)
             while (row := next(iter(engine.scan(start, stop)), None)) is not None:
@@ -103,19 +85,13 @@ class LocalReplicas:
 
     def create(self, shard: ShardId, members: Configuration) -> None:
         """Starts an empty replica. With no `members` it waits until the group's leader sends it the log."""
-        self._start(StateTable(self._store.engine, shard), _no_progress, members)
+        self._start(shard, _no_progress, members)
 
-    def _start(self, table: StateTable, progress: Progress, members: Configuration | None) -> None:
-        settings, space = self._loader.settings, self._make_space()
-        sibling = next(iter(self._shards.snapshot.local.values()), None)
-        if sibling is not None:
-            space.note_uses_like(sibling.space)
-        loaded = self._loader.shard(self._shards, table, self._disk, space, self._program, progress, members)
-        self._shards.add(loaded.replica)
-        self._membership.shards[table.shard] = ShardMembership(
-            settings.id, table.shard, loaded.replica, is_spread=settings.spreads_leaders
+    def _start(self, shard: ShardId, progress: Progress, members: Configuration | None) -> None:
+        settings, replica = self._loader.settings, self._loader.start(shard, progress, members).replica
+        self._membership.shards[shard] = ShardMembership(
+            settings.id, shard, replica, is_spread=settings.spreads_leaders
         )
-        self._keepers.add(loaded.replica, loaded.checkpointer, loaded.snapshots)
 
     def found(self, shard: ShardId, members: Configuration) -> None:
         """Replaces a blank replica, which has no rows, by one with its first members."""
@@ -140,7 +116,7 @@ class LocalReplicas:
         self._delete([(hard_state_key(shard), None)])
 
     def _stop(self, shard: ShardId) -> None:
-        self._keepers.remove(self._shards.replicas[shard])
+        self._loader.keepers.remove(self._shards.replicas[shard])
         self._membership.forget(shard)
         self._shards.remove(shard)
 
