@@ -78,10 +78,7 @@ class ClosedSessions:
             sessions = list(untold)[:INTERVALS_MAX]
             closed = self._closed[incarnation]
             message = CloseSessions(shard, term, incarnation, sessions, [closed.around(first) for first, _ in sessions])
-            if leader == self.shards.node:
-                self.asked(NodeId(leader), message)
-            else:
-                self.shards.send(NodeId(leader), message)
+            self.shards.tell(NodeId(leader), message)
 
     def asked(self, sender: NodeId, message: CloseSessions) -> None:
         """A node tells the leader of a shard."""
@@ -90,11 +87,8 @@ class ClosedSessions:
         if replica is None or replica.participant is None or not replica.is_serving() or replica.term != message.term:
             return
         done = replica.participant.close_sessions(message.incarnation, message.sessions, message.around)
-        answer = SessionsClosed(shard, message.incarnation, done)
-        if sender == self.shards.node:
-            self.answered(answer)
-        elif done:
-            self.shards.send(sender, answer)
+        if done:
+            self.shards.tell(sender, SessionsClosed(shard, message.incarnation, done))
 
     def answered(self, message: SessionsClosed) -> None:
         """A leader keeps nothing of these."""

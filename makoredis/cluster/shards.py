@@ -10,7 +10,7 @@ The pure machines in `makoredis.txn` say what to do; here it is done. Invariants
   matter of the table of requests (`makoredis.txn.dedup.records`).
 """
 
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable
 from functools import partial
 from random import Random
 
@@ -70,7 +70,6 @@ from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.output import Output, Reply, Turned
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
-from makoredis.txn.shard.pending import PendingTransaction
 from makoredis.txn.shard.slot_migration import moved
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
@@ -416,6 +415,13 @@ class Shards:
 
     # -- peers
 
+    def tell(self, node: NodeId, message: ShardPeerMessage) -> None:
+        """Sends to any node. This one hears it at once."""
+        if node == self.node:
+            self.peer_message(node, message, self.turn_began)
+        else:
+            self.send(node, message)
+
     def peer_message(self, sender: NodeId, message: ShardPeerMessage, since: float) -> None:
         """Another node says something about shards.
 
@@ -491,11 +497,7 @@ class Shards:
 
     def turn_away(self, ticket: Ticket) -> None:
         """Has a request asked again, here or elsewhere."""
-        if ticket.node == self.node:
-            self._turned.append(ticket)
-        else:
-            message = TurnedAway(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
-            self.send(NodeId(ticket.node), message)
+        self.tell(NodeId(ticket.node), TurnedAway(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt))
 
     # -- the turn
 
@@ -547,8 +549,7 @@ class Shards:
             replica.perform()
             if replica.participant is not had:
                 self._refresh(replica)
-            if replica.voided or replica.final or replica.turned:
-                self._take_ended(replica)
+            self._take_ended(replica)
         if not any(replica.has_entry() for replica in self._everyone) and not self.coordinator.has_output():
             # Nothing more of this turn will join what is to be written, and others wait for that.
             self._has_written |= self.write_logs()
@@ -575,12 +576,10 @@ class Shards:
 
     def _take_ended(self, replica: ShardReplica) -> None:
         """Takes over what the end of a leadership has left."""
-        self._voided += replica.voided
-        self._note_final(replica.final)
-        turned, replica.voided, replica.final, replica.turned = replica.turned, [], [], []
-        for ticket in turned:
-            assert isinstance(ticket, Ticket)
-            self.turn_away(ticket)
+        left = replica.left
+        if left is not None:
+            replica.left = None
+            self._route(replica, left)
 
     def _follow(self) -> bool:
         """Has the replicas here take in what is chosen elsewhere, and the snapshot show what it may.
@@ -616,12 +615,9 @@ class Shards:
             has_news |= replica.tell_commit()
         return has_news
 
-    def _note_final(self, items: Iterable[PendingTransaction]) -> None:
-        self._reported += [item.record for item in items]
-
     def _route(self, replica: ShardReplica, output: Output) -> bool:
         self._voided += output.voided
-        self._note_final(output.final)
+        self._reported += [item.record for item in output.final]
         for node, answer in output.to_nodes:
             self._to_coordinator(node, answer)
         for target, query in output.to_shards:

@@ -25,9 +25,8 @@ from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, Sna
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import ShardLog
 from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload, encode_payload
-from makoredis.txn.gate import Gate
+from makoredis.txn.shard.output import Output, Turned
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.shard.pending import PendingTransaction
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.shard.slot_migration import Program, with_handovers
 from makoredis.txn.state.follower import Snapshot
@@ -73,12 +72,9 @@ class ShardReplica(LogOwner):
         """Tickets that the participant owes an answer."""
         self.serving: Participant | None = None
         """The participant, while it is known that transactions may run in place: until anything happens."""
-        self.final: list[PendingTransaction] = []
-        """What became final with the end of the leadership, if anybody wants to hear of it."""
-        self.voided: list[Gate] = []
-        """Gates that never open, because the leadership is lost."""
-        self.turned: list[Hashable] = []
-        """Tickets that it will not answer any more: the leadership is lost."""
+        self.left: Output | None = None
+        """What the end of a leadership has left: what became final with it, if anybody wants to hear of that, gates
+        that never open, and tickets that it will not answer any more."""
         self.early: list[TransactionRecord] = []
         """What is chosen and depends on no other shard, where this replica may be the first to know."""
         self.wall_us = 0
@@ -115,7 +111,7 @@ class ShardReplica(LogOwner):
         return not status.term and not status.configuration.members()
 
     def stop(self) -> None:
-        """The replica is being destroyed. Whoever waits for its leader is in `voided` and `turned`."""
+        """The replica is being destroyed. Whoever waits for its leader is in `left`."""
         self._stand_down()
         self.serving, self.is_leader, self.is_silent = None, False, True
 
@@ -353,12 +349,13 @@ class ShardReplica(LogOwner):
         if self.participant is not None:
             self.undone_count += self.participant.pending.request_count
             self.snapshot.local[self.shard], _ = self.participant.step_down()
-            output = self.participant.take_output()
-            self.voided += output.voided
-            self.final += output.final
+            output, left = self.participant.take_output(), self.left or Output()
+            left.voided += output.voided
+            left.final += output.final
+            left.replies += [Turned(ticket) for ticket in self.in_progress]
+            self.left = left
         self.participant = None
         self._payload = None
-        self.turned += self.in_progress
         self.in_progress.clear()
 
     def _recover(self) -> Participant:
