@@ -64,15 +64,22 @@ def test_metrics_name_the_shard_whose_watermark_stands_still(tmp_path: Path) -> 
         shards = [cluster[1].info("mako")[f"shard{number}"] for number in (1, 2, 3)]
         return [each["leader"] for each in shards] == [1, 2, 3] and len({each["watermark"] for each in shards}) == 1
 
+    def pause_others_at_rest() -> bool:
+        """A leader may append an entry of its own just before it is paused; then its shard rightly lags too."""
+        for node in (cluster[2], cluster[3]):
+            node.pause()
+        if cluster[1].info("mako")["shard1"]["role"] == "leader" and lags() == {"1": 0, "2": 0, "3": 0}:
+            return True
+        for node in (cluster[2], cluster[3]):
+            node.resume()
+        return False
+
     with Cluster(tmp_path, shards=3) as cluster:
         for node in cluster.nodes:
             node.start(*(("--http-port", str(port)) if node.id == 1 else ()))
         with cluster[1].client() as client:
             wait_for(lambda: client.mset({"b": 1, "c": 1, "a": 1}), "the shards have leaders")
-            wait_for(is_settled, "each node leads its shard, and no idle shard has a watermark to follow")
-            wait_for(lambda: lags() == {"1": 0, "2": 0, "3": 0}, "everything is final")
-            for node in (cluster[2], cluster[3]):
-                node.pause()
+            wait_for(lambda: is_settled() and pause_others_at_rest(), "each node leads its shard, and all is final")
             with socket.create_connection((cluster[1].host, cluster[1].port)) as waiting:
                 waiting.sendall(b"SET b 2\r\n")
                 wait_for(lambda: lags()["1"] > 1, "what only one node has is not final")
