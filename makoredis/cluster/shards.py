@@ -144,6 +144,8 @@ class Shards:
         """These and the metadata group's."""
         self._everyone: list[ShardReplica] = []
         """The same for what is done in every turn: a list is gone over in a fraction of the time."""
+        self._active: list[ShardReplica] = []
+        """Those that have had work since the last turn's end. The rounds of `end_turn` go over these only."""
         self.leaders = Leaders(node, self.groups)
         self.announcer = Announcer(self.leaders, self.knowledge, lambda: self.peers(), send)
         self.mover = Mover(self.replicas, self.submit_own, slots)
@@ -203,6 +205,7 @@ class Shards:
         replica = self.replicas.pop(shard)
         del self.groups[shard]
         self._everyone.remove(replica)
+        self._active = [each for each in self._active if each is not replica]
         replica.stop()
         self._take_ended(replica)
         self._removed_versions += self.snapshot.local.pop(shard).version
@@ -515,13 +518,32 @@ class Shards:
 
     def end_turn(self) -> None:
         """Performs what the machines want until none of them wants anything."""
-        for replica in self._everyone:
+        self._find_work()
+        for replica in self._active:
             replica.defer_commit()
         self._perform_all()
+        while self._find_work():
+            self._perform_all()
         if self._tell_commits():
             self._perform_all()
+        for replica in self._active:
+            replica.is_active = False
+        self._active.clear()
         self.announcer.flush()
         self._is_stirred = self.snapshot.is_behind or self.definitions.is_behind
+
+    def _find_work(self) -> bool:
+        """Activates the other replicas that have work by now. Returns whether there are any."""
+        count = len(self._active)
+        for replica in self._everyone:
+            if not replica.is_active and not replica.settle_idle():
+                self._activate(replica)
+        return len(self._active) > count
+
+    def _activate(self, replica: ShardReplica) -> None:
+        if not replica.is_active:
+            replica.is_active = True
+            self._active.append(replica)
 
     def _perform_all(self) -> None:
         while True:
@@ -530,12 +552,12 @@ class Shards:
             # Leaders wait for what is written here, and nobody for what is shown here.
             has_written = self.write_logs() or self._has_written
             self._has_written = False
-            if not self._follow() and not (has_written and any(replica.has_work() for replica in self._everyone)):
+            if not self._follow() and not (has_written and any(replica.has_work() for replica in self._active)):
                 return
 
     def _flush_early(self, replica: ShardReplica) -> None:
         """An entry is about to be written. If no other shard is led here, it need not leave together with theirs."""
-        if replica.is_leader and [each.is_leader for each in self.replicas.values()].count(True) == 1:
+        if replica.is_leader and not any(each.is_leader and each is not replica for each in self.replicas.values()):
             self.flush_peers()
 
     def _perform(self) -> bool:
@@ -544,20 +566,20 @@ class Shards:
         Returns: whether there has to be another one: a core was given something, or one machine has told another.
         """
         has_done = False
-        for replica in self._everyone:
+        for replica in self._active:
             had = replica.participant
             replica.perform()
             if replica.participant is not had:
                 self._refresh(replica)
             self._take_ended(replica)
-        if not any(replica.has_entry() for replica in self._everyone) and not self.coordinator.has_output():
+        if not any(replica.has_entry() for replica in self._active) and not self.coordinator.has_output():
             # Nothing more of this turn will join what is to be written, and others wait for that.
             self._has_written |= self.write_logs()
-        for replica in self._everyone:
+        for replica in self._active:
             if replica.participant is not None:
                 replica.participant.settle()
         self.coordinator.settle()
-        for replica in self._everyone:
+        for replica in self._active:
             if replica.participant is not None:
                 has_done |= replica.propose()
                 has_done |= replica.confirm()
@@ -587,7 +609,7 @@ class Shards:
         Returns: whether there has to be another round.
         """
         version, has_done = self.knowledge.version, False
-        for replica in self._everyone:
+        for replica in self._active:
             has_done |= replica.follow()
             if replica.early:
                 self._answer_from_log(replica)
@@ -611,7 +633,7 @@ class Shards:
 
     def _tell_commits(self) -> bool:
         has_news = False
-        for replica in self._everyone:
+        for replica in self._active:
             has_news |= replica.tell_commit()
         return has_news
 
@@ -668,6 +690,7 @@ class Shards:
         participant = None if replica is None else replica.participant
         if replica is not None and participant is not None:
             self._refresh(replica)
+            self._activate(replica)  # now, so that its entry is written together with those of the other participants
             participant.step(message)
             if type(message) is Commit:
                 self.announcer.participating(shard, message)

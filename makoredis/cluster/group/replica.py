@@ -86,6 +86,8 @@ class ShardReplica(LogOwner):
         """Of the latest shard set that is committed in this log."""
         self.is_silent = False
         """Whether it ignores its group: it is stopped, or must not take part yet (`hosting`)."""
+        self.is_active = False
+        """Whether the end of this turn includes it (`Shards.end_turn`)."""
         self.on_followed: Callable[[], None] = nothing
         """Called behind each portion of the log that `follow` has taken in."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
@@ -226,6 +228,18 @@ class ShardReplica(LogOwner):
         if self._payload is not None or participant.has_entry():
             return self.unwritten > 0
         return not self.is_commit_deferred
+
+    def settle_idle(self) -> bool:
+        """Does what a turn's end has to do for a replica with nothing under way. Returns whether that was all."""
+        participant = self.participant
+        if self.unwritten or self.gathering.is_on:
+            return False
+        if participant is None:
+            return not self.is_leader and self.is_at_rest()
+        if participant.pending.request_count:
+            return False
+        participant.settle()
+        return self.is_at_rest()
 
     def perform(self) -> None:
         """Does everything that the core has ready."""
