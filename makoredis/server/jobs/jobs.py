@@ -37,7 +37,6 @@ from makoredis.server.jobs.operations import (
     RunOnDefinitions,
     decode_ran,
 )
-from makoredis.server.jobs.ranges import ranges_of
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
@@ -45,11 +44,11 @@ from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.keys import MESSAGE_KEY, Name, divide, lock_on_all, locks_on, names_of, wants_names
+from makoredis.server.request.keys import MESSAGE_KEY, divide, lock_on_all, locks_on
 from makoredis.server.request.reach import Reach
 from makoredis.server.routes import Route
 from makoredis.server.scripts.bounds import library_digests, needs_caller, with_texts
-from makoredis.txn.commit.messages import Part
+from makoredis.txn.commit.messages import KeyLock, Part
 
 RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
@@ -91,19 +90,13 @@ class Jobs:
         self, session: Session, route: Route, argv: list[bytes], finish: Callable[[Ran | None], None] | None = None
     ) -> Job:
         """One command as a job. Without `finish` its reply is sent to the client."""
-        finish = finish or partial(self._reply, session, route, argv)
-        is_read_only = "readonly" in route.row.flags
-        run = Run(session.protocol, [(session.database, argv)], is_read_only, no_touch=session.no_touch)
-        names = names_of(route, argv, session.database, self.config.databases)
-        return Job(session, run, names, finish, route.reach is Reach.OPEN)
+        job = Job(session, finish or partial(self._reply, session, route, argv))
+        job.add(route, argv, session.database, self.config.databases)
+        return job
 
     def begin_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs a command on all keys that needs values of several shards at once."""
-        job = self.job_of(session, route, argv)
-        job.walks = {session.database} if wants_names(route) else set()
-        job.ranges = dict.fromkeys(ranges_of(route.row, argv, session.database))
-        job.seed = self.node.rng.getrandbits(32)
-        self.begin(job)
+        self.begin(self.job_of(session, route, argv))
 
     def _reply(self, session: Session, route: Route, argv: list[bytes], ran: Ran | None) -> None:
         assert ran is not None
@@ -170,6 +163,8 @@ class Jobs:
         job.runs += 1
         if job.runs > RUNS_MAX and job.runs * (RUN_NAMES + len(job.names) // 2) > self._remote_key_count():
             self._escalate(job)
+        if job.walks is not None and not job.seed:
+            job.seed = self.node.rng.getrandbits(32)
         divided = divide(self.slots, job.locked_names())
         if self._may_run_on_all(job):
             self._run_on_all(job)
@@ -181,7 +176,7 @@ class Jobs:
             self.combining.begin(job, {shard: divided.get(shard, []) for shard in map(int, self.slots.shards)})
         elif len(divided) == 1 and job.refusal is None and (run := self._run_of_shard(job)) is not None:
             shard, names = next(iter(divided.items()))
-            self._ask(job, run, shard, names)
+            self._ask(job, shard, wire_encode(run), locks_on(names, is_exclusive=not run.is_read_only))
         else:
             self.combining.begin(job, divided)
 
@@ -198,10 +193,7 @@ class Jobs:
         has_calls = any(self.scripting.routes.find(argv).name.startswith("FCALL") for _, argv in job.run.commands)
         libraries = library_digests(self.node) if has_calls and self.node.is_member() else None
         operation = wire_encode(RunOnAll(with_texts(self.scripting, job.run), shard, caller, libraries))
-        locks = lock_on_all(is_exclusive=not job.run.is_read_only)
-        part = Part(operation, locks, job.watched(list(job.watches)), session.seen_ts)
-        again = partial(self.again, job)
-        self.requests.ask(session, shard, part, lambda results, ts: self._answered(job, results), again)
+        self._ask(job, shard, operation, lock_on_all(is_exclusive=not job.run.is_read_only))
 
     def _remote_key_count(self) -> int:
         """How many keys an escalation would copy. Without a replica to guess from, a script may find only one more key
@@ -213,7 +205,6 @@ class Jobs:
     def _escalate(self, job: Job) -> None:
         """Has a job lock all shards whole from now on, as commands on all keys do."""
         job.is_escalated, job.walks = True, job.walks or set()
-        job.seed = job.seed or self.node.rng.getrandbits(32)
 
     def _run_of_shard(self, job: Job) -> Run | None:
         """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
@@ -229,9 +220,9 @@ class Jobs:
                 return None
         return changed(with_texts(self.scripting, job.run), has_scripts=True)
 
-    def _ask(self, job: Job, run: Run, shard: int, names: list[Name]) -> None:
-        locks = locks_on(names, is_exclusive=not job.run.is_read_only)
-        part = Part(wire_encode(run), locks, job.watched(names), job.session.seen_ts)
+    def _ask(self, job: Job, shard: int, operation: bytes, locks: list[KeyLock]) -> None:
+        """Has the leader of the shard that has all of a job's keys run it."""
+        part = Part(operation, locks, job.watched(list(job.watches)), job.session.seen_ts)
         again = partial(self.again, job)
         self.requests.ask(job.session, shard, part, lambda results, ts: self._answered(job, results), again)
 
@@ -252,25 +243,28 @@ class Jobs:
     def complete(self, job: Job) -> None:
         """A run is over: answers, or begins anew with what it has lacked."""
         missing, job.missing = job.missing, Missing()
-        if missing:
-            job.names += missing.names
-            if job.run_apart is not None and len(job.names) > PIPELINE_NAMES_MAX:
-                job.run_apart()
-                return
-            if len(job.names) > NAMES_MAX:
-                self._escalate(job)
-            if missing.needs_all_shards():
-                job.ranges.update(missing.ranges)
-                job.walks = missing.walks | (job.walks or set())
-                job.seed = job.seed or self.node.rng.getrandbits(32)
-            job.runs -= missing.is_building  # waiting for an index is no reason to escalate
-            if len(job.names) > _NAMES_PER_TURN or missing.is_building:
-                self.requests.hold_up(job.session)  # nothing may have been asked yet
-                self.clients.defer(partial(self._go_on, job))
-            else:
-                self.begin(job)
-        else:
+        if not missing:
             self._finish(job, job.ran)
+            return
+        job.names += missing.names
+        if job.run_apart is not None and len(job.names) > PIPELINE_NAMES_MAX:
+            job.run_apart()
+            return
+        if len(job.names) > NAMES_MAX:
+            self._escalate(job)
+        if missing.needs_all_shards():
+            job.ranges.update(missing.ranges)
+            job.walks = missing.walks | (job.walks or set())
+        job.runs -= missing.is_building  # waiting for an index is no reason to escalate
+        if len(job.names) > _NAMES_PER_TURN or missing.is_building:
+            self.defer(job.session, partial(self.begin, job))
+        else:
+            self.begin(job)
+
+    def defer(self, session: Session, then: Callable[[], None]) -> None:
+        """Goes on with a session's request in the next turn, unless the client is gone by then."""
+        self.requests.hold_up(session)  # nothing may have been asked yet
+        self.clients.defer(lambda: then() if session.closed_reason is None else None)
 
     def _finish(self, job: Job, ran: Ran | None) -> None:
         """Logs what a job's transaction could not, and has it answered."""
@@ -282,10 +276,6 @@ class Jobs:
             self.requests.ask(job.session, shard, part, lambda results, ts: self._finish(job, rest), again)
         else:
             self.define(job.session, [] if ran is None else ran.definitions, partial(job.finish, ran))
-
-    def _go_on(self, job: Job) -> None:
-        if job.session.closed_reason is None:
-            self.begin(job)
 
     def _run_here(self, job: Job) -> None:
         """Commands that name no keys: whether they get by without is seen by trying."""

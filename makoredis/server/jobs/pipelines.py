@@ -10,17 +10,17 @@ from collections.abc import Sequence
 from functools import partial
 
 from makoredis.base.errors import ClientError
+from makoredis.base.record import changed
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import Ran, Run
+from makoredis.server.jobs.operations import Ran
 from makoredis.server.jobs.transactions import refusal_of_all
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.keys import Name, names_of
 from makoredis.server.request.reach import Reach
 from makoredis.server.routes import Route, Routes
 from resp.replies import OK, QUEUED
@@ -48,56 +48,6 @@ class Step:
         """To all requests but the last."""
 
 
-class Together:
-    """Consecutive steps of a session that are run as one transaction."""
-
-    def __init__(self, pipelines: "Pipelines", session: Session, steps: list[Step]) -> None:
-        self.pipelines = pipelines
-        self.session = session
-        self.steps = steps
-        database, databases = session.database, pipelines.config.databases
-        self.names: list[Name] = []
-        commands: list[tuple[Route, list[bytes]]] = []
-        uncut: list[int] = []
-        for step in steps:
-            uncut += range(len(commands) + 1, len(commands) + len(step.commands))
-            commands += step.commands
-        self.commands = commands
-        for route, argv in commands:
-            if route.is_on_keys():
-                self.names += names_of(route, argv, database, databases)
-        self.is_open = any(route.reach is Reach.OPEN for route, _ in commands)
-        is_read_only = all("readonly" in route.row.flags or route.name in _ECHOES for route, _ in commands)
-        words = [(database, argv) for _, argv in commands]
-        self.run = Run(session.protocol, words, is_read_only, no_touch=session.no_touch, may_cut=not uncut, uncut=uncut)
-
-    def finish(self, ran: Ran | None) -> None:
-        """Answers those that were run."""
-        assert ran is not None
-        if ran.has_dropped_messages:
-            self.pipelines.run_apart(self)  # nothing was written; a MULTI that is refused must not publish
-            return
-        answers: list[bytes] = []
-        end = 0
-        for step in self.steps:
-            start, end = end, end + len(step.commands)
-            if start < len(ran.replies):
-                answers.append(self._answer(step, ran.replies[start:end], ran.micros[start:end]))
-        self.pipelines.answer(self, answers)
-
-    def _answer(self, step: Step, replies: list[bytes], micros: list[int]) -> bytes:
-        assert len(replies) == len(step.commands), "nothing is cut within a step"
-        accounts, session = self.pipelines.requests.accounts, self.session
-        durations = iter(micros)
-        for (route, argv), reply in zip(step.commands, replies):
-            accounts.answered(session, route, argv, reply, next(durations, 0))
-        if not step.is_multi:
-            return replies[0]
-        for argv in (step.requests[0], step.requests[-1]):
-            accounts.answered(session, self.pipelines.routes.find(argv), argv, b"", 0)
-        return step.first_replies + (refusal_of_all(replies) or b"*%d\r\n" % len(replies) + b"".join(replies))
-
-
 class Pipelines:
     """Finds such steps, among requests that nothing refuses."""
 
@@ -113,7 +63,6 @@ class Pipelines:
     ) -> None:
         self.config = config
         self.routes = routes
-        self.clients = clients
         self.acl = acl
         self.tracking = tracking
         self.requests = requests
@@ -152,25 +101,51 @@ class Pipelines:
         steps = self._gather(session, requests, at, most) if least < most else []
         if len(steps) <= least or (len(steps) == 1 and not steps[0].is_multi):
             return 0
-        together = Together(self, session, steps)
+        job = Job(session, partial(self._finish, session, steps))
+        job.run_apart = partial(self._run_apart, session, steps)
+        uncut: list[int] = []
+        for step in steps:
+            uncut += range(len(job.run.commands) + 1, len(job.run.commands) + len(step.commands))
+            for route, argv in step.commands:
+                job.add(route, argv, session.database, self.config.databases)
+        job.run = changed(job.run, may_cut=not uncut, uncut=uncut)
         if session.tracking is not None:
-            self.tracking.asks(session, [each for each in together.commands if each[0].is_on_keys()])
+            self.tracking.asks(session, [each for step in steps for each in step.commands if each[0].is_on_keys()])
         self.requests.expect(session, [step.first_replies for step in steps])
-        job = Job(session, together.run, together.names, together.finish, together.is_open)
-        job.run_apart = partial(self.run_apart, together)
         self.jobs.begin(job)
         return sum([len(step.requests) for step in steps])
 
-    def answer(self, together: Together, answers: list[bytes]) -> None:
-        """Sends the replies to its first steps. Those for which there was no time are the session's next ones again."""
-        session, count, data = together.session, len(answers), b"".join(answers)
+    def _finish(self, session: Session, steps: list[Step], ran: Ran | None) -> None:
+        """Answers the steps that were run. Those for which there was no time are the session's next ones again."""
+        assert ran is not None
+        if ran.has_dropped_messages:
+            self._run_apart(session, steps)  # nothing was written; a MULTI that is refused must not publish
+            return
+        answers: list[bytes] = []
+        end = 0
+        for step in steps:
+            start, end = end, end + len(step.commands)
+            if start < len(ran.replies):
+                answers.append(self._answer(session, step, ran.replies[start:end], ran.micros[start:end]))
+        count, data = len(answers), b"".join(answers)
         session.judge_answers(len(data), count)
-        if count < len(together.steps):
+        if count < len(steps):
             self._most[session.id] = max(count, 2)
-            self._begin_anew(session, together.steps[count:], data)
+            self.jobs.defer(session, partial(self._hand_back, session, steps[count:], data))
         else:
             self._most[session.id] = min(2 * self._most.get(session.id, STEPS_FIRST), STEPS_MAX)
             self.requests.reply(session, data)
+
+    def _answer(self, session: Session, step: Step, replies: list[bytes], micros: list[int]) -> bytes:
+        assert len(replies) == len(step.commands), "nothing is cut within a step"
+        accounts, durations = self.requests.accounts, iter(micros)
+        for (route, argv), reply in zip(step.commands, replies):
+            accounts.answered(session, route, argv, reply, next(durations, 0))
+        if not step.is_multi:
+            return replies[0]
+        for argv in (step.requests[0], step.requests[-1]):
+            accounts.answered(session, self.routes.find(argv), argv, b"", 0)
+        return step.first_replies + (refusal_of_all(replies) or b"*%d\r\n" % len(replies) + b"".join(replies))
 
     def _is_apart(self, session: Session, argv: list[bytes]) -> bool:
         """Whether a session's next request is run otherwise than those behind it: CLIENT CACHING was said of it, or the
@@ -226,21 +201,15 @@ class Pipelines:
         is_on_keys = route.reach in (Reach.NAMED, Reach.OPEN, Reach.TIED)
         return (is_on_keys and route.row.flags.isdisjoint(("blocking", "no_multi"))) or route.name in _ECHOES
 
-    def run_apart(self, together: Together) -> None:
+    def _run_apart(self, session: Session, steps: list[Step]) -> None:
         """Nothing was done: each of them begins anew."""
-        self._alone[together.session.id] = len(together.steps)
-        self._begin_anew(together.session, together.steps, b"")
+        self._alone[session.id] = len(steps)
+        self.jobs.defer(session, partial(self._hand_back, session, steps, b""))
 
-    def _begin_anew(self, session: Session, steps: list[Step], data: bytes) -> None:
-        """Has these run in the next turn, behind replies to those before."""
-
-        def go_on() -> None:
-            if session.closed_reason is None:
-                session.backlog.extendleft(reversed([argv for step in steps for argv in step.requests]))
-                self.requests.reply(session, data)
-
-        self.requests.hold_up(session)  # nothing may have been asked yet
-        self.clients.defer(go_on)
+    def _hand_back(self, session: Session, steps: list[Step], data: bytes) -> None:
+        """Has these run next, behind replies to those before."""
+        session.backlog.extendleft(reversed([argv for step in steps for argv in step.requests]))
+        self.requests.reply(session, data)
 
     def session_closed(self, session: Session) -> None:
         self._alone.pop(session.id, None)

@@ -4,32 +4,32 @@ The commands on keys, messages and definitions are one job. Those on the connect
 node when that job has committed, so a transaction that was refused has left the connection as it was.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from functools import partial
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_encode
 from makoredis.cluster.full_disk import DISK_FULL_TEXT
 from makoredis.cluster.node import Node
-from makoredis.commands.search.questions import QUESTIONS
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.conditions import NO_REPLICAS
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import Nothing, Ran, Run
-from makoredis.server.jobs.ranges import Wanted, ranges_of
+from makoredis.server.jobs.operations import Nothing, Ran
 from makoredis.server.net.session import Session
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.keys import Name, divide, is_routed, locks_on, names_of, wants_names
+from makoredis.server.request.keys import divide, is_routed, locks_on
 from makoredis.server.request.reach import Reach
 from makoredis.server.routes import FLUSHES, NO_REPLY, Route
 from makoredis.txn.commit.messages import Part, WatchedKey
 from resp.encode import encode
 from resp.replies import NULL_ARRAY, OK, Error
+
+Queued = list[tuple[Route, list[bytes]]]
 
 _REFUSALS = (encode(Error(DISK_FULL_TEXT), 2), encode(Error(NO_REPLICAS.text.encode()), 2))
 """The replies of a command that a leader does not let write."""
@@ -46,11 +46,14 @@ def refusal_of_all(replies: list[bytes]) -> bytes:
     return b""
 
 
-def _copy(session: Session) -> Session:
+def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
+    """What a connection will be like behind one of `_CHANGES_SESSION`: a copy with its user, database and protocol."""
     copy = Session(session.id, None, session.address, session.laddress, session.connected_at)
     copy.user, copy.authenticated = session.user, session.authenticated
     copy.database, copy.protocol = session.database, session.protocol
     copy.name, copy.last_command = session.name, session.last_command
+    with suppress(ClientError):
+        route.handler(copy, *argv[route.skip :])
     return copy
 
 
@@ -81,7 +84,18 @@ class Transactions:
     def watch(self, session: Session, keys: list[bytes]) -> None:
         """Remembers when the keys were last written, as far as their leaders know."""
         names = [(session.database, key) for key in keys if (session.database, key) not in session.watch_marks]
-        self._watch(session, list(divide(self.shards.slots, names).items()))
+        if not names:
+            self.requests.reply(session, OK.encoded)
+            return
+        shard, own = next(iter(divide(self.shards.slots, names).items()))
+        go_on = partial(self.watch, session, keys)
+
+        def answered(results: bytes, ts: int) -> None:
+            session.watch_marks.update(dict.fromkeys(own, ts))
+            go_on()
+
+        part = Part(wire_encode(Nothing()), locks_on(own, is_exclusive=False))
+        self.requests.ask(session, shard, part, answered, go_on)
 
     def has_dirty_watch(self, session: Session) -> bool:
         """Whether a watched key is known to have been written, in a shard that is led here."""
@@ -92,146 +106,70 @@ class Transactions:
                 return True
         return False
 
-    def _watch(self, session: Session, left: list[tuple[int, list[Name]]]) -> None:
-        if not left:
-            self.requests.reply(session, OK.encoded)
-            return
-        (shard, names), *others = left
-
-        def answered(results: bytes, ts: int) -> None:
-            session.watch_marks.update(dict.fromkeys(names, ts))
-            self._watch(session, others)
-
-        def again() -> None:
-            left_names = [name for _, each in left for name in each]
-            self._watch(session, list(divide(self.shards.slots, left_names).items()))
-
-        part = Part(wire_encode(Nothing()), locks_on(names, is_exclusive=False))
-        self.requests.ask(session, shard, part, answered, again)
-
-    def execute(self, session: Session, queued: list[tuple[Route, list[bytes]]]) -> None:
+    def execute(self, session: Session, queued: Queued) -> None:
         """EXEC; the reply follows."""
-        watches = dict(session.watch_marks)
+        own: dict[int, Error | None] = {}
+        job = Job(session, partial(self._finish, session, queued, own))
+        job.watches = dict(session.watch_marks)
         session.leave_transaction()
-        transaction = QueuedCommands(self, session, queued)
-        for route, argv in queued:
+        has_definitions = any(is_routed(each, self.node) for each, _ in queued if each.reach is Reach.DEFINITIONS)
+        seen, is_on_definitions = session, True
+        for at, (route, argv) in enumerate(queued):
             if self.handlers.conditions.monitors.sessions:
                 self.handlers.conditions.monitors.feed(session, route.row, argv)
+            refusal = self.acl.queued_refusal(seen, route.row, argv)
+            if refusal is not None:
+                own[at] = self.handlers.stats.error_reply(refusal)
+            elif is_routed(route, self.node) or (has_definitions and route.reach is Reach.DEFINITIONS):
+                if seen.protocol != session.protocol:
+                    job.run.protocols[len(job.run.commands)] = seen.protocol
+                job.add(route, argv, seen.database, self.config.databases)
+                is_on_definitions = is_on_definitions and route.reach is Reach.DEFINITIONS
+            else:
+                own[at] = None
+                if route.name in _CHANGES_SESSION:
+                    seen = _behind(seen, route, argv)
+                elif route.name == "SCRIPT|LOAD":
+                    self.handlers.call_own(session, route, argv)  # for the EVALSHA behind it
         if session.tracking is not None:
             self.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
-        commands = transaction.commands
-        run = Run(session.protocol, commands, transaction.is_read_only, no_touch=session.no_touch)
-        run.protocols.update(transaction.protocols)
-        job = Job(session, run, transaction.names, transaction.finish, transaction.is_open, watches)
-        if transaction.walks is not None:
-            job.walks, job.seed = transaction.walks, self.node.rng.getrandbits(32)
-            job.ranges = dict.fromkeys(transaction.ranges)
-        if watches or not transaction.is_on_definitions:
+        if job.watches or not is_on_definitions:
             self.jobs.begin(job)
-        elif commands:
+        elif job.run.commands:
             self.jobs.run_on_definitions(job)
         else:
-            transaction.finish(Ran([]))
+            job.finish(Ran([]))
 
-    def foreseen(
-        self, session: Session, queued: list[tuple[Route, list[bytes]]]
-    ) -> Iterator[tuple[Error | None, Session]]:
-        """Says of each command of a transaction, before any of them runs, why it will not be permitted, if so, and what
-        the connection will be like behind it: a session with its user, database and protocol."""
-        seen = session
-        for route, argv in queued:
-            refusal = self.acl.queued_refusal(seen, route.row, argv)
-            if refusal is None and route.name in _CHANGES_SESSION:
-                seen = _copy(seen)
-                with suppress(ClientError):
-                    route.handler(seen, *argv[route.skip :])
-            yield None if refusal is None else self.handlers.stats.error_reply(refusal), seen
+    def _finish(self, session: Session, queued: Queued, own: dict[int, Error | None], ran: Ran | None) -> None:
+        """Puts the replies together, in order.
 
-
-class QueuedCommands:
-    """The commands of MULTI … EXEC: those on keys, and what else is answered between them."""
-
-    def __init__(self, owner: "Transactions", session: Session, queued: list[tuple[Route, list[bytes]]]) -> None:
-        self.owner = owner
-        self.session = session
-        self.commands: list[tuple[int, list[bytes]]] = []
-        self.protocols: dict[int, int] = {}
-        """See `Run`."""
-        self.names: list[Name] = []
-        self.walks: set[int] | None = None
-        self.ranges: list[Wanted] = []
-        self.is_open = False
-        self.is_read_only = True
-        self.is_on_definitions = True
-        """Whether all `commands` are."""
-        self._queued = queued
-        has_definitions = any(is_routed(each, owner.node) for each, _ in queued if each.reach is Reach.DEFINITIONS)
-        self._is_on_keys: list[bool] = []
-        self._refused: dict[int, Any] = {}
-        """By position, the reply of a command that must not run."""
-        for at, (refusal, seen) in enumerate(owner.foreseen(session, queued)):
-            route, argv = queued[at]
-            if refusal is not None:
-                self._refused[at] = refusal
-            is_definition = has_definitions and route.reach is Reach.DEFINITIONS
-            is_on_keys = refusal is None and (is_definition or is_routed(route, owner.node))
-            self._is_on_keys.append(is_on_keys)
-            if is_on_keys:
-                if seen.protocol != session.protocol:
-                    self.protocols[len(self.commands)] = seen.protocol
-                self._add(route, argv, seen.database)
-            elif route.name == "SCRIPT|LOAD":
-                owner.handlers.call_own(session, route, argv)  # for the EVALSHA behind it
-
-    def _add(self, route: Route, argv: list[bytes], database: int) -> None:
-        self.commands.append((database, argv))
-        reach = route.reach
-        self.is_on_definitions = self.is_on_definitions and reach is Reach.DEFINITIONS
-        if reach in (Reach.MESSAGE, Reach.DEFINITIONS):
-            self.is_read_only = False
-            self.is_open = self.is_open or reach is Reach.DEFINITIONS
-            return
-        if route.reach is Reach.EVERYTHING:
-            self.walks = self.walks or set()
-            self.ranges += ranges_of(route.row, argv, database)
-            if wants_names(route):
-                self.walks.add(0 if route.name in QUESTIONS else database)
-        self.names += names_of(route, argv, database, self.owner.config.databases)
-        self.is_open = self.is_open or route.reach is Reach.OPEN
-        self.is_read_only = self.is_read_only and "readonly" in route.row.flags
-
-    def finish(self, ran: Ran | None) -> None:
-        """Puts the replies together, in order."""
-        owner, session = self.owner, self.session
-        if ran is None:
-            owner.requests.reply(session, encode(NULL_ARRAY, session.protocol))
-            return
-        refusal = refusal_of_all(ran.replies)
-        if refusal:
-            owner.requests.reply(session, refusal)
+        Args:
+            own: by position, the commands that are not in the job: the reply of one that must not run, or else None.
+        """
+        refusal = encode(NULL_ARRAY, session.protocol) if ran is None else refusal_of_all(ran.replies)
+        if ran is None or refusal:
+            self.requests.reply(session, refusal)
             return
         on_keys, durations = iter(ran.replies), iter(ran.micros)
         replies: list[bytes] = []
-        caching = LateCaching(owner.tracking, session)
-        session.in_exec = len(self._queued)
-        for at, (route, argv) in enumerate(self._queued):
+        caching = LateCaching(self.tracking, session)
+        session.in_exec = len(queued)
+        for at, (route, argv) in enumerate(queued):
             micros = 0
-            if self._is_on_keys[at]:
+            if at not in own:
                 replies.append(next(on_keys))
                 micros = next(durations, 0)
-            elif at in self._refused:
-                replies.append(encode(self._refused[at], session.protocol))
             else:
-                reply = owner.handlers.call_own(session, route, argv)
+                reply = self.handlers.call_own(session, route, argv) if own[at] is None else own[at]
                 if reply is not NO_REPLY:
                     replies.append(encode(reply, session.protocol))
             caching.follow(route, argv)
-            owner.requests.accounts.answered(session, route, argv, replies[-1] if replies else b"", micros)
+            self.requests.accounts.answered(session, route, argv, replies[-1] if replies else b"", micros)
         session.in_exec = 0
-        owner.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
+        self.reply(session, b"*%d\r\n" % len(replies) + b"".join(replies))
         caching.end()
-        if any(route.name in FLUSHES for route, _ in self._queued):
-            owner.tracking.emptied(session.seen_ts)
+        if any(route.name in FLUSHES for route, _ in queued):
+            self.tracking.emptied(session.seen_ts)
 
 
 class LateCaching:
