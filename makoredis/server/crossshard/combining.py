@@ -5,14 +5,16 @@ and the shards get their effects, all or none (`makoredis.txn.commit.coordinator
 """
 
 import traceback
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from functools import partial
+from itertools import islice
 from math import inf
+from random import Random
 from typing import TYPE_CHECKING
 
 from makoredis.base import console
-from makoredis.base.errors import Fatal
+from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
@@ -20,13 +22,11 @@ from makoredis.data.slot_table import SlotTable
 from makoredis.server.clock import TurnClock
 from makoredis.server.crossshard.delta_fetch import Borrowing, Values
 from makoredis.server.crossshard.escalation import LockedShards
-from makoredis.server.crossshard.group_commit import Bundles, may_join
-from makoredis.server.crossshard.solo import Member
+from makoredis.server.crossshard.group_commit import Bundle, Bundles, may_join
+from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.jobs.job import Job
-from makoredis.server.jobs.operations import Fetch, Survey, Surveyed, decode_fetched, decode_surveyed
-from makoredis.server.jobs.performing import refusal_among
-from makoredis.server.jobs.ranges import Ranges
+from makoredis.server.jobs.operations import Fetch, Surveyed, decode_surveyed
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request import constants
 from makoredis.server.request.handlers import Handlers
@@ -65,29 +65,23 @@ class Combining:
     def begin(self, job: Job, divided: dict[int, list[Name]]) -> None:
         """Begins a job over the shards of these keys, with others if that may be."""
         finished, again = partial(self._finished, job), partial(self.jobs.again, job)
-        ticket = self.requests.await_outcome(job.session, finished, again)
-        member = Member(job, ticket, divided, may_join=may_join(job))
-        if member.may_join:
-            self.bundles.add(member)
+        job.ticket = self.requests.await_outcome(job.session, finished, again)
+        job.divided, job.may_join, job.setbacks, job.since_us = divided, may_join(job), 0, 0
+        if job.may_join:
+            self.bundles.add(job)
         else:
-            self.bundles.solo.add(member)
+            self.bundles.solo.add(job)
 
-    def coordinate(self, member: Member, on_end: Callable[[], None]) -> None:
+    def coordinate(self, job: Job, on_end: Callable[[], None]) -> None:
         """Makes it a transaction by itself."""
-        job, divided = member.job, member.divided
-        # An escalated job reads the local replicas, so it has to run under its locks even if it only reads. It commits
-        # through the logs then, too: the lease that would confirm a read does not outlast a long run.
-        is_read_only = job.run.is_read_only and not job.is_escalated
-        shards = {key: shard for shard, names in divided.items() for _, key in names}
-        parts = {shard: self._part(job, shard, names) for shard, names in divided.items()}
-        combine = None if is_read_only else partial(self._combine, job, shards=shards)
+        bundle = _alone(job)
         self.shards.coordinator.begin(
-            member.ticket,
-            parts,
-            is_read_only=is_read_only,
-            combine=combine,
+            job.ticket,
+            self.parts(bundle, job.divided, runs_locked=not bundle.is_read_only),
+            is_read_only=bundle.is_read_only,
+            combine=None if bundle.is_read_only else partial(self.combine, bundle, run=partial(self.run, job)),
             combine_us=self._expected_us(job),
-            since_us=member.since_us,
+            since_us=job.since_us,
             on_end=on_end,
         )
 
@@ -113,91 +107,97 @@ class Combining:
                 sizes.append(summary.databases[number][0])
         return sizes
 
-    def _part(self, job: Job, shard: int, names: list[Name]) -> Part:
-        """What a shard has to fetch for a job."""
-        is_exclusive = not job.run.is_read_only
-        locks, watches = locks_on(names, is_exclusive=is_exclusive), job.watched(names)
-        after_ts = job.session.seen_ts
-        if job.walks is None:
-            # What only reads is run when the locks are gone, so that it may take as long as it likes.
-            known_ts = self.borrowing.known_ts(shard) if is_exclusive and job.may_borrow else 0
-            return Part(wire_encode(Fetch(names, job.run.no_touch, is_exclusive, known_ts)), locks, watches, after_ts)
-        replica_ts = self.borrowing.known_ts(shard) if job.may_borrow else 0
-        survey = Survey(names, sorted(job.walks), is_exclusive, replica_ts if job.is_escalated else None, [*job.ranges])
-        return Part(wire_encode(survey), [*lock_on_all(is_exclusive=is_exclusive), *locks], watches, after_ts)
+    def parts(self, bundle: Bundle, divided: dict[int, list[Name]], *, runs_locked: bool) -> dict[int, Part]:
+        """What each shard has to fetch. Jobs that share a bundle differ only in their keys, as far as shards know.
 
-    def _combine(
-        self, job: Job, results: Mapping[int, bytes], shards: Mapping[bytes, int]
+        Args:
+            runs_locked: False for what is run when the locks are gone, so that it may take as long as it likes.
+        """
+        job, parts = bundle.jobs[0], dict[int, Part]()
+        writes, after_ts = not job.run.is_read_only, max([each.session.seen_ts for each in bundle.jobs])
+        may_borrow = runs_locked and all(each.may_borrow for each in bundle.jobs)
+        walks, whole = (None, []) if job.walks is None else (sorted(job.walks), lock_on_all(is_exclusive=writes))
+        for shard, names in divided.items():
+            known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
+            fetch = Fetch(names, job.run.no_touch, writes, known_ts, walks, [*job.ranges], job.is_escalated)
+            locks = whole + locks_on(names, is_exclusive=writes)
+            parts[shard] = Part(wire_encode(fetch), locks, job.watched(names), after_ts)
+        return parts
+
+    def combine(
+        self, bundle: Bundle, results: Mapping[int, bytes], run: Callable[[Scratch], None]
     ) -> dict[int, list[Effect]] | None:
-        """Runs the commands on what was fetched. Returns every shard's effects; None if the run was void, or there was
-        none: a disk is full, or a value cannot be borrowed."""
+        """Has `run` run the commands on what was fetched. Returns every shard's effects; None if the run was void, or
+        there was none: a disk is full, or a value cannot be borrowed."""
         if b"" in results.values():
-            job.fail()
-            return {}
-        surveys: dict[int, Surveyed] = {}
-        if job.walks is None:
-            fetched = {shard: decode_fetched(encoded) for shard, encoded in results.items()}
-        else:
-            surveys = {shard: decode_surveyed(encoded) for shard, encoded in sorted(results.items())}
-            fetched = {shard: survey.values for shard, survey in surveys.items()}
-        job.refusal = job.refusal or refusal_among(fetched.values())
-        if job.refusal is not None and not job.run.is_read_only:
+            return self._fail(bundle, None)
+        job, surveys = bundle.jobs[0], {shard: decode_surveyed(results[shard]) for shard in sorted(results)}
+        refusal = next((survey.refusal for survey in surveys.values() if survey.refusal is not None), None)
+        if refusal is not None:
+            bundle.dissolve()
+            if not bundle.is_shared:
+                job.refusal, job.run = refusal, changed(job.run, is_read_only=True, may_block=False)
             return None
-        values = self.borrowing.values(fetched)
-        bases = self.borrowing.bases(surveys)
-        if values is None or bases is None:
-            job.may_borrow = False
+        values = self.borrowing.values(surveys, bundle.owners)
+        if values is None:
+            bundle.could_not_borrow = True
+            for each in bundle.jobs:
+                each.may_borrow = False
             return None
-        owner = self._owner(shards, surveys)
+        owner = self._owner({key: shard for (_, key), shard in bundle.owners.items()}, surveys)
         if job.is_escalated:
-            values.read_other = LockedShards(bases, surveys, owner).read
-        scratch = self.run_alone(job, values, surveys.values())
-        if job.missing:
+            values.read_other = LockedShards(self.shards, surveys, owner).read
+        scratch = self._try(bundle.jobs, bundle.owners, values, run)
+        if scratch.missing:
             return None
         if not self.oversize.takes((scratch.effects, scratch.notices)):  # each shard logs it whole
-            job.fail(self.handlers.stats.error_reply(TOO_LARGE))
-            return {}
+            return self._fail(bundle, TOO_LARGE)
         if not job.run.is_read_only:
             self.shards.coordinator.notify(scratch.notices)
         return scratch.effects_by_shard(owner, results)
 
-    def scratch(
-        self,
-        names: Iterable[Name],
-        values: Values,
-        surveys: Iterable[Surveyed] = (),
-        seed: int | None = None,
-        ranges: Ranges | None = None,
-    ) -> Scratch:
-        """A workspace that guesses from this node's snapshot."""
-        guess = self.jobs.snapshot.guess
-        return Scratch(self.node, self.clock, self.handlers, self.pubsub, names, values, surveys, seed, guess, ranges)
+    def _fail(self, bundle: Bundle, error: ClientError | None) -> dict[int, list[Effect]] | None:
+        """Nothing may take place. A job that is alone is answered with the error; None: with an internal one."""
+        if bundle.is_shared:
+            bundle.dissolve()
+            return None
+        bundle.jobs[0].fail(constants.INTERNAL_ERROR if error is None else self.handlers.stats.error_reply(error))
+        return {}
 
-    def run_alone(self, job: Job, values: Values, surveys: Collection[Surveyed] = ()) -> Scratch:
-        """Runs a job's commands on these values."""
-        names, seed = job.locked_names(), None if job.walks is None else job.seed
-        ranges = Ranges(job.ranges, [survey.ranges for survey in surveys])
-        scratch = self.scratch(names, values, surveys, seed, ranges)
-        with closing(scratch), self.requests.accounts.trying(job.run.commands, scratch.missing):
-            self.run(job, scratch)
-        job.missing = scratch.missing
+    def run_alone(self, job: Job, values: Values) -> None:
+        """Runs a job's commands on these values, outside any transaction."""
+        self._try([job], job.locked_names(), values, partial(self.run, job))
+
+    def _try(self, jobs: list[Job], names: Iterable[Name], values: Values, run: Callable[[Scratch], None]) -> Scratch:
+        """Has `run` run jobs in a workspace that guesses from this node's snapshot."""
+        first = jobs[0]
+        rng = self.node.rng if first.walks is None else Random(first.seed)
+        ranges = dict(zip(first.ranges, zip(*[survey.ranges for survey in values.surveys])))
+        scratch = Scratch(self.node, self.handlers, names, values, rng, self.jobs.snapshot.guess, ranges)
+        scratch.access.count_receivers = self.pubsub.count_receivers
+        commands = [command for job in jobs for command in job.run.commands]
+        with closing(scratch), self.requests.accounts.trying(commands, scratch.missing):
+            run(scratch)
         return scratch
 
     def run(self, job: Job, scratch: Scratch) -> None:
-        """Runs a job's commands, behind whatever has run there before."""
+        """Runs a job's commands, behind whatever has run there before, and notes what it is the first to lack."""
         if job.is_killed:
             return
         self.scripting.session = job.session
         began, kill_count = self.node.now(), self.scripting.kill_count
+        missing, known_count = scratch.missing, len(scratch.missing.names)
+        seconds_max = inf if job.run_apart is None else constants.PIPELINE_SECONDS_MAX
         try:
-            job.ran = scratch.run(
-                job.run, job.refusal, inf if job.run_apart is None else constants.PIPELINE_SECONDS_MAX
-            )
+            job.ran = scratch.run(job.run, self.clock.now_ms, job.refusal, seconds_max)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
             console.log("error", f"a command of {job.session.address} failed:\n{traceback.format_exc()}")
             job.fail()
+        if missing:
+            names = job.missing.names | dict.fromkeys(islice(missing.names, known_count, None))
+            job.missing = Missing(names, missing.sizes, set(missing.walks), dict(missing.ranges), missing.is_building)
         job.seconds = self.node.now() - began
         if job.seconds > self.node.settings.tick_seconds:
             self.node.keep_alive()
@@ -221,12 +221,24 @@ class Combining:
     def _finished(self, job: Job, finished: Finished) -> None:
         if finished.verdict is Verdict.WATCH_FAILED:
             job.finish(None)
-            return
-        if finished.verdict is Verdict.DECLINED and not job.missing:
-            if job.refusal is not None:
-                job.run = changed(job.run, is_read_only=True, may_block=False)
+        elif finished.verdict is Verdict.DONE:
+            job.missing = Missing()  # its bundle may have grown by that
+            if finished.results and _runs_unlocked(job):  # in a shared bundle it has run already
+                self.combine(_alone(job), finished.results, partial(self.run, job))
+            self.jobs.complete(job)
+        elif job.missing:
+            self.jobs.complete(job)
+        else:
             self.jobs.begin(job)
-            return
-        if job.run.is_read_only and finished.results and not job.is_escalated:  # in a bundle it has run already
-            self._combine(job, finished.results, {})
-        self.jobs.complete(job)
+
+
+def _runs_unlocked(job: Job) -> bool:
+    """An escalated job reads the local replicas, so it has to run under its locks even if it only reads. It commits
+    through the logs then, too: the lease that would confirm a read does not outlast a long run."""
+    return job.run.is_read_only and not job.is_escalated
+
+
+def _alone(job: Job) -> Bundle:
+    bundle = Bundle(is_read_only=_runs_unlocked(job), is_shared=False)
+    bundle.add(job)
+    return bundle

@@ -8,7 +8,7 @@ leads the shard itself, the value is the present one, and under the transaction'
 Whatever is in the way, on either side, the value is sent whole instead.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
 
 from makoredis.base.record import is_encoded_within
 from makoredis.cluster.node import Node
@@ -16,7 +16,7 @@ from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Value
-from makoredis.server.jobs.operations import REFUSAL, Difference, Fetched, Surveyed
+from makoredis.server.jobs.operations import Difference, Fetched, Surveyed
 from makoredis.server.request.keys import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
@@ -32,6 +32,16 @@ CHANGES_MANY = 32
 """With more to apply, the node's snapshot is asked to catch up."""
 _PRESENT_TS = 1 << 61
 """Up to where the leader itself has a shard."""
+
+Stored = tuple[Value, int]
+"""A key's value and deadline (0: none)."""
+
+
+def stored_in(space: Keyspace, name: Name) -> Stored | None:
+    """What a keyspace has under a name, past its deadline or not. The value is not a copy."""
+    database = space.databases[name[0]]
+    value = database.get(name[1])
+    return None if value is None else (value, database.expires.get(name[1], 0))
 
 
 def difference(participant: Participant, number: int, key: bytes, value: Value, known_ts: int) -> Difference | None:
@@ -49,17 +59,19 @@ def difference(participant: Participant, number: int, key: bytes, value: Value, 
 class Values:
     """What commands are run on."""
 
-    def __init__(self, rows: list[tuple[int, bytes, Value, int]]) -> None:
+    def __init__(self, rows: dict[Name, Stored], surveys: Collection[Surveyed] = ()) -> None:
         """
         Args:
-            rows: database, key, value and deadline (0: none) of the keys that exist.
+            rows: the keys that exist.
+            surveys: what is known of all keys: every shard's, or nothing.
         """
         self.rows = rows
+        self.surveys = surveys
         self.changes: list[Effect] = []
         """To be applied to them first."""
         self.are_borrowed = False
         """Whether some are a replica's own, so that whatever is done to them has to be taken back."""
-        self.read_other: Callable[[Name], tuple[Value, int] | None] | None = None
+        self.read_other: Callable[[Name], Stored | None] | None = None
         """Gives value and deadline of any other key (`escalation`); None: other keys have to be fetched."""
 
 
@@ -83,35 +95,31 @@ class Borrowing:
             return _PRESENT_TS
         return local.ts if local.is_whole and not local.has_stragglers and self.shards.holds(shard) else 0
 
-    def values(self, fetched: Mapping[int, list[Fetched]]) -> Values | None:
-        """What the shards have answered, by shard. None: a replica here lacks what a difference builds on.
+    def values(self, fetched: Mapping[int, Surveyed], locked: Container[Name]) -> Values | None:
+        """What the shards have answered for the keys that are locked, by shard. None: a replica here lacks what a
+        difference or a delta builds on.
 
         If there are differences among it, the locks have to be held, and no vote known to be void: what is here may
         lack the lost transactions that a difference builds on (`Coordinator`).
         """
-        values = Values([])
-        for shard, rows in fetched.items():
-            for row in rows:
-                if row.difference is not None:
-                    if not self._borrow(values, shard, row, row.difference):
-                        return None
-                elif row.database != REFUSAL:
+        values = Values({}, [survey for survey in fetched.values() if survey.sizes])
+        for shard, survey in fetched.items():
+            delta = survey.delta
+            if delta is not None and delta.base_ts and not self._has_base(shard, delta.epoch, delta.base_ts):
+                return None
+            for row in survey.values:
+                name = row.database, row.key
+                if name not in locked:
+                    continue
+                if row.difference is None:
                     value = decode_value(row.encoded)
                     self.copied += weight(value) >= WEIGHT_MIN
-                    values.rows.append((row.database, row.key, value, row.deadline_ms))
+                    values.rows[name] = value, row.deadline_ms
+                elif not self._borrow(values, shard, row, row.difference):
+                    return None
         if len(values.changes) > CHANGES_MANY:
             self.shards.freshness.hurry(self.node.now())
         return values
-
-    def bases(self, surveys: Mapping[int, Surveyed]) -> dict[int, Keyspace] | None:
-        """By shard, the local keyspace that its delta builds on, if any. None: a replica here is not that far."""
-        found: dict[int, Keyspace] = {}
-        for shard, survey in surveys.items():
-            if survey.delta is not None and survey.delta.base_ts:
-                if not self._has_base(shard, survey.delta.epoch, survey.delta.base_ts):
-                    return None
-                found[shard] = self.shards.snapshot.local[shard].space
-        return found
 
     def _has_base(self, shard: int, epoch: int, base_ts: int) -> bool:
         local, known_ts = self.shards.snapshot.local.get(shard), self.known_ts(shard)
@@ -120,11 +128,10 @@ class Borrowing:
     def _borrow(self, values: Values, shard: int, row: Fetched, since: Difference) -> bool:
         if not self._has_base(shard, since.epoch, since.base_ts):
             return False
-        local, known_ts = self.shards.snapshot.local[shard], self.known_ts(shard)
-        database = local.space.databases[row.database]
-        value = database.get(row.key)
-        if value is not None:
-            values.rows.append((row.database, row.key, value, database.expires.get(row.key, 0)))
+        name, known_ts = (row.database, row.key), self.known_ts(shard)
+        stored = stored_in(self.shards.snapshot.local[shard].space, name)
+        if stored is not None:
+            values.rows[name] = stored
         values.changes += [effect for ts, effect in since.changes if ts > known_ts]
         values.are_borrowed = True
         self.borrowed += 1

@@ -7,11 +7,11 @@ them, or whose shard has no usable replica here, sends all its keys.
 
 from collections.abc import Callable, Mapping
 
+from makoredis.cluster.shards import Shards
 from makoredis.data.copying import copy_value
 from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values import Value
-from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN
+from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.jobs.operations import Fetched, Surveyed
 from makoredis.server.request.keys import Name
 
@@ -19,36 +19,31 @@ from makoredis.server.request.keys import Name
 class LockedShards:
     """Every key of every shard, for as long as the locks are held."""
 
-    def __init__(
-        self, replicas: Mapping[int, Keyspace], surveys: Mapping[int, Surveyed], owner: Callable[[bytes], int]
-    ) -> None:
+    def __init__(self, shards: Shards, surveys: Mapping[int, Surveyed], owner: Callable[[bytes], int]) -> None:
         """
         Args:
-            replicas: by shard, the local keyspace that its survey's `delta` builds on; none for a shard sent whole.
+            surveys: by shard; this node has the replicas that their deltas build on (`Borrowing.values`).
             owner: the shard of a key.
         """
-        self._replicas = replicas
+        self._replicas: dict[int, Keyspace] = {}
+        """By shard, the local keyspace that its `delta` builds on; none for a shard sent whole."""
         self._owner = owner
         self._sent: dict[Name, Fetched] = {}
         self._outdated: set[Name] = set()
         """Keys whose local value is not the leader's."""
-        for survey in surveys.values():
+        for shard, survey in surveys.items():
             if survey.delta is not None:
                 self._sent.update({(row.database, row.key): row for row in survey.delta.values})
                 self._outdated.update(survey.delta.written)
+                if survey.delta.base_ts:
+                    self._replicas[shard] = shards.snapshot.local[shard].space
 
-    def read(self, name: Name) -> tuple[Value, int] | None:
+    def read(self, name: Name) -> Stored | None:
         """A key's value and deadline; None if it does not exist. A large value is the replica's own, so changes to it
         have to be rolled back."""
         row = self._sent.get(name)
         if row is not None:
             return decode_value(row.encoded), row.deadline_ms
-        number, key = name
-        space = self._replicas.get(self._owner(key))
-        if space is None or name in self._outdated:
-            return None
-        database = space.databases[number]
-        value = database.get(key)
-        if value is None:
-            return None
-        return copy_value(value) if weight(value) < WEIGHT_MIN else value, database.expires.get(key, 0)
+        space = self._replicas.get(self._owner(name[1]))
+        stored = None if space is None or name in self._outdated else stored_in(space, name)
+        return stored if stored is None or weight(stored[0]) >= WEIGHT_MIN else (copy_value(stored[0]), stored[1])

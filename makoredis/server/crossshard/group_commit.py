@@ -16,24 +16,19 @@ So they share messages and records, and a hot key changes hands once for all of 
 """
 
 from collections.abc import Mapping
-from contextlib import closing
 from functools import partial
-from itertools import islice
 from typing import TYPE_CHECKING
 
 from makoredis.base.ids import ShardId
-from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
 from makoredis.server.crossshard.parts import Missing
-from makoredis.server.crossshard.solo import Member, Solo, is_abandoned
+from makoredis.server.crossshard.solo import Solo, is_abandoned
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.jobs.job import Job
-from makoredis.server.jobs.operations import Fetch, decode_fetched
-from makoredis.server.jobs.performing import refusal_among
 from makoredis.server.request.in_flight import SharedTicket
-from makoredis.server.request.keys import Name, locks_on
+from makoredis.server.request.keys import Name
 from makoredis.txn.commit.coordinator import Finished, Verdict
-from makoredis.txn.commit.messages import Part, TransactionId
+from makoredis.txn.commit.messages import TransactionId
 from makoredis.txn.shard.slot_migration import decode_moved
 
 if TYPE_CHECKING:
@@ -65,9 +60,11 @@ GROWTHS_MAX = 3
 class Bundle:
     """One transaction."""
 
-    def __init__(self, *, is_read_only: bool) -> None:
+    def __init__(self, *, is_read_only: bool, is_shared: bool = True) -> None:
         self.is_read_only = is_read_only
-        self.members: list[Member] = []
+        self.is_shared = is_shared
+        """False: it is one job's own, and the coordinator retries it."""
+        self.jobs: list[Job] = []
         self.owners: dict[Name, int] = {}
         """The shard of each key."""
         self.name_count = 0
@@ -79,16 +76,21 @@ class Bundle:
         self.could_not_borrow = False
         """Whether it was given up because a large value has to be fetched whole."""
 
-    def has_room(self, member: Member) -> bool:
-        return self.name_count + len(member.job.names) <= NAMES_MAX and self.size + member.size <= BYTES_MAX
+    def has_room(self, job: Job) -> bool:
+        return self.name_count + len(job.names) <= NAMES_MAX and self.size + job.size <= BYTES_MAX
 
-    def add(self, member: Member) -> None:
-        self.members.append(member)
-        self.name_count += len(member.job.names)
-        self.size += member.size
-        for shard, names in member.divided.items():
+    def add(self, job: Job) -> None:
+        self.jobs.append(job)
+        self.name_count += len(job.names)
+        self.size += job.size
+        for shard, names in job.divided.items():
             for name in names:
                 self.owners[name] = shard
+
+    def dissolve(self) -> None:
+        """Another bundle of these jobs would fail in the same way: each has to run alone."""
+        for job in self.jobs:
+            job.may_join = False
 
 
 def may_join(job: Job) -> bool:
@@ -109,22 +111,22 @@ class Bundles:
         self.committed_jobs = 0
         """In all of them."""
         self.solo = Solo(self.shards.coordinator, combining.coordinate, self._rejoin)
-        self._ready: list[Member] = []
+        self._ready: list[Job] = []
         self._readers: dict[Name, int] = {}
         self._writers: dict[Name, int] = {}
         """By key, how many jobs want it in bundles that are locking."""
-        self._next_wave: list[Member] = []
+        self._next_wave: list[Job] = []
         self._wave: set[Bundle] = set()
         """The bundles of the last one that are locking."""
         self._wave_began = 0.0
         self._wave_jobs_max = WAVE_JOBS_FIRST
 
-    def add(self, member: Member) -> None:
+    def add(self, job: Job) -> None:
         """Has a job begin at the end of the turn."""
-        self._ready.append(member)
+        self._ready.append(job)
 
-    def _rejoin(self, member: Member) -> None:
-        self._next_wave.append(member)
+    def _rejoin(self, job: Job) -> None:
+        self._next_wave.append(job)
 
     def has_work(self) -> bool:
         """Whether `begin` has something to do."""
@@ -135,8 +137,8 @@ class Bundles:
         waited_us = 1e6 * (self.node.now() - self._wave_began)
         if waited_us > WAVE_PATIENCE * self.shards.coordinator.prepare_timeout_us:
             self._wave.clear()
-        for member in self.solo.take_overdue():
-            self._answer(member, Verdict.NOT_DONE, 0)
+        for job in self.solo.take_overdue():
+            self._answer(job, Verdict.NOT_DONE, 0)
 
     # -- who goes with whom
 
@@ -153,16 +155,16 @@ class Bundles:
                 self._wave_jobs_max *= 2
         ready, self._ready = self._ready, []
         is_far = any(replica.knows_early for replica in self.shards.replicas.values())
-        free: list[Member] = []
-        contended: list[Member] = []
-        for member in ready:
-            rivals = self.rivals(member.job.names, is_read_only=member.job.run.is_read_only)
-            if not rivals and not member.job.has_met_locks:
-                free.append(member)
+        free: list[Job] = []
+        contended: list[Job] = []
+        for job in ready:
+            rivals = self.rivals(job.names, is_read_only=job.run.is_read_only)
+            if not rivals and not job.has_met_locks:
+                free.append(job)
             elif (is_far or is_outage) and rivals < HOT_JOBS:
-                contended.append(member)
+                contended.append(job)
             else:
-                self._next_wave.append(member)
+                self._next_wave.append(job)
         self._begin(free, is_ordered=False)
         self._begin(contended, is_ordered=True, are_apart=True)
 
@@ -175,50 +177,50 @@ class Bundles:
 
     def _count(self, bundle: Bundle, step: int) -> None:
         counts = self._readers if bundle.is_read_only else self._writers
-        for member in bundle.members:
-            for names in member.divided.values():
+        for job in bundle.jobs:
+            for names in job.divided.values():
                 for name in names:
                     count = counts.pop(name, 0) + step
                     if count:
                         counts[name] = count
 
-    def _begin(self, members: list[Member], *, is_ordered: bool, are_apart: bool = False) -> list[Bundle]:
+    def _begin(self, jobs: list[Job], *, is_ordered: bool, are_apart: bool = False) -> list[Bundle]:
         """Begins jobs. For `is_ordered` see `Coordinator.begin`, for `are_apart` `_pack`."""
-        readers: list[Member] = []
-        writers: list[Member] = []
-        for member in members:
-            if is_abandoned(member.job):
+        readers: list[Job] = []
+        writers: list[Job] = []
+        for job in jobs:
+            if is_abandoned(job):
                 continue
-            if not self.shards.coordinator.hears(member.divided):
-                self.solo.add(member)
-            elif member.job.run.is_read_only:
-                readers.append(member)
+            if not self.shards.coordinator.hears(job.divided):
+                self.solo.add(job)
+            elif job.run.is_read_only:
+                readers.append(job)
             else:
-                writers.append(member)
+                writers.append(job)
         kinds = (_conflicting(readers) if are_apart else [[each] for each in readers], _conflicting(writers))
         bundles = [bundle for sets in kinds if sets for bundle in self._pack(sets, are_apart=are_apart)]
         for bundle in bundles:
             self._prepare(bundle, is_ordered=is_ordered)
         return bundles
 
-    def _pack(self, sets: list[list[Member]], *, are_apart: bool) -> list[Bundle]:
+    def _pack(self, sets: list[list[Job]], *, are_apart: bool) -> list[Bundle]:
         """Bundles in which these sets of jobs stay together, as far as there is room.
 
         Args:
             are_apart: whether no set joins another.
         """
-        used = {shard for members in sets for one in members for shard in one.divided}
+        used = {shard for jobs in sets for one in jobs for shard in one.divided}
         leaders = {shard: self.shards.leaders.of(ShardId(shard))[0] for shard in used}
         bundles: list[Bundle] = []
         last: dict[frozenset[int], Bundle] = {}
-        for members in sets:
-            nodes = frozenset([self.shards.node, *[leaders[each] for one in members for each in one.divided]])
+        for jobs in sets:
+            nodes = frozenset([self.shards.node, *[leaders[each] for one in jobs for each in one.divided]])
             bundle = None if are_apart else last.get(nodes)
-            for member in members:
-                if bundle is None or not bundle.has_room(member):
-                    bundle = last[nodes] = Bundle(is_read_only=member.job.run.is_read_only)
+            for job in jobs:
+                if bundle is None or not bundle.has_room(job):
+                    bundle = last[nodes] = Bundle(is_read_only=job.run.is_read_only)
                     bundles.append(bundle)
-                bundle.add(member)
+                bundle.add(job)
         return bundles
 
     # -- one of them
@@ -228,89 +230,52 @@ class Bundles:
         divided: dict[int, list[Name]] = {}
         for name, shard in bundle.owners.items():
             divided.setdefault(shard, []).append(name)
-        writes, after_ts = not bundle.is_read_only, max([each.job.session.seen_ts for each in bundle.members])
-        parts: dict[int, Part] = {}
-        may_borrow = all(each.job.may_borrow for each in bundle.members)
-        for shard, names in divided.items():
-            known_ts = self.combining.borrowing.known_ts(shard) if may_borrow else 0
-            fetch = Fetch(names, to_write=writes, known_ts=known_ts)
-            parts[shard] = Part(wire_encode(fetch), locks_on(names, is_exclusive=writes), after_ts=after_ts)
         self.shards.coordinator.begin(
             SharedTicket(partial(self._finished, bundle)),
-            parts,
-            is_read_only=not writes,
+            self.combining.parts(bundle, divided, runs_locked=True),
+            is_read_only=bundle.is_read_only,
             combine=partial(self._combine, bundle),
             is_tentative=True,
             is_ordered=is_ordered,
             replaces=replaces,
-            may_lack=len(bundle.members) > 1 and not is_ordered and replaces is None,
+            may_lack=len(bundle.jobs) > 1 and not is_ordered and replaces is None,
         )
 
     def _combine(self, bundle: Bundle, results: Mapping[int, bytes]) -> dict[int, list[Effect]] | None:
         """All shards have voted: runs the jobs. Returns every shard's effects; None: nothing is to be committed."""
         is_in_wave = bundle in self._wave
         self._make_way(bundle)
-        if b"" in results.values():
-            _dissolve(bundle)
-            return None
-        fetched = {shard: decode_fetched(encoded) for shard, encoded in results.items()}
         blocked = {(lock.db, lock.key) for lock in self.shards.coordinator.lacking(self.shards.coordinator.combined)}
         if blocked:
             self._leave_out(bundle, blocked)
-            for shard, rows in fetched.items():
-                fetched[shard] = [row for row in rows if (row.database, row.key) not in blocked]
-        if not bundle.members:
-            return None
-        if refusal_among(fetched.values()) is not None:
-            _dissolve(bundle)
-            return None
-        values = self.combining.borrowing.values(fetched)
-        if values is None:
-            bundle.could_not_borrow = True
-            return None
-        scratch = self.combining.scratch(bundle.owners, values)
-        commands = [command for member in bundle.members for command in member.job.run.commands]
-        with closing(scratch), self.combining.requests.accounts.trying(commands, scratch.missing):
-            self._run(bundle, scratch)
-        if scratch.missing:
-            self._grow(bundle, scratch.missing, is_in_wave=is_in_wave)
-            return None
-        if not self.combining.oversize.takes((scratch.effects, scratch.notices)):
-            _dissolve(bundle)
-            return None
-        self.shards.coordinator.notify(scratch.notices)
-        owners = {key: shard for (_, key), shard in bundle.owners.items()}
-        return scratch.effects_by_shard(owners.__getitem__, ())
+        return self.combining.combine(bundle, results, partial(self._run, bundle, is_in_wave)) if bundle.jobs else None
 
     def _leave_out(self, bundle: Bundle, blocked: set[tuple[int, bytes | None]]) -> None:
         """It has not got these keys. Who wants one waits for it in another bundle."""
-        members, bundle.members = bundle.members, []
-        for member in members:
-            if blocked.isdisjoint(member.job.names):
-                bundle.members.append(member)
+        jobs, bundle.jobs = bundle.jobs, []
+        for job in jobs:
+            if blocked.isdisjoint(job.names):
+                bundle.jobs.append(job)
             else:
-                member.job.has_met_locks = True
-                self._ready.append(member)
+                job.has_met_locks = True
+                self._ready.append(job)
         bundle.owners = {name: shard for name, shard in bundle.owners.items() if name not in blocked}
 
-    def _run(self, bundle: Bundle, scratch: Scratch) -> None:
-        """Runs the jobs that there is time for, and notes what each is the first to lack. The others leave."""
+    def _run(self, bundle: Bundle, is_in_wave: bool, scratch: Scratch) -> None:
+        """Runs the jobs that there is time for. The others leave."""
         now, missing = self.node.now, scratch.missing
         latest = now() + SECONDS_MAX
-        for count, member in enumerate(bundle.members, 1):
-            before = len(missing.names)
-            self.combining.run(member.job, scratch)
-            if missing:
-                member.missing.names.update(dict.fromkeys(islice(missing.names, before, None)))
-                member.missing.sizes, member.missing.walks = missing.sizes, set(missing.walks)
-                member.missing.ranges = dict(missing.ranges)
+        for count, job in enumerate(bundle.jobs, 1):
+            self.combining.run(job, scratch)
             is_late = now() > latest
-            if is_late and count < len(bundle.members):
+            if is_late and count < len(bundle.jobs):
                 self._wave_jobs_max = max(WAVE_JOBS_MIN, 2 * count)
             if missing.needs_all_shards() or is_late:
-                self._ready += bundle.members[count:]
-                bundle.members = bundle.members[:count]
-                return
+                self._ready += bundle.jobs[count:]
+                bundle.jobs = bundle.jobs[:count]
+                break
+        if missing:
+            self._grow(bundle, missing, is_in_wave=is_in_wave)
 
     def _grow(self, bundle: Bundle, missing: Missing, *, is_in_wave: bool) -> None:
         """Passes jobs and locks on to a bundle that has these keys, too, if there may be one."""
@@ -319,7 +284,7 @@ class Bundles:
         if is_much or bundle.growths >= GROWTHS_MAX or not self.shards.coordinator.hears(more.values()):
             return
         heir = Bundle(is_read_only=bundle.is_read_only)
-        heir.members, bundle.members = bundle.members, []
+        heir.jobs, bundle.jobs = bundle.jobs, []
         heir.owners, heir.growths = bundle.owners | more, bundle.growths + 1
         if is_in_wave:
             self._wave.add(heir)
@@ -335,59 +300,49 @@ class Bundles:
     def _finished(self, bundle: Bundle, result: Finished) -> None:
         """Its only attempt is over."""
         self._make_way(bundle)
-        members, bundle.members, bundle.owners = bundle.members, [], {}  # the coordinator keeps tickets for a while
+        jobs, bundle.jobs, bundle.owners = bundle.jobs, [], {}  # the coordinator keeps tickets for a while
         if result.verdict in (Verdict.DONE, Verdict.UNKNOWN):
             self.committed += 1
-            self.committed_jobs += len(members)
-            for member in members:
-                self._answer(member, result.verdict, result.ts)
+            self.committed_jobs += len(jobs)
+            for job in jobs:
+                self._answer(job, result.verdict, result.ts)
             return
         if result.verdict is Verdict.MOVED:
             for moved in result.results.values():
                 self.shards.slots.learn(decode_moved(moved))
-            for member in members:
-                self._answer(member, Verdict.MOVED, 0)
+            for job in jobs:
+                self._answer(job, Verdict.MOVED, 0)
             return
         blocked = {(lock.db, lock.key) for lock in result.blocked}
-        may_repeat = bool(blocked) or bundle.could_not_borrow or any(bool(member.missing) for member in members)
-        for member in members:
-            job = member.job
-            member.setbacks += 1
-            if bundle.could_not_borrow:
-                job.may_borrow = False
-            if blocked and (member.setbacks >= CONFLICTS_MAX or not blocked.isdisjoint(job.names)):
+        may_repeat = bool(blocked) or bundle.could_not_borrow or any(bool(job.missing) for job in jobs)
+        for job in jobs:
+            job.setbacks += 1
+            if blocked and (job.setbacks >= CONFLICTS_MAX or not blocked.isdisjoint(job.names)):
                 job.has_met_locks = True
-            if member.missing:
-                job.missing = member.missing
-                self._answer(member, Verdict.DECLINED, 0)  # it begins anew, with these keys
-            elif may_repeat and member.may_join and member.setbacks < SETBACKS_MAX:
-                self._ready.append(member)
+            if job.missing:
+                self._answer(job, Verdict.DECLINED, 0)  # it begins anew, with these keys
+            elif may_repeat and job.may_join and job.setbacks < SETBACKS_MAX:
+                self._ready.append(job)
             else:
                 self._wave_jobs_max = WAVE_JOBS_MIN  # long turns may be why it has failed
-                self.solo.add(member)
+                self.solo.add(job)
 
-    def _answer(self, member: Member, verdict: Verdict, ts: int) -> None:
-        self.combining.requests.answered(Finished(member.ticket, verdict, {}, ts))
-
-
-def _dissolve(bundle: Bundle) -> None:
-    """Another bundle of these jobs would fail in the same way: each has to run alone."""
-    for member in bundle.members:
-        member.may_join = False
+    def _answer(self, job: Job, verdict: Verdict, ts: int) -> None:
+        self.combining.requests.answered(Finished(job.ticket, verdict, {}, ts))
 
 
-def _conflicting(members: list[Member]) -> list[list[Member]]:
+def _conflicting(jobs: list[Job]) -> list[list[Job]]:
     """Divides jobs into as many sets as possible of which no two have a key in common (union-find). Keeps the order."""
-    parents = list(range(len(members)))
+    parents = list(range(len(jobs)))
     first: dict[Name, int] = {}
-    for at, member in enumerate(members):
-        for name in member.job.names:
+    for at, job in enumerate(jobs):
+        for name in job.names:
             other = first.setdefault(name, at)
             if other != at:
                 parents[_root(parents, at)] = _root(parents, other)
-    sets: dict[int, list[Member]] = {}
-    for at, member in enumerate(members):
-        sets.setdefault(_root(parents, at), []).append(member)
+    sets: dict[int, list[Job]] = {}
+    for at, job in enumerate(jobs):
+        sets.setdefault(_root(parents, at), []).append(job)
     return list(sets.values())
 
 

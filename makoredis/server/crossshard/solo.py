@@ -14,8 +14,6 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from makoredis.cluster.shards import Ticket
-from makoredis.server.crossshard.parts import Missing
 from makoredis.server.jobs.job import Job
 from makoredis.server.request.keys import Name
 from makoredis.txn.commit.coordinator import Coordinator
@@ -23,25 +21,6 @@ from makoredis.txn.commit.coordinator import Coordinator
 RUNNING_MAX = 8
 """Jobs of one line that cannot share a transaction and run at a time; further ones wait. A job holds its locks for only
 a part of its time, so with a single one the key would be idle during replication."""
-
-
-class Member:
-    """A job on its way to the coordinator, in a bundle or alone."""
-
-    def __init__(self, job: Job, ticket: Ticket, divided: dict[int, list[Name]], *, may_join: bool) -> None:
-        self.job = job
-        self.ticket = ticket
-        self.divided = divided
-        self.may_join = may_join
-        """Whether it may be in a bundle."""
-        self.size = sum([sum(map(len, argv)) for _, argv in job.run.commands])
-        self.missing = Missing()
-        """What its runs have lacked; needed if its bundle cannot grow."""
-        self.setbacks = 0
-        """How many of its bundles came to nothing."""
-        self.since_us = 0
-        """When it first had to run alone, which is when its time limit began; 0: it has not had to."""
-
 
 LineName = tuple[Name, frozenset[int], bool]
 """A key, the shards that its jobs need, and whether they may be in a bundle."""
@@ -52,7 +31,7 @@ class _Line:
 
     def __init__(self) -> None:
         self.running = 0
-        self.waiting: deque[Member] = deque()
+        self.waiting: deque[Job] = deque()
 
 
 class Solo:
@@ -61,8 +40,8 @@ class Solo:
     def __init__(
         self,
         coordinator: Coordinator,
-        coordinate: Callable[[Member, Callable[[], None]], None],
-        rejoin: Callable[[Member], None],
+        coordinate: Callable[[Job, Callable[[], None]], None],
+        rejoin: Callable[[Job], None],
     ) -> None:
         """
         Args:
@@ -76,17 +55,17 @@ class Solo:
         self._ended: list[list[LineName]] = []
         """The lines of each transaction that has ended since the last `advance`."""
 
-    def add(self, member: Member) -> None:
+    def add(self, job: Job) -> None:
         """Runs a job alone, or has it wait behind those that want one of its keys."""
-        member.since_us = member.since_us or self._coordinator.now_us
-        names = _line_names(member)
-        running_max = 1 if member.may_join else RUNNING_MAX
+        job.since_us = job.since_us or self._coordinator.now_us
+        names = _line_names(job)
+        running_max = 1 if job.may_join else RUNNING_MAX
         for name in names:
             line = self._lines.get(name)
             if line is not None and line.running >= running_max:
-                line.waiting.append(member)
+                line.waiting.append(job)
                 return
-        self._start(member, names)
+        self._start(job, names)
 
     def has_work(self) -> bool:
         """Whether `advance` has something to do."""
@@ -100,32 +79,32 @@ class Solo:
                 line = self._lines[name]
                 line.running -= 1
                 while line.waiting and line.running < RUNNING_MAX:
-                    member = line.waiting.popleft()
-                    if member.may_join:
-                        self._rejoin(member)
-                    elif not is_abandoned(member.job):
+                    job = line.waiting.popleft()
+                    if job.may_join:
+                        self._rejoin(job)
+                    elif not is_abandoned(job):
                         # It counts in this line only. If it needed room in all of its lines at once, it could starve.
-                        self._start(member, [name])
+                        self._start(job, [name])
                 if not line.running:
                     del self._lines[name]
 
-    def take_overdue(self) -> list[Member]:
+    def take_overdue(self) -> list[Job]:
         """Removes the jobs that have waited for as long as a transaction may take. Nothing of them has happened."""
         latest_us = self._coordinator.now_us - self._coordinator.give_up_after_us
-        overdue: list[Member] = []
+        overdue: list[Job] = []
         for line in self._lines.values():
-            if any(member.since_us <= latest_us for member in line.waiting):
-                overdue += [member for member in line.waiting if member.since_us <= latest_us]
-                line.waiting = deque([member for member in line.waiting if member.since_us > latest_us])
+            if any(job.since_us <= latest_us for job in line.waiting):
+                overdue += [job for job in line.waiting if job.since_us <= latest_us]
+                line.waiting = deque([job for job in line.waiting if job.since_us > latest_us])
         return overdue
 
-    def _start(self, member: Member, names: list[LineName]) -> None:
+    def _start(self, job: Job, names: list[LineName]) -> None:
         for name in names:
             line = self._lines.get(name)
             if line is None:
                 line = self._lines[name] = _Line()
             line.running += 1
-        self._coordinate(member, partial(self._end, names))
+        self._coordinate(job, partial(self._end, names))
 
     def _end(self, names: list[LineName]) -> None:
         self._ended.append(names)
@@ -136,8 +115,8 @@ def is_abandoned(job: Job) -> bool:
     return job.run.may_block and job.session.closed_reason is not None
 
 
-def _line_names(member: Member) -> list[LineName]:
-    if member.job.run.is_read_only and not member.may_join:
+def _line_names(job: Job) -> list[LineName]:
+    if job.run.is_read_only and not job.may_join:
         return []  # readers get a lock all at once, so their queue drains by itself
-    shards = frozenset(member.divided)
-    return list({(name, shards, member.may_join): None for names in member.divided.values() for name in names})
+    shards = frozenset(job.divided)
+    return list({(name, shards, job.may_join): None for names in job.divided.values() for name in names})

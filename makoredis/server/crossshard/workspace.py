@@ -13,7 +13,6 @@ done here can be taken back.
 """
 
 from collections.abc import Callable, Iterable
-from math import inf
 from random import Random
 
 from makoredis.base.record import changed
@@ -26,14 +25,12 @@ from makoredis.data.encoding import weight
 from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
-from makoredis.server.clock import TurnClock
-from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Values
+from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Stored, Values
 from makoredis.server.crossshard.parts import Missing, Part, Undeclared, Whole
 from makoredis.server.jobs.definitions import is_change, lent
 from makoredis.server.jobs.operations import Ran, Run, Surveyed
 from makoredis.server.jobs.performing import NAMED_VALUES, run
-from makoredis.server.jobs.ranges import Ranges
-from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.jobs.ranges import Ranges, is_building, merged_range
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import Name
 
@@ -46,10 +43,16 @@ LOOKS_PER_KEY = 3
 """Or so often for every key that was fetched: what lacks many keys finds them in few runs."""
 GUESS_LENGTH_MAX = 1_000_000
 """Bytes or elements of the small values that a run may guess: copying them takes time."""
-Guess = Callable[[Name], tuple[Value, int] | None]
+Guess = Callable[[Name], Stored | None]
 """A replica's value, and its deadline, for a key that was not fetched; None: nothing is known of it."""
 LOOKS_PER_SIGN = 1000
 """After so many looks for keys a run shows the other nodes that it goes on."""
+
+
+def _put(database: Database, key: bytes, value: Value, deadline_ms: int) -> None:
+    database.put(key, value)
+    if deadline_ms:
+        database.set_deadline(key, deadline_ms)
 
 
 class _PutBackDatabases:
@@ -131,14 +134,12 @@ class _ScratchAccess(Access):
         if self._missing.looks > self._looks_max or len(self._missing.names) + len(self._fetched) > NAMES_MAX:
             raise Undeclared
 
-    def _load(self, part: Part | Whole, key: bytes, found: tuple[Value, int] | None) -> None:
+    def _load(self, part: Part | Whole, key: bytes, found: Stored | None) -> None:
         self._fetched.add((part.origin, key))
         if found is not None:
             size = part.size  # it counts this key already
-            part.put(key, found[0])
+            _put(part, key, found[0], found[1])
             part.size = size
-            if found[1]:
-                part.set_deadline(key, found[1])
 
     def _put_guess(self, part: Part, name: Name) -> None:
         guess = self._guess(name) if self._guess_length_left > 0 else None
@@ -147,9 +148,7 @@ class _ScratchAccess(Access):
             if weight(value) < WEIGHT_MIN:
                 self._guess_length_left -= len(value)
                 value = copy_value(value)
-            part.put(name[1], value)
-            if deadline_ms:
-                part.set_deadline(name[1], deadline_ms)
+            _put(part, name[1], value, deadline_ms)
 
     def _miss_walked(self, part: Whole) -> None:
         """Whoever uses one of the keys that it was told will use the others, too."""
@@ -197,10 +196,10 @@ class _ScratchAccess(Access):
         for key in [key for origin, key in self._fetched if origin == database.origin and wanted.includes(key)]:
             value = view.peek(key)
             own[key] = None if value is None else row_of(key, value, wanted)
-        found = self._ranges.read(database.origin, wanted, own)
+        found = merged_range(self._ranges, database.origin, wanted, own)
         if isinstance(found, list):
             return found
-        missing.is_building = self._ranges.is_building()
+        missing.is_building = is_building(self._ranges)
         if self._read_other is not None and not missing.is_building:
             missing.walks.add(database.origin)  # its ranges may differ in every run; with all names it needs no more
         else:
@@ -220,10 +219,7 @@ class _ScratchAccess(Access):
     def apply(self, effect: Effect) -> None:
         if effect.key is not None:
             self._look(effect.db, effect.key)
-            super().apply(effect)
-            self._applied.append(effect)
-            return
-        if is_change(effect):
+        if effect.key is not None or is_change(effect):
             super().apply(effect)
             self._applied.append(effect)
             return
@@ -279,47 +275,35 @@ class Scratch:
     def __init__(
         self,
         node: Node,
-        clock: TurnClock,
         handlers: Handlers,
-        pubsub: PubSub,
         names: Iterable[Name],
         values: Values,
-        surveys: Iterable[Surveyed] = (),
-        seed: int | None = None,
-        guess: Guess = lambda name: None,
-        ranges: Ranges | None = None,
+        rng: Random,
+        guess: Guess,
+        ranges: Ranges,
     ) -> None:
         """
         Args:
             names: all keys that were fetched, existing or not.
             values: of those that exist.
-            surveys: what is known of all keys: every shard's, or nothing.
-            seed: of chance, where one run has to be like the other; None: the node's.
             guess: what a run goes on with that is void already.
             ranges: those that the surveys have.
         """
         self.node = node
-        self.clock = clock
         self.handlers = handlers
         config = self.node.definitions()
         self.space = Keyspace(0, config.config)
         self.space.begins_long = config.begins_long
         self.missing = Missing()
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
-        counts = self._survey(surveys)
+        counts = self._survey(values.surveys)
         self.space.databases = list(self.space.by_id)
         self.space.scripting = self.handlers.scripting.engine
-        rng = self.node.rng if seed is None else Random(seed)
         self.access = _ScratchAccess(
-            self.space, rng, set(names), self.missing, guess, values.read_other, self.node.keep_alive,
-            ranges or Ranges(),
-        )  # fmt: skip
-        self.access.count_receivers = pubsub.count_receivers
-        for database, key, value, deadline_ms in values.rows:
-            part = self.space.by_id[database]
-            part.put(key, value)
-            if deadline_ms:
-                part.set_deadline(key, deadline_ms)
+            self.space, rng, set(names), self.missing, guess, values.read_other, node.keep_alive, ranges
+        )
+        for (database, key), (value, deadline_ms) in values.rows.items():
+            _put(self.space.by_id[database], key, value, deadline_ms)
         for database, count in counts.items():
             self.space.by_id[database].size = count
         self._are_borrowed = values.are_borrowed or values.read_other is not None
@@ -344,7 +328,7 @@ class Scratch:
                     database.set_deadline(key, deadline_ms)
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
 
-    def run(self, operation: Run, refusal: str | None = None, seconds_max: float = inf) -> Ran:
+    def run(self, operation: Run, now_ms: int, refusal: str | None, seconds_max: float) -> Ran:
         """Runs commands, behind those before. The results of all are of use only if nothing is `missing`.
 
         A run that raises is taken back.
@@ -353,7 +337,7 @@ class Scratch:
             refusal: the error for what writes, as a shard says that would have to write it.
             seconds_max: after this no further command is run.
         """
-        self.access.begin(self.clock.now_ms)
+        self.access.begin(now_ms)
         scripting = self.handlers.scripting
         scripting.disk_refusal = lambda: refusal
         try:

@@ -1,6 +1,6 @@
 """Commands of one client on their way through the shards."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 
 from makoredis.base.record import changed
 from makoredis.commands.search.questions import QUESTIONS
@@ -27,6 +27,8 @@ class Job:
         self.session = session
         self.run = Run(session.protocol, [], True, no_touch=session.no_touch)
         self.names: list[Name] = []
+        self.size = 0
+        """Bytes of all arguments."""
         self.finish = finish
         """Gets what the commands answered; None: a watched key was written."""
         self.is_open = False
@@ -47,6 +49,7 @@ class Job:
         self.is_killed = False
         """Whether it is a script that SCRIPT KILL has ended, before it wrote anything: `ran` stays what it is."""
         self.missing = Missing()
+        """What its runs have lacked."""
         self.refusal: str | None = None
         """The error for what writes, when a shard's leader has said that its disk is full. Then the job only reads:
         what it would log for nothing takes space, too."""
@@ -56,11 +59,21 @@ class Job:
         """Whether it had better wait for its locks than try them."""
         self.run_apart: Callable[[], None] | None = None
         """Of a pipeline, whose steps have a reply each: starts them over one by one."""
+        self.ticket: Hashable = None
+        """Its name at the coordinator. This and the following are set each time it goes there (`Combining.begin`)."""
+        self.divided: dict[int, list[Name]] = {}
+        self.may_join = False
+        """Whether it may be in a bundle."""
+        self.setbacks = 0
+        """How many of its bundles came to nothing."""
+        self.since_us = 0
+        """When it first had to run alone, which is when its time limit began; 0: it has not had to."""
 
     def add(self, route: Route, argv: list[bytes], database: int, databases: int) -> None:
         """Appends a command that runs in `database`, of so many `databases`."""
         reach = route.reach
         self.run.commands.append((database, argv))
+        self.size += sum(map(len, argv))
         if reach is Reach.ELSEWHERE:  # PING and ECHO in a pipeline
             return
         self.names += names_of(route, argv, database, databases)

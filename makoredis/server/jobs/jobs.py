@@ -242,10 +242,10 @@ class Jobs:
 
     def complete(self, job: Job) -> None:
         """A run is over: answers, or begins anew with what it has lacked."""
-        missing, job.missing = job.missing, Missing()
-        if not missing:
+        if not job.missing:
             self._finish(job, job.ran)
             return
+        missing, job.missing = job.missing, Missing()
         job.names += missing.names
         if job.run_apart is not None and len(job.names) > PIPELINE_NAMES_MAX:
             job.run_apart()
@@ -279,14 +279,10 @@ class Jobs:
 
     def _run_here(self, job: Job) -> None:
         """Commands that name no keys: whether they get by without is seen by trying."""
-        self.combining.run_alone(job, Values([]))
+        self.combining.run_alone(job, Values({}))
         self.complete(job)
 
     def _read_snapshot(self, job: Job) -> None:
-        surveys = () if job.walks is None else self.snapshot.survey(job.walks, list(job.ranges))
-        values = Values(self.snapshot.values(job.locked_names()))
-        if job.is_escalated:
-            values.read_other = self.snapshot.read_any
-        self.combining.run_alone(job, values, surveys)
+        self.combining.run_alone(job, self.snapshot.values(job))
         self.requests.note_ts(job.session, self.shards.snapshot.ts)
         self.complete(job)

@@ -19,8 +19,6 @@ Command = tuple[int, list[bytes]]
 """Database and words."""
 Notice = tuple[int, bytes, bytes, int]
 """See `Access.notices`."""
-REFUSAL = -1
-"""In the place of the database of what was `Fetched`: this is no key, but why nothing may be written."""
 
 
 class Run(Wire, tag=1):
@@ -87,7 +85,7 @@ class Announce(Wire, tag=24):
 
 
 class Fetch(Wire, tag=2):
-    """Values. Results: list of `Fetched`; nothing at all after a fault."""
+    """Values, and what commands on all keys need. Results: `Surveyed`; nothing at all after a fault."""
 
     keys: list[tuple[int, bytes]]
     no_touch: bool = False
@@ -96,6 +94,12 @@ class Fetch(Wire, tag=2):
     """Whether they may be changed: a leader with a full disk says among the results that it takes no writes."""
     known_ts: int = 0
     """Who asks has the shard up to here, and takes a `Difference` for a large value; 0: it does not."""
+    walks: list[int] | None = None
+    """If given: whole values, how many keys each database has, and the names of all keys of these."""
+    ranges: list[Wanted] = field(default_factory=list)
+    """Only with `walks`."""
+    wants_delta: bool = False
+    """Whether a `Delta` is wanted too, for a replica at `known_ts`."""
 
 
 class Look(Wire, tag=3):
@@ -118,19 +122,6 @@ class Expire(Wire, tag=4):
 
 class Nothing(Wire, tag=5):
     """Looks at the locked keys only in that it waits until they are final (WATCH). Results: nothing."""
-
-
-class Survey(Wire, tag=6):
-    """Whole values, as `Fetch`, how many keys each database has, and the names of all keys of some. Results:
-    `Surveyed`; nothing at all after a fault."""
-
-    keys: list[tuple[int, bytes]]
-    walks: list[int]
-    to_write: bool = False
-    """As in `Fetch`."""
-    known_ts: int | None = None
-    """If given, a `Delta` is wanted too, for a replica at this timestamp; 0: there is no replica."""
-    ranges: list[Wanted] = field(default_factory=list)
 
 
 class Ask(Wire, tag=8):
@@ -236,19 +227,21 @@ class Surveyed(Wire):
     """What a shard has."""
 
     values: list[Fetched]
-    sizes: list[int]
+    refusal: str | None = None
+    """Why nothing may be written, if `Fetch.to_write`."""
+    sizes: list[int] = field(default_factory=list)
     """By database."""
     names: list[Names] = field(default_factory=list)
     table: bytes = b""
     """Whose slots are whose, as far as the shard itself is concerned."""
     delta: Delta | None = None
     ranges: list[Rows] = field(default_factory=list)
-    """For each of `Survey.ranges`."""
+    """For each of `Fetch.ranges`."""
 
 
 Operation = (
     Run | RunOnAll | RunOnDefinitions | RunRequest
-    | Fetch | Look | Expire | Nothing | Survey | Ask | Define | Administer | Announce
+    | Fetch | Look | Expire | Nothing | Ask | Define | Administer | Announce
 )  # fmt: skip
 
 WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
@@ -256,7 +249,6 @@ WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 
 decode_operation: Callable[[bytes], Any] = wire_decoder(Operation)
 decode_ran: Callable[[bytes], Ran] = wire_decoder(Ran)
-decode_fetched: Callable[[bytes], list[Fetched]] = wire_decoder(list[Fetched])
 decode_looked: Callable[[bytes], Looked] = wire_decoder(Looked)
 decode_answered: Callable[[bytes], Answered] = wire_decoder(Answered)
 decode_surveyed: Callable[[bytes], Surveyed] = wire_decoder(Surveyed)

@@ -30,7 +30,6 @@ from makoredis.server.conditions import Conditions
 from makoredis.server.crossshard.delta_fetch import difference
 from makoredis.server.jobs.definitions import apply_changes, lent
 from makoredis.server.jobs.operations import (
-    REFUSAL,
     Administer,
     Announce,
     Answered,
@@ -48,11 +47,10 @@ from makoredis.server.jobs.operations import (
     RunOnAll,
     RunOnDefinitions,
     RunRequest,
-    Survey,
     Surveyed,
     decode_operation,
 )
-from makoredis.server.jobs.ranges import read_ranges
+from makoredis.server.jobs.ranges import Wanted, read_ranges
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request import constants
@@ -135,15 +133,7 @@ class Performer:
         if type(operation) is Announce:
             access.notices += operation.notices
         if type(operation) is Fetch:
-            if not operation.no_touch:
-                access.note_uses(operation.keys)
-            rows = fetch(self.node.shards, access, operation.keys, operation.known_ts)
-            return wire_encode([*rows, *self._refusals(access, operation)])
-        if type(operation) is Survey:
-            found = survey(access.space, operation.walks)
-            found.values.extend([*fetch(self.node.shards, access, operation.keys), *self._refusals(access, operation)])
-            delta = None if operation.known_ts is None else _delta(self.node.shards, access, operation.known_ts)
-            return wire_encode(changed(found, delta=delta, ranges=read_ranges(access, operation.ranges)))
+            return wire_encode(self._fetch(access, operation))
         if type(operation) is Look:
             table = access.space.slot_table
             if (
@@ -252,10 +242,16 @@ class Performer:
         access.rollback()
         return Ran([], missing=[locked])
 
-    def _refusals(self, access: Access, operation: Fetch | Survey) -> list[Fetched]:
-        """Beside the values, for whoever runs commands on them: why nothing of it may be written."""
-        text = self.conditions.leader_refusal(access.space) if operation.to_write else None
-        return [] if text is None else [Fetched(REFUSAL, text.encode(), b"", 0)]
+    def _fetch(self, access: Access, operation: Fetch) -> Surveyed:
+        shards, keys = self.node.shards, operation.keys
+        if not operation.no_touch:
+            access.note_uses(keys)
+        refusal = self.conditions.leader_refusal(access.space) if operation.to_write else None
+        if operation.walks is None:
+            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal)
+        delta = _delta(shards, access, operation.known_ts) if operation.wants_delta else None
+        found = survey(access, operation.walks, operation.ranges)
+        return changed(found, values=fetch(shards, access, keys), refusal=refusal, delta=delta)
 
 
 def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
@@ -272,11 +268,6 @@ def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
     if type(operation) is Ask:
         return wire_encode(Answered(b"", error.text.decode()))
     return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
-
-
-def refusal_among(fetched: Iterable[list[Fetched]]) -> str | None:
-    """Why nothing may be written, if a shard's leader says so."""
-    return next((row.key.decode() for rows in fetched for row in rows if row.database == REFUSAL), None)
 
 
 def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None, seconds_max: float = inf) -> Ran:
@@ -358,10 +349,12 @@ def _delta(shards: Shards, access: Access, known_ts: int) -> Delta:
     return Delta(participant.epoch, known_ts, names, fetch(shards, access, names))
 
 
-def survey(space: Keyspace, walks: Iterable[int]) -> Surveyed:
-    """How many keys a shard has by database, and their names in some. No values."""
+def survey(access: Access, walks: Iterable[int], ranges: list[Wanted]) -> Surveyed:
+    """How many keys a shard has by database, their names in some, and its rows of ranges. No values."""
+    space = access.space
+    sizes, names = [each.size for each in space.databases], [_names(space, number) for number in walks]
     table = b"" if space.slot_table is None else space.slot_table.encode()
-    return Surveyed([], [each.size for each in space.databases], [_names(space, number) for number in walks], table)
+    return Surveyed([], None, sizes, names, table, None, read_ranges(access, ranges))
 
 
 def _names(space: Keyspace, number: int) -> Names:

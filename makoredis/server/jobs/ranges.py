@@ -1,14 +1,14 @@
 """Ordered ranges over all shards (docs/adr/0091).
 
 A job that reads ranges locks all shards, and each sends its first rows of every range (`read_ranges`). The coordinator
-merges them, and puts the keys that the job has fetched, and perhaps changed, in their place (`Ranges.read`).
+merges them, and puts the keys that the job has fetched, and perhaps changed, in their place (`merged_range`).
 
 Like a key that was not fetched, a range that was not makes the run void, and the next run has it. That is how a script
 reads one, and how a job gets more rows after it has deleted the first ones. A shard whose index is incomplete builds
 one step of it per request, so the job that waits drives the build, and other clients run between its attempts.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain
 
 from makoredis.base.errors import ClientError
@@ -22,6 +22,8 @@ Wanted = tuple[int, KeyRange]
 """A database and a range of it."""
 Rows = list[Row] | None
 """What one shard has of a range; None: its index is incomplete."""
+Ranges = Mapping[Wanted, Sequence[Rows]]
+"""What the shards have sent for the ranges of one job."""
 
 LIMIT_GROWTH = 8
 """The factor by which a limit grows when the job's own deletions leave too few rows."""
@@ -46,37 +48,27 @@ def read_ranges(access: Access, ranges: Sequence[Wanted]) -> list[Rows]:
     return [views[number].key_range(wanted) if is_ready[number] else None for number, wanted in ranges]
 
 
-class Ranges:
-    """What the shards have sent for the ranges of one job."""
+def is_building(ranges: Ranges) -> bool:
+    """Whether a shard's index is incomplete."""
+    return any(None in by_shard for by_shard in ranges.values())
 
-    def __init__(self, wanted: Iterable[Wanted] = (), by_shard: Sequence[list[Rows]] = ()) -> None:
-        self._places = {each: place for place, each in enumerate(wanted)}
-        self._by_shard = by_shard
 
-    def is_building(self) -> bool:
-        """Whether a shard's index is incomplete."""
-        return any(rows is None for shard in self._by_shard for rows in shard)
+def merged_range(
+    ranges: Ranges, database: int, wanted: KeyRange, own: Mapping[bytes, Row | None]
+) -> list[Row] | Wanted:
+    """The rows of a range, or else what has to be fetched for them.
 
-    def read(self, database: int, wanted: KeyRange, own: Mapping[bytes, Row | None]) -> list[Row] | Wanted:
-        """The rows of a range, or else what has to be fetched for them.
-
-        Args:
-            own: the keys in the range that the job has fetched, as they are now; None for one that does not exist.
-
-        Raises: ClientError if a leader runs a version without ranges.
-        """
-        if any(len(shard) != len(self._places) for shard in self._by_shard):
-            raise ClientError("ERR this needs all nodes of the cluster to run a version of makoredis that knows it")
-        asked = wanted
-        while (place := self._places.get((database, asked))) is not None:
-            sent = [rows for shard in self._by_shard if (rows := shard[place]) is not None]
-            if len(sent) < len(self._by_shard):
-                break
-            merged = _merge(wanted, sent, own)
-            if not asked.limit or all(_covers(asked, rows, merged, wanted.limit) for rows in sent):
-                return merged
-            asked = changed(asked, limit=min(LIMIT_GROWTH * asked.limit, LIMIT_MAX))
-        return database, asked
+    Args:
+        own: the keys in the range that the job has fetched, as they are now; None for one that does not exist.
+    """
+    asked = wanted
+    while (by_shard := ranges.get((database, asked))) is not None and None not in by_shard:
+        sent = [rows or [] for rows in by_shard]
+        merged = _merge(wanted, sent, own)
+        if not asked.limit or all(_covers(asked, rows, merged, wanted.limit) for rows in sent):
+            return merged
+        asked = changed(asked, limit=min(LIMIT_GROWTH * asked.limit, LIMIT_MAX))
+    return database, asked
 
 
 def _merge(wanted: KeyRange, sent: list[list[Row]], own: Mapping[bytes, Row | None]) -> list[Row]:

@@ -5,18 +5,17 @@ read between two steps belongs together. The leaders answer a request that needs
 session that has seen something newer, by a write or by a read at a leader, until the watermark has passed that.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from time import perf_counter
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.data.access import Access
-from makoredis.data.values import Value
 from makoredis.server.clock import TurnClock
-from makoredis.server.jobs.operations import Answered, Ask, Look, Looked, Surveyed
+from makoredis.server.crossshard.delta_fetch import Stored, Values, stored_in
+from makoredis.server.jobs.job import Job
+from makoredis.server.jobs.operations import Answered, Ask, Look, Looked
 from makoredis.server.jobs.performing import ask, look, survey
-from makoredis.server.jobs.ranges import Wanted, read_ranges
 from makoredis.server.net.session import Session
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
@@ -99,41 +98,33 @@ class SnapshotReads:
             f"STALE this replica lags, or has not heard from a shard's leader, for more than {limit_ms} ms"
         )
 
-    def values(self, names: Iterable[Name]) -> list[tuple[int, bytes, Value, int]]:
-        """Database, key, value and deadline of those keys that exist. They must not be changed."""
-        found: list[tuple[int, bytes, Value, int]] = []
-        for number, key in names:
-            database = self.shards.snapshot.local[self.shards.slots.shard_of(key)].space.databases[number]
-            value = database.get(key)
-            if value is not None:
-                found.append((number, key, value, database.expires.get(key, 0)))
-        return found
+    def values(self, job: Job) -> Values:
+        """What a job reads. It must not be changed."""
+        values = Values({name: stored for name in job.locked_names() if (stored := self.guess(name)) is not None})
+        if job.walks is not None:
+            views = [self.view(shard) for shard in self.shards.snapshot.local]
+            values.surveys = [survey(view, job.walks, [*job.ranges]) for view in views]
+        if job.is_escalated:
+            values.read_other = self._read_any
+        return values
 
-    def guess(self, name: Name) -> tuple[Value, int] | None:
+    def guess(self, name: Name) -> Stored | None:
         """The value that a key had here of late, and its deadline. It has to be left as it is."""
-        number, key = name
-        local = self.shards.snapshot.local.get(self.shards.slots.shard_of(key))
-        if local is None:
-            return None
-        database = local.space.databases[number]
-        value = database.get(key)
-        return None if value is None else (value, database.expires.get(key, 0))
+        local = self.shards.snapshot.local.get(self.shards.slots.shard_of(name[1]))
+        return None if local is None else stored_in(local.space, name)
 
-    def read_any(self, name: Name) -> tuple[Value, int] | None:
+    def _read_any(self, name: Name) -> Stored | None:
         """The same in whichever shard of the snapshot has the key, which need not be its present one."""
-        number, key = name
         for local in self.shards.snapshot.local.values():
-            database = local.space.databases[number]
-            value = database.get(key)
-            if value is not None:
-                return value, database.expires.get(key, 0)
+            if (stored := stored_in(local.space, name)) is not None:
+                return stored
         return None
 
-    def survey(self, walks: Collection[int], ranges: list[Wanted]) -> list[Surveyed]:
-        """What commands on all keys need to know of each shard."""
-        rng, local = self.node.rng, self.shards.snapshot.local
-        views = [Access(each.space, rng, now_ms=self.clock.now_ms) for each in local.values()]
-        return [changed(survey(view.space, walks), ranges=read_ranges(view, ranges)) for view in views]
+    def view(self, shard: int) -> Access:
+        """An access that reads one shard."""
+        access = Access(self.shards.snapshot.local[shard].space, self.node.rng, now_ms=self.clock.now_ms)
+        access.is_replica = True
+        return access
 
     def ask(self, operation: Ask) -> list[Answered]:
         """What each shard's index answers."""

@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.data.effects import ListPush
 from makoredis.data.encoding import encode_value
-from makoredis.server.jobs.operations import Difference, Fetched
+from makoredis.server.jobs.operations import Difference, Fetched, Surveyed
 from makoredis.txn.entries import ClosedEpochs, TransactionRecord
 from makoredis.txn.shard.pending import PendingTransaction
 from tests.sim.cluster.spread import SpreadWorld
@@ -86,8 +86,8 @@ def test_what_a_replica_cannot_lend(world: SpreadWorld) -> None:
     epoch, written_ts = world.participant(3).epoch, world.participant(3).written.of(0, b"a")
 
     def lends(node: int, epoch: int, base_ts: int) -> bool:
-        fetched = Fetched(0, b"a", b"", 0, Difference(epoch, base_ts, []))
-        return world.node(node).server.router.combining.borrowing.values({3: [fetched]}) is not None
+        fetched = {3: Surveyed([Fetched(0, b"a", b"", 0, Difference(epoch, base_ts, []))])}
+        return world.node(node).server.router.combining.borrowing.values(fetched, [(0, b"a")]) is not None
 
     assert lends(1, epoch, written_ts) and not lends(1, epoch, written_ts + 60_000_000)
     assert lends(3, epoch, written_ts) and not lends(3, epoch + 1, written_ts)

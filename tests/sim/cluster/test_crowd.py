@@ -78,9 +78,9 @@ def _inherit_all(table: LockTable, owner: Any, wanted: Any, holder: Any) -> bool
 def _answer_at_once(bundles: Bundles, bundle: Any, results: Any, sound: Any = Bundles._combine) -> Any:
     effects = sound(bundles, bundle, results)
     if effects is not None:
-        members, bundle.members = bundle.members, []
-        for member in members:
-            bundles._answer(member, Verdict.DONE, 0)
+        jobs, bundle.jobs = bundle.jobs, []
+        for job in jobs:
+            bundles._answer(job, Verdict.DONE, 0)
     return effects
 
 
