@@ -3,8 +3,8 @@
 * `job` is the unit, and `jobs` chooses where it runs
 * `operations` are what a shard is sent; `performing` runs them at its leader
 * sources of jobs: `transactions` (WATCH, EXEC) and `pipelines`
-* commands on all keys: `all_keys`, `shares` (a cluster client's part), `ranges`, `searching`; `indexing` keeps
-  search indexes current between requests
+* commands on all keys: `all_keys`, `shares` (a cluster client's part), `ranges`; `indexing` keeps search indexes
+  current between requests
 * `snapshot_reads` answers READONLY sessions; `definitions` are the functions and indexes of the metadata group,
   which a witness or a removed node gets by `definition_copy`
 """

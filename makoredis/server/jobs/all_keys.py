@@ -5,6 +5,9 @@ makes no difference to it when keys move to another shard on the way.
 
 Cluster clients ask every master, and put the answers together: for them DBSIZE, KEYS, RANDOMKEY and SCAN are about the
 shards that the node leads (`shares`).
+
+A question to an index is such a command: each shard finds what it has, and one node shows it. Definitions of indexes
+are part of the group that every node has; the shards are told them with each question.
 """
 
 from functools import partial
@@ -15,16 +18,21 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.node import Node
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
+from makoredis.commands.search.definitions import options_of_drop, what_to_drop
+from makoredis.commands.search.engine import engine_of
+from makoredis.commands.search.questions import QUESTIONS, Asker, index_asked, with_dialect
 from makoredis.commands.time_series.selections import SELECTIONS, parse, show
 from makoredis.data.effects import DeleteDefinition
 from makoredis.data.slot_table import POSITION_MAX, position_of
-from makoredis.server.info.stats import Stats
+from makoredis.search.catalog import index_entry
+from makoredis.server.clock import TurnClock
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import Look, Looked, Run, decode_looked, decode_ran
+from makoredis.server.jobs.operations import Command, Look, Looked, Run, decode_looked, decode_ran
 from makoredis.server.jobs.shares import Shares
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.net.session import Session
 from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.keys import lock_on_all
 from makoredis.server.request.reach import reads_range
@@ -32,7 +40,7 @@ from makoredis.server.routes import FLUSHES, Route
 from makoredis.txn.commit.coordinator import Finished
 from makoredis.txn.commit.messages import Part
 from resp.encode import encode
-from resp.replies import OK
+from resp.replies import OK, Raw
 
 RUNS_MAX = 8
 """Over so many runs of keys one SCAN goes while it has found fewer keys than it may: over all of a few shards that have
@@ -44,10 +52,18 @@ class AllKeys:
     """Runs them for this node's clients."""
 
     def __init__(
-        self, node: Node, stats: Stats, tracking: TrackingTable, requests: Requests, snapshot: SnapshotReads, jobs: Jobs
+        self,
+        node: Node,
+        clock: TurnClock,
+        handlers: Handlers,
+        tracking: TrackingTable,
+        requests: Requests,
+        snapshot: SnapshotReads,
+        jobs: Jobs,
     ) -> None:
         self.node = node
-        self.stats = stats
+        self.clock = clock
+        self.handlers = handlers
         self.tracking = tracking
         self.requests = requests
         self.snapshot = snapshot
@@ -56,94 +72,134 @@ class AllKeys:
         self.shares = Shares(node)
 
     def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, FLUSHALL, FLUSHDB, SWAPDB, a range or one of `SELECTIONS`."""
-        refusal = self.node.full_disk.refusal if route.is_write else None
-        if refusal is not None:
-            # The leaders know of their disks; but what all of them do none can refuse alone, and it is little to write.
-            session.answer(self.stats.error_reply(ClientError(refusal)))
-        elif route.is_write:
-            self._change(session, route, argv)
-        elif reads_range(route.row):
-            self.jobs.begin_on_all(session, route, argv)
+        """Runs a command whose reach is all keys; the reply follows."""
+        lacks_definitions = route.row.group == "search" and not self.node.is_member() and self.shards.slots.sole_shard()
+        if lacks_definitions or route.name == "FT._DROPINDEXIFX" or reads_range(route.row):
+            self.jobs.begin(self.jobs.job_of(session, route, argv))  # it needs values of several shards at once
+        elif route.name == "FT.CURSOR":  # cursors are where they were opened
+            session.answer(self.handlers.call_here(session, route, argv))
+        elif route.name in ("FT.DROPINDEX", "FT.DROP"):
+            self._drop(session, route, argv)
         elif route.name == "SCAN":
             _Scan(self, session, route, argv).go_on()
-        else:
+        elif not route.is_write:
             self._look(session, route, argv)
+        elif (refusal := self.node.full_disk.refusal) is not None:
+            # The leaders know of their disks; but what all of them do none can refuse alone, and it is little to write.
+            session.answer(self.handlers.stats.error_reply(ClientError(refusal)))
+        else:
+            # Indexes and dictionaries go with the keys of the first database, as `commands.databases` has it.
+            is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
+            dropped = list(self.node.definitions().catalog) if is_first else []
+            self._change(session, route, argv, (session.database, argv), dropped)
 
-    def _change(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Has every shard do the same to its part of whole databases."""
-        operation = wire_encode(Run(session.protocol, [(session.database, argv)], False, is_on_all_keys=True))
+    def _drop(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        """Runs FT.DROPINDEX or FT.DROP: if documents are meant, too, each shard deletes its own first."""
+        catalog, name, options = self.node.definitions().catalog, argv[1], argv[2:]
+        try:
+            if route.name == "FT.DROP":
+                options = options_of_drop(catalog, name, options)
+            definition, has_documents = what_to_drop(catalog, name, options)
+        except ClientError as error:
+            session.answer(self.handlers.stats.error_reply(error))
+            return
+        entry = index_entry(definition.name)
+        if has_documents:
+            self._change(session, route, argv, (0, [b"MAKO", b"CLEAR", wire_encode(definition)]), [entry])
+        else:
+            self.jobs.define(session, [DeleteDefinition(entry)], partial(self.answer, session, route, argv, OK, 0))
+
+    def _change(self, session: Session, route: Route, argv: list[bytes], each: Command, dropped: list[bytes]) -> None:
+        """Has every shard run `each` on its part of whole databases. Unless that fails, `dropped` leave the catalog."""
+        operation = wire_encode(Run(session.protocol, [each], False, is_on_all_keys=True))
         part = Part(operation, lock_on_all(is_exclusive=True), after_ts=session.seen_ts)
         parts = {int(shard): part for shard in self.shards.slots.shards}
 
         def finished(result: Finished) -> None:
-            ran = [decode_ran(each) for each in result.results.values()]
-            micros = max(sum(each.micros) for each in ran)
+            ran = [decode_ran(results) for results in result.results.values()]
+            reply, micros = ran[0].replies[0], max(sum(one.micros) for one in ran)
 
             def answer() -> None:
-                self.answer(session, route, argv, ran[0].replies[0], micros)
+                self.answer(session, route, argv, Raw(reply), micros)
                 if route.name in FLUSHES:
                     self.tracking.emptied(result.ts)
 
-            # Indexes and dictionaries go with the keys of the first database, as `commands.databases` has it.
-            is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
-            names = self.node.definitions().catalog if is_first and ran[0].replies[0] == OK.encoded else {}
-            self.jobs.define(session, [DeleteDefinition(name) for name in names], answer)
+            self.jobs.define(session, [DeleteDefinition(name) for name in dropped if reply == OK.encoded], answer)
 
-        again = partial(self._change, session, route, argv)
+        again = partial(self._change, session, route, argv, each, dropped)
         self.requests.coordinate(session, parts, finished, again, is_read_only=False)
 
     def _look(self, session: Session, route: Route, argv: list[bytes]) -> None:
         operation = Look(session.database, argv)
+        if route.name in QUESTIONS:
+            space = self.node.definitions()
+            try:
+                definition = index_asked(route.name, space.catalog, argv[1])
+            except ClientError as error:
+                self.answer(session, route, argv, error, 0)
+                return
+            words = with_dialect(route.name, argv[2:], space.config.search_dialect)
+            operation = Look(0, [*argv[:2], *words], definition=definition)
         # As in Redis's cluster, where clients ask any node for time series.
         everything = [int(each) for each in self.shards.slots.shards]
-        shards = everything if route.name in SELECTIONS else self.shares.shards_of(session)
+        shards = everything if route.name in SELECTIONS or route.name in QUESTIONS else self.shares.shards_of(session)
+        reply = partial(self._reply, session, route, argv, operation)
         if not shards or (self.snapshot.may_read(session) and self._is_local(shards)):
             if shards == everything:  # the snapshot may still have keys in a shard that is closing
                 shards = [int(each) for each in self.shards.slots.set.replicated()]
-            self._reply(session, route, argv, [self.snapshot.look(operation, shard)[0] for shard in shards])
+            reply([self.snapshot.look(operation, shard) for shard in shards])
             return
-        encoded = wire_encode(operation)
-        parts = {shard: Part(encoded, lock_on_all(is_exclusive=False)) for shard in shards}
+        part = Part(wire_encode(operation), lock_on_all(is_exclusive=False), after_ts=session.seen_ts)
 
         def finished(result: Finished) -> None:
-            self._reply(session, route, argv, [decode_looked(each) for each in result.results.values()])
+            reply([decode_looked(result.results[shard]) for shard in sorted(result.results)])
 
         again = partial(self._look, session, route, argv)
-        self.requests.coordinate(session, parts, finished, again, is_read_only=True)
+        self.requests.coordinate(session, dict.fromkeys(shards, part), finished, again, is_read_only=True)
 
     def _is_local(self, shards: list[int]) -> bool:
         """Whether the snapshot has these shards. If they are all, that includes one that is being removed."""
         is_all = len(shards) == len(self.shards.slots.shards)
         return self.snapshot.has_all() if is_all else all(map(self.snapshot.has_all, shards))
 
-    def _reply(self, session: Session, route: Route, argv: list[bytes], parts: list[Looked]) -> None:
+    def _reply(self, session: Session, route: Route, argv: list[bytes], operation: Look, parts: list[Looked]) -> None:
         if any(part.is_partial for part in parts):  # a compaction is here, and its source elsewhere
-            self.jobs.begin_on_all(session, route, argv)
+            self.jobs.begin(self.jobs.job_of(session, route, argv))
             return
-        errors = [part.error for part in parts if part.error]
-        reply: Any
-        if errors:
-            reply = self.stats.error_reply(ClientError(errors[0]))
-        elif route.name == "DBSIZE":
-            reply = sum(part.number for part in parts)
-        elif route.name in SELECTIONS:
-            series = [each for part in parts for each in part.series]
-            reply = show(parse(route.name, argv[1:]), series, session.protocol)
-        elif route.name == "KEYS":
-            reply = [key for part in parts for key in part.keys]
-        else:
-            found = [part for part in parts if part.keys]
-            weights = [max(1, part.number) for part in found]
-            rng = self.node.rng
-            reply = rng.choices(found, weights)[0].keys[0] if found else None
-        micros = max([part.micros for part in parts], default=0)
-        self.answer(session, route, argv, encode(reply, session.protocol), micros)
+        try:
+            reply = self._joined(session, route, operation, parts)
+        except ClientError as error:
+            reply = error
+        self.answer(session, route, argv, reply, max([part.micros for part in parts], default=0))
 
-    def answer(self, session: Session, route: Route, argv: list[bytes], reply: bytes, micros: int) -> None:
-        """Counts the slowest shard's time: they all work at once."""
-        self.requests.accounts.answered(session, route, argv, reply, micros)
-        self.requests.reply(session, reply)
+    def _joined(self, session: Session, route: Route, operation: Look, parts: list[Looked]) -> Any:
+        """One reply of what the shards have found. Raises: ClientError."""
+        for part in parts:
+            if part.error:
+                raise ClientError(part.error)
+        if operation.definition is not None:
+            question = QUESTIONS[route.name]
+            asker = Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
+            answers = [question.decode(part.found) for part in parts]
+            return question.show(operation.definition, operation.words[2:], answers, asker)
+        if route.name == "DBSIZE":
+            return sum(part.number for part in parts)
+        if route.name in SELECTIONS:
+            series = [each for part in parts for each in part.series]
+            return show(parse(route.name, operation.words[1:]), series, session.protocol)
+        if route.name == "KEYS":
+            return [key for part in parts for key in part.keys]
+        found = [part for part in parts if part.keys]
+        weights = [max(1, part.number) for part in found]
+        return self.node.rng.choices(found, weights)[0].keys[0] if found else None
+
+    def answer(self, session: Session, route: Route, argv: list[bytes], reply: Any, micros: int) -> None:
+        """Sends a reply, or a ClientError. Counts the slowest shard's time: they all work at once."""
+        if isinstance(reply, ClientError):
+            reply = self.handlers.stats.error_reply(reply)
+        data = encode(reply, session.protocol)
+        self.requests.accounts.answered(session, route, argv, data, micros)
+        self.requests.reply(session, data)
 
 
 class _Scan:
@@ -170,7 +226,7 @@ class _Scan:
         cursor = b"%d" % self.place if self.is_number or self.runs else argv[1]  # a shard says what is wrong with it
         operation = Look(session.database, [argv[0], cursor, *argv[2:]], shard, at, last)
         if owner.snapshot.may_read(session) and owner.snapshot.has_all(shard) and owner.snapshot.has_run(operation):
-            self._looked(owner.snapshot.look(operation, shard)[0], last)
+            self._looked(owner.snapshot.look(operation, shard), last)
             return
         part = Part(wire_encode(operation), lock_on_all(is_exclusive=False))
         owner.requests.ask(
@@ -181,7 +237,7 @@ class _Scan:
         self.runs += 1
         self.micros += looked.micros
         if looked.error:
-            self._answer(self.owner.stats.error_reply(ClientError(looked.error)))
+            self._answer(ClientError(looked.error))
             return
         self.found += [key for key in looked.keys if position_of(key) <= last]
         if 0 < looked.number <= last:
@@ -195,4 +251,4 @@ class _Scan:
             self._answer([b"%d" % (self.tag + last + 1), self.found])
 
     def _answer(self, reply: Any) -> None:
-        self.owner.answer(self.session, self.route, self.argv, encode(reply, self.session.protocol), self.micros)
+        self.owner.answer(self.session, self.route, self.argv, reply, self.micros)

@@ -27,16 +27,7 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import NAMES_MAX
 from makoredis.server.jobs.definitions import Propagation
 from makoredis.server.jobs.job import PIPELINE_NAMES_MAX, Job
-from makoredis.server.jobs.operations import (
-    Administer,
-    Announce,
-    Define,
-    Ran,
-    Run,
-    RunOnAll,
-    RunOnDefinitions,
-    decode_ran,
-)
+from makoredis.server.jobs.operations import Administer, Log, Ran, Run, RunOnAll, RunOnDefinitions, decode_ran
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
@@ -94,10 +85,6 @@ class Jobs:
         job.add(route, argv, session.database, self.config.databases)
         return job
 
-    def begin_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Runs a command on all keys that needs values of several shards at once."""
-        self.begin(self.job_of(session, route, argv))
-
     def _reply(self, session: Session, route: Route, argv: list[bytes], ran: Ran | None) -> None:
         assert ran is not None
         if session.tracking is not None and route.runs_scripts:
@@ -119,7 +106,7 @@ class Jobs:
         if not changes:
             then()
             return
-        part = Part(wire_encode(Define(changes)), lock_on_all(is_exclusive=True))
+        part = Part(wire_encode(Log(changes, [])), lock_on_all(is_exclusive=True))
         outstanding = self.requests.ask(
             session, METADATA, part, lambda results, ts: self._await_propagation(session, ts, then), nothing
         )
@@ -270,7 +257,7 @@ class Jobs:
         """Logs what a job's transaction could not, and has it answered."""
         if ran is not None and ran.notices:
             locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=True)
-            part = Part(wire_encode(Announce(ran.notices)), locks, after_ts=job.session.seen_ts)
+            part = Part(wire_encode(Log([], ran.notices)), locks, after_ts=job.session.seen_ts)
             rest, again = changed(ran, notices=[]), partial(self._finish, job, ran)
             shard = self.slots.shard_of(MESSAGE_KEY)
             self.requests.ask(job.session, shard, part, lambda results, ts: self._finish(job, rest), again)

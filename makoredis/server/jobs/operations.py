@@ -65,10 +65,13 @@ class RunOnDefinitions(Wire, tag=21):
     """The client's."""
 
 
-class Define(Wire, tag=22):
-    """For the metadata group: `Ran.definitions`. Results: nothing."""
+class Log(Wire, tag=22):
+    """Logs what a job's own transaction could not. Results: nothing."""
 
     changes: list[Effect]
+    """`Ran.definitions`, for the metadata group."""
+    notices: list[Notice]
+    """`Ran.notices`, for a shard."""
 
 
 class Administer(Wire, tag=23):
@@ -76,12 +79,6 @@ class Administer(Wire, tag=23):
 
     protocol: int
     words: list[bytes]
-
-
-class Announce(Wire, tag=24):
-    """Logs `Ran.notices`. Results: nothing."""
-
-    notices: list[Notice]
 
 
 class Fetch(Wire, tag=2):
@@ -112,6 +109,8 @@ class Look(Wire, tag=3):
     owner: int = 0
     first: int = 0
     last: int = 0
+    definition: Definition | None = None
+    """The index that a question is about (`makoredis.commands.search.questions`)."""
 
 
 class Expire(Wire, tag=4):
@@ -122,15 +121,6 @@ class Expire(Wire, tag=4):
 
 class Nothing(Wire, tag=5):
     """Looks at the locked keys only in that it waits until they are final (WATCH). Results: nothing."""
-
-
-class Ask(Wire, tag=8):
-    """A question to an index (`makoredis.commands.search.questions`). Results: `Answered`."""
-
-    definition: Definition
-    name: str
-    """The command's."""
-    words: list[bytes]
 
 
 class RunRequest(Wire, tag=9):
@@ -191,14 +181,8 @@ class Looked(Wire):
     """Time series that were selected."""
     is_partial: bool = False
     """Whether something was looked for that other shards may have."""
-
-
-class Answered(Wire):
-    """What a shard has found for an `Ask`, encoded, or an error's text."""
-
-    found: bytes
-    error: str = ""
-    micros: int = 0
+    found: bytes = b""
+    """What an index has answered, encoded."""
 
 
 class Names(Wire):
@@ -239,10 +223,7 @@ class Surveyed(Wire):
     """For each of `Fetch.ranges`."""
 
 
-Operation = (
-    Run | RunOnAll | RunOnDefinitions | RunRequest
-    | Fetch | Look | Expire | Nothing | Ask | Define | Administer | Announce
-)  # fmt: skip
+Operation = Run | RunOnAll | RunOnDefinitions | RunRequest | Fetch | Look | Expire | Nothing | Log | Administer
 
 WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 """Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""
@@ -250,5 +231,4 @@ WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 decode_operation: Callable[[bytes], Any] = wire_decoder(Operation)
 decode_ran: Callable[[bytes], Ran] = wire_decoder(Ran)
 decode_looked: Callable[[bytes], Looked] = wire_decoder(Looked)
-decode_answered: Callable[[bytes], Answered] = wire_decoder(Answered)
 decode_surveyed: Callable[[bytes], Surveyed] = wire_decoder(Surveyed)

@@ -31,14 +31,11 @@ from makoredis.server.crossshard.delta_fetch import difference
 from makoredis.server.jobs.definitions import apply_changes, lent
 from makoredis.server.jobs.operations import (
     Administer,
-    Announce,
-    Answered,
-    Ask,
-    Define,
     Delta,
     Expire,
     Fetch,
     Fetched,
+    Log,
     Look,
     Looked,
     Names,
@@ -52,6 +49,7 @@ from makoredis.server.jobs.operations import (
 )
 from makoredis.server.jobs.ranges import Wanted, read_ranges
 from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.session import Session
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request import constants
 from makoredis.server.request.constants import INTERNAL_ERROR
@@ -127,29 +125,20 @@ class Performer:
         if type(operation) is RunRequest:
             return self.leader.run_alone(access, operation)
         if type(operation) is RunOnAll:
-            return self._run_on_all(access, operation)
-        if isinstance(operation, RunOnDefinitions | Define | Administer):
-            return self._perform_on_metadata(access, operation)
-        if type(operation) is Announce:
+            redirection = _elsewhere(access, operation.shard, 0, POSITION_MAX)
+            return redirection or wire_encode(self._run_on_all(access, operation))
+        if type(operation) is RunOnDefinitions:
+            return wire_encode(self._run_on_definitions(access, operation))
+        if type(operation) is Administer:
+            return self._administer(access, operation)
+        if type(operation) is Log:
+            apply_changes(access, operation.changes)
             access.notices += operation.notices
         if type(operation) is Fetch:
             return wire_encode(self._fetch(access, operation))
         if type(operation) is Look:
-            table = access.space.slot_table
-            if (
-                operation.owner
-                and table is not None
-                and not table.owns(operation.owner, operation.first, operation.last)
-            ):
-                return moved(table.runs())
-            started = perf_counter()
-            looked = look(self.handlers, access, operation)
-            took = _micros_since(started)
-            return wire_encode(
-                Looked(looked.keys, looked.number, looked.error, took, looked.series, is_partial=looked.is_partial)
-            )
-        if type(operation) is Ask:
-            return wire_encode(ask(access, operation))
+            redirection = _elsewhere(access, operation.owner, operation.first, operation.last)
+            return redirection or wire_encode(look(self.handlers, access, operation))
         if type(operation) is Expire:
             for number, key in operation.keys:
                 access.select(number)
@@ -160,43 +149,41 @@ class Performer:
                 access.peek(key)
         return b""
 
-    def _perform_on_metadata(self, access: Access, operation: RunOnDefinitions | Define | Administer) -> bytes:
-        if isinstance(operation, Define):
-            apply_changes(access, operation.changes)
-            return b""
-        if isinstance(operation, Administer):
-            route, members = self.routes.find(operation.words), self.node.metadata.core
-            last_index = members.status().last_index
-            reply = self.handlers.call_own(self.scripting.nobody, route, operation.words)
-            if members.status().configuration_index > last_index:
-                access.force_record()  # so the reply waits until the new configuration is committed
-            return encode(reply, operation.protocol)
+    def _administer(self, access: Access, operation: Administer) -> bytes:
+        route, members = self.routes.find(operation.words), self.node.metadata.core
+        last_index = members.status().last_index
+        reply = self.handlers.call_own(self.scripting.nobody, route, operation.words)
+        if members.status().configuration_index > last_index:
+            access.force_record()  # so the reply waits until the new configuration is committed
+        return encode(reply, operation.protocol)
+
+    def _run_on_definitions(self, access: Access, operation: RunOnDefinitions) -> Ran:
         access.space.scripting = self.scripting.engine
         self.scripting.session, self.libraries.asking_node = self.scripting.nobody, operation.node
         try:
-            return wire_encode(run(self.handlers, access, operation.run, self.node.full_disk.refusal))
+            return run(self.handlers, access, operation.run, self.node.full_disk.refusal)
         finally:
             self.libraries.asking_node = self.node.settings.id
 
-    def _run_on_all(self, access: Access, operation: RunOnAll) -> bytes:
+    def _run_on_all(self, access: Access, operation: RunOnAll) -> Ran:
         """Runs commands in place, with nothing to keep to."""
-        table, caller = access.space.slot_table, self.scripting.nobody
-        if table is not None and not table.owns(operation.shard, 0, POSITION_MAX):
-            return moved(table.runs())
-        if operation.libraries is not None and operation.libraries != library_digests(self.node):
-            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
+        caller: Session | None = self.scripting.nobody
         if operation.caller is not None:
             incarnation, session = operation.caller
-            if incarnation != self.node.incarnation or session not in self.clients.by_id:
-                return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
-            caller = self.clients.by_id[session]
-        self.scripting.session, access.space.scripting = caller, self.scripting.engine
-        with lent(self.node.definitions(), access) as changes:
-            ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal(access.space))
-        if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
+            caller = self.clients.by_id.get(session) if incarnation == self.node.incarnation else None
+        if caller is not None and (operation.libraries is None or operation.libraries == library_digests(self.node)):
+            self.scripting.session, access.space.scripting = caller, self.scripting.engine
+            with lent(self.node.definitions(), access) as changes:
+                ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal(access.space))
+            if not access.lacks_key_order:  # else the coordinator waits for the index (`ranges`)
+                return changed(ran, definitions=changes) if changes else ran
             access.rollback()
-            return wire_encode(Ran([], missing=[(0, MESSAGE_KEY)]))
-        return wire_encode(changed(ran, definitions=changes) if changes else ran)
+        return Ran([], missing=[(0, MESSAGE_KEY)])
+
+    def _names(self, access: Access, operation: Run) -> list[Name]:
+        """The keys that commands name, each as often as they do."""
+        find, count = self.routes.find_admitted, len(access.space.databases)
+        return [name for number, words in operation.commands for name in names_of(find(words), words, number, count)]
 
     def _run_locked(self, access: Access, operation: Run) -> Ran:
         """Runs commands, unless they use keys that are not locked."""
@@ -204,9 +191,7 @@ class Performer:
         refusal = None if operation.is_on_all_keys else self.conditions.leader_refusal(access.space)
         ran = run(self.handlers, access, operation, refusal)
         if access.unnamed:
-            for number, words in operation.commands:
-                keys = self.routes.find_admitted(words).row.keys(words)
-                access.unnamed.difference_update((number, key) for key in keys)
+            access.unnamed.difference_update(self._names(access, operation))
             missing = access.unnamed.difference(operation.others)
             if missing:
                 access.rollback()
@@ -218,15 +203,12 @@ class Performer:
     def _awaited_twice(self, access: Access, operation: Run) -> list[Name]:
         """See `Ran.awaited`."""
         awaited = self.node.shards.leader_on(access.space).awaited.names
-        commands = operation.commands if awaited else []
-        counts = Counter((number, key) for number, words in commands for key in self.routes.find(words).row.keys(words))
+        counts = Counter(self._names(access, operation) if awaited else [])
         return [name for name, count in counts.items() if count > 1 and name in awaited]
 
     def _run_scripts(self, access: Access, operation: Run) -> Ran:
         """Runs commands among which are scripts, unless these use what is not to be had here."""
-        participant, names = self.node.shards.leader_on(access.space), set[Name]()
-        for number, words in operation.commands:
-            names.update(names_of(self.routes.find_admitted(words), words, number, len(access.space.databases)))
+        participant, names = self.node.shards.leader_on(access.space), set(self._names(access, operation))
         locked = next(iter(names))
         if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
             bounds = Bounds(self.scripting, participant, access, names, is_shared=False)
@@ -254,6 +236,12 @@ class Performer:
         return changed(found, values=fetch(shards, access, keys), refusal=refusal, delta=delta)
 
 
+def _elsewhere(access: Access, shard: int, first: int, last: int) -> bytes:
+    """Where the keys are if the shard, unless it is 0, does not have all from `first` to `last`; else nothing."""
+    table = access.space.slot_table
+    return b"" if not shard or table is None or table.owns(shard, first, last) else moved(table.runs())
+
+
 def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
     """The results of an operation that cannot be run, or ran into a fault of ours; empty for those who only fetch."""
     operation = decode_operation(encoded)
@@ -265,8 +253,6 @@ def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
         operation = operation.run
     if type(operation) is Run:
         return wire_encode(Ran([encode(error, operation.protocol)] * len(operation.commands)))
-    if type(operation) is Ask:
-        return wire_encode(Answered(b"", error.text.decode()))
     return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
 
 
@@ -370,13 +356,27 @@ def _names(space: Keyspace, number: int) -> Names:
 
 
 def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
-    """Runs DBSIZE, KEYS, RANDOMKEY or SCAN on one shard."""
+    """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, a selection of time series or a question to an index on one shard."""
     access.is_replica = True
     access.select(operation.database)
+    started = perf_counter()
+    try:
+        looked = _look(handlers, access, operation)
+    except ClientError as error:
+        looked = Looked([], 0, error.text)
+    return changed(looked, micros=_micros_since(started))
+
+
+def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     words = operation.words
     route = handlers.routes.find_admitted(words)
+    if operation.definition is not None:
+        return Looked([], 0, found=wire_encode(QUESTIONS[route.name].find(access, operation.definition, words[2:])))
     if route.name in SELECTIONS:
-        return _select(access, route.name, words[1:])
+        access.unnamed = set()
+        series = find(access, parse(route.name, words[1:]))
+        is_partial = any(access.peek(key) is None for _, key in access.unnamed)
+        return Looked([], len(series), series=series, is_partial=is_partial)
     reply: Any = handlers.invoke(access, route, words)
     if isinstance(reply, list):
         if route.name == "SCAN":
@@ -387,26 +387,3 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     if reply is None or isinstance(reply, bytes):
         return Looked([] if reply is None else [reply], access.database.size)
     return Looked([], 0, reply.text.decode())
-
-
-def ask(access: Access, operation: Ask) -> Answered:
-    """What one shard's index answers."""
-    access.is_replica = True
-    access.select(0)
-    started = perf_counter()
-    try:
-        found = QUESTIONS[operation.name].find(access, operation.definition, operation.words)
-    except ClientError as error:
-        return Answered(b"", error.text, _micros_since(started))
-    return Answered(wire_encode(found), "", _micros_since(started))
-
-
-def _select(access: Access, name: str, words: list[bytes]) -> Looked:
-    """The time series of one shard that a command selects."""
-    access.unnamed = set()
-    try:
-        found = find(access, parse(name, words))
-    except ClientError as error:
-        return Looked([], 0, error.text)
-    is_partial = any(access.peek(key) is None for _, key in access.unnamed)
-    return Looked([], len(found), series=found, is_partial=is_partial)

@@ -17,7 +17,6 @@ from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.operations import Ran
 from makoredis.server.jobs.transactions import refusal_of_all
-from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.in_flight import Requests
@@ -55,7 +54,6 @@ class Pipelines:
         self,
         config: Config,
         routes: Routes,
-        clients: ClientTable,
         acl: AccessControl,
         tracking: TrackingTable,
         requests: Requests,

@@ -14,8 +14,8 @@ from makoredis.data.access import Access
 from makoredis.server.clock import TurnClock
 from makoredis.server.crossshard.delta_fetch import Stored, Values, stored_in
 from makoredis.server.jobs.job import Job
-from makoredis.server.jobs.operations import Answered, Ask, Look, Looked
-from makoredis.server.jobs.performing import ask, look, survey
+from makoredis.server.jobs.operations import Look, Looked
+from makoredis.server.jobs.performing import look, survey
 from makoredis.server.net.session import Session
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
@@ -45,13 +45,12 @@ class SnapshotReads:
         """The reply to a plain command that reads keys of one shard; None: they cannot be read here."""
         if not self.may_read(session) or not self.has([(session.database, key) for key in route.row.keys(argv)]):
             return None
-        snapshot, started = self.shards.snapshot, perf_counter()
-        space, rng = snapshot.local[shard].space, self.node.rng
-        access = Access(space, rng, session.database, self.clock.now_ms, session.protocol)
-        access.is_replica = True
+        access, started = self._view(shard), perf_counter()
+        access.select(session.database)
+        access.protocol = session.protocol
         data = encode(route.answer(self.handlers.stats, access, argv), session.protocol)
         assert not access.effects, "a read has changed a snapshot"
-        session.seen_ts = max(session.seen_ts, snapshot.ts)
+        session.seen_ts = max(session.seen_ts, self.shards.snapshot.ts)
         self.accounts.count(session, route, argv, perf_counter() - started)
         return data
 
@@ -102,7 +101,7 @@ class SnapshotReads:
         """What a job reads. It must not be changed."""
         values = Values({name: stored for name in job.locked_names() if (stored := self.guess(name)) is not None})
         if job.walks is not None:
-            views = [self.view(shard) for shard in self.shards.snapshot.local]
+            views = [self._view(shard) for shard in self.shards.snapshot.local]
             values.surveys = [survey(view, job.walks, [*job.ranges]) for view in views]
         if job.is_escalated:
             values.read_other = self._read_any
@@ -120,23 +119,12 @@ class SnapshotReads:
                 return stored
         return None
 
-    def view(self, shard: int) -> Access:
+    def _view(self, shard: int) -> Access:
         """An access that reads one shard."""
         access = Access(self.shards.snapshot.local[shard].space, self.node.rng, now_ms=self.clock.now_ms)
         access.is_replica = True
         return access
 
-    def ask(self, operation: Ask) -> list[Answered]:
-        """What each shard's index answers."""
-        rng, local = self.node.rng, self.shards.snapshot.local
-        views = [Access(each.space, rng, now_ms=self.clock.now_ms) for each in local.values()]
-        return [ask(view, operation) for view in views]
-
-    def look(self, operation: Look, shard: int = 0) -> list[Looked]:
-        """What a command on all keys finds in each shard, or in one."""
-        local = self.shards.snapshot.local
-        found: list[Looked] = []
-        for each in [shard] if shard else local:
-            access = Access(local[each].space, self.node.rng, now_ms=self.clock.now_ms)
-            found.append(look(self.handlers, access, operation))
-        return found
+    def look(self, operation: Look, shard: int) -> Looked:
+        """What a command on all keys finds in one shard."""
+        return look(self.handlers, self._view(shard), operation)

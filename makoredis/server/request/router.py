@@ -25,7 +25,6 @@ from makoredis.cluster.net.batch_messages import (
 from makoredis.cluster.net.feed_messages import Definitions, FetchDefinitions
 from makoredis.cluster.net.messages import AwaitDefinitions, HasDefinitions, Listeners, PeerMessage
 from makoredis.cluster.node import Node
-from makoredis.commands.search.questions import QUESTIONS
 from makoredis.data.access import Access
 from makoredis.data.slots import slot_of
 from makoredis.server.acl.control import AccessControl
@@ -41,7 +40,6 @@ from makoredis.server.jobs.definition_copy import DefinitionCopy
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.performing import Performer
 from makoredis.server.jobs.pipelines import Pipelines
-from makoredis.server.jobs.searching import Searching
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.jobs.transactions import Transactions
 from makoredis.server.net.clients import ClientTable
@@ -104,9 +102,8 @@ class Router:
         self.combining = jobs.combining
         self.definition_copy = DefinitionCopy(node)
         self.transactions = Transactions(node, config, acl, handlers, tracking, requests, jobs)
-        self.all_keys = AllKeys(node, self.stats, tracking, requests, self.snapshot, jobs)
-        self.searching = Searching(node, config, clock, handlers, requests, self.snapshot, jobs)
-        self.pipelines = Pipelines(config, handlers.routes, clients, acl, tracking, requests, jobs)
+        self.all_keys = AllKeys(node, clock, handlers, tracking, requests, self.snapshot, jobs)
+        self.pipelines = Pipelines(config, handlers.routes, acl, tracking, requests, jobs)
         self.batcher = Batcher(node, config, conditions, handlers.scripting, self.leader, requests, self.pipelines)
         self.waiting = Waiting(
             node, clock, timer, self.stats, conditions, clients, tracking, requests, jobs, self.batcher, self.send
@@ -117,7 +114,7 @@ class Router:
 
     def is_waiting(self) -> bool:
         """Whether a client waits for something that needs ticks."""
-        return bool(self.jobs.propagation.waiting or self.searching.unknown) or self.requests.is_asking()
+        return bool(self.jobs.propagation.waiting) or self.requests.is_asking()
 
     # -- one command
 
@@ -142,24 +139,11 @@ class Router:
         if session.tracking is not None:
             self.tracking.asks(session, [(route, argv)])
         if route.reach is Reach.EVERYTHING:
-            self._start_on_all(session, route, argv)
+            self.all_keys.start(session, route, argv)
         elif "blocking" in route.row.flags:
             self.waiting.start(session, route, argv)
         else:
             self.jobs.begin(self.jobs.job_of(session, route, argv))
-
-    def _start_on_all(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        lacks_definitions = route.row.group == "search" and not self.node.is_member()
-        if route.name == "FT._DROPINDEXIFX" or (lacks_definitions and self.slots.sole_shard()):
-            self.jobs.begin_on_all(session, route, argv)
-        elif route.name in ("FT.DROPINDEX", "FT.DROP"):
-            self.searching.drop(session, route, argv)
-        elif route.name == "FT.CURSOR":
-            self.searching.read_cursor(session, route, argv)
-        elif route.name in QUESTIONS:
-            self.searching.start(session, route, argv)
-        else:
-            self.all_keys.start(session, route, argv)
 
     def _read_in_place(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Answers a plain read of a READONLY session from one replica, without a job. Returns whether it has."""
@@ -290,8 +274,6 @@ class Router:
         self.definition_copy.tick()
         self.leader.tick()
         self.waiting.tick()
-        if self.searching.unknown:
-            self.searching.look_again()
 
     def session_closed(self, session: Session) -> None:
         self.waiting.forget(session)

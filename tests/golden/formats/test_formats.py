@@ -51,7 +51,7 @@ MESSAGES = [
     *(messages.PeerMessage, consensus_messages.Message, txn_messages.Message, Report),
     *(txn_messages.Refusal, txn_messages.Fate),
     *(operations.Operation, operations.Ran, operations.Fetched, operations.Looked, operations.Surveyed),
-    *(operations.Answered, *(question.found for _, question in sorted(QUESTIONS.items()))),
+    *(question.found for _, question in sorted(QUESTIONS.items())),
     *(handover.Operation, handover.Left, handover.Described, snapshot_stream.StreamHeader, lanes.PieceHead),
 ]
 FORMATS: dict[str, tuple[object, list[Any]]] = {
