@@ -52,10 +52,6 @@ class TransactionRecord(Wire):
     others: JointAnswers | None = None
     """Requests of several clients, in place of `request` (`InPlace.commit`)."""
 
-    def request_count(self) -> int:
-        """How many clients' requests it was."""
-        return 1 if self.others is None else len(self.others.sessions)
-
 
 class EntryPayload(Wire):
     """The batch of one turn. `closed_ts`: no transaction with ts ≤ this will follow in this log."""

@@ -6,24 +6,26 @@ of sessions is bounded, oldest out first, whichever node's they are.
 
 from collections.abc import Collection, Iterable
 
-from makoredis.txn.dedup.records import JointAnswers, Origin, RequestRecord
+from makoredis.txn.dedup.records import JointAnswers, Origin
 from makoredis.txn.dedup.sessions import GoneSessions, SessionRange
+from makoredis.txn.entries import TransactionRecord
 
 SESSIONS_MAX = 100_000
 """Sessions whose answers are kept; a session beyond that loses its protection against a second execution."""
 
 
-class LatestAnswers:
-    """The last answers of one process's sessions. Numbers and bytes are apart, so that those of many clients are
-    recorded by two operations."""
+def answers_of(record: TransactionRecord) -> JointAnswers | None:
+    """A transaction's answers, in whichever of the two forms it has them."""
+    request = record.request
+    if request is None:
+        return record.others
+    return JointAnswers(request.incarnation, [request.session], [request.sequence], [request.reply])
 
-    __slots__ = ("replies", "sequences")
 
-    def __init__(self) -> None:
-        self.sequences: dict[int, int] = {}
-        """By session, the number of its last request."""
-        self.replies: dict[int, bytes] = {}
-        """A checkpoint of an earlier release may lack some."""
+def request_count(record: TransactionRecord) -> int:
+    """How many clients' requests a transaction was."""
+    others = record.others
+    return 1 if others is None else len(others.sessions)
 
 
 class RequestTable:
@@ -34,8 +36,8 @@ class RequestTable:
     def __init__(self) -> None:
         self.sessions: dict[Origin, None] = {}
         """All sessions, oldest first."""
-        self.latest: dict[int, LatestAnswers] = {}
-        """By incarnation."""
+        self.latest: dict[int, dict[int, tuple[int, bytes]]] = {}
+        """By incarnation and session, the number of the last request and its reply."""
         self.gone = GoneSessions()
         """Sessions whose answers nobody will ask for."""
 
@@ -45,122 +47,78 @@ class RequestTable:
 
     def find(self, incarnation: int, session: int, sequence: int) -> bytes | None:
         """The answer that was given, None if the request was not executed."""
-        latest = self.latest.get(incarnation)
-        if latest is None or latest.sequences.get(session) != sequence:
-            return None
-        return latest.replies.get(session)
+        last = self.latest.get(incarnation, {}).get(session)
+        return last[1] if last is not None and last[0] == sequence else None
 
     def is_past(self, incarnation: int, session: int, sequence: int) -> bool:
         """Whether a request without an answer here is a late copy: the client has the answer and has gone on, or is
         gone."""
-        latest = self.latest.get(incarnation)
-        if latest is not None and session in latest.sequences:
-            return sequence < latest.sequences[session]
-        return (incarnation, session) in self.gone
+        last = self.latest.get(incarnation, {}).get(session)
+        return (incarnation, session) in self.gone if last is None else sequence < last[0]
 
-    def add(self, request: RequestRecord) -> "ForgetAnswers":
-        """Records an answer in place of the session's last one. Returns what takes the record back."""
-        undo = ForgetAnswers(self, request.incarnation, [request.session], [request.sequence])
-        self.record(request)
+    def add(self, answers: JointAnswers, *, is_late: bool = False) -> "ForgetAnswers":
+        """Records answers in place of their sessions' last ones. Returns what takes the record back.
+
+        Args:
+            is_late: a session may have given up on its answer and have had a later request executed, which stays.
+        """
+        undo = ForgetAnswers(self, answers)
+        self.record(answers, is_late=is_late)
         return undo
 
-    def add_all(self, answers: JointAnswers) -> "ForgetAnswers":
-        """The same for requests of several clients."""
-        undo = ForgetAnswers(self, answers.incarnation, answers.sessions, answers.sequences)
-        self.record_all(answers)
-        return undo
-
-    def record(self, request: RequestRecord) -> None:
-        """The same for a response that will not be rolled back."""
-        self._record(request.incarnation, request.session, request.sequence, request.reply)
-
-    def record_all(self, answers: JointAnswers) -> None:
-        """The same for several clients' answers."""
+    def record(self, answers: JointAnswers, *, is_late: bool = False) -> None:
+        """The same for answers that will not be rolled back."""
         incarnation, sessions = answers.incarnation, answers.sessions
         latest = self.latest.get(incarnation)
-        if latest is not None and latest.sequences.keys() >= set(sessions):
-            latest.sequences.update(zip(sessions, answers.sequences))
-            latest.replies.update(zip(sessions, answers.replies))
+        if not is_late and latest is not None and latest.keys() >= set(sessions):
+            latest.update(zip(sessions, zip(answers.sequences, answers.replies)))
             return
         for session, sequence, reply in zip(sessions, answers.sequences, answers.replies):
-            self._record(incarnation, session, sequence, reply)
+            if not (is_late and self.is_past(incarnation, session, sequence)):
+                self._record((incarnation, session), sequence, reply)
 
-    def _record(self, incarnation: int, session: int, sequence: int, reply: bytes) -> None:
-        latest = self.latest.get(incarnation)
-        if latest is None or session not in latest.sequences:
-            if not self._begin((incarnation, session)):
-                return
-            latest = self.latest.setdefault(incarnation, LatestAnswers())
-        latest.sequences[session] = sequence
-        latest.replies[session] = reply
-
-    def _begin(self, origin: Origin) -> bool:
-        """Makes room for a session that had no answer yet. Returns whether it is to be remembered."""
-        if origin in self.gone:
-            return False
-        self.sessions[origin] = None
-        if len(self.sessions) > SESSIONS_MAX:
-            self.close(next(iter(self.sessions)))
-        return True
-
-    def close(self, origin: Origin) -> None:
-        """Forgets a session that is gone."""
-        if origin not in self.sessions:
+    def _record(self, origin: Origin, sequence: int, reply: bytes) -> None:
+        if origin not in self.sessions and origin in self.gone:
             return
-        incarnation, session = origin
+        self.sessions[origin] = None
+        self.latest.setdefault(origin[0], {})[origin[1]] = (sequence, reply)
+        if len(self.sessions) > SESSIONS_MAX:
+            self.close(*next(iter(self.sessions)))
+
+    def close(self, incarnation: int, session: int) -> None:
+        """Forgets a session that is gone."""
         latest = self.latest[incarnation]
-        del self.sessions[origin], latest.sequences[session]
-        latest.replies.pop(session, None)
-        if not latest.sequences:
+        del self.sessions[incarnation, session], latest[session]
+        if not latest:
             del self.latest[incarnation]
 
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions of a node: they are gone, and what still comes of them is a late copy."""
         for low, high in self.gone.add(incarnation, first, last):
-            for origin in self._within(incarnation, low, high):
-                self.close(origin)
+            for session in _within(self.latest.get(incarnation, {}), low, high):
+                self.close(incarnation, session)
 
     def keeps(self, incarnation: int, first: int, last: int) -> bool:
         """Whether there are answers for any of these sessions."""
-        return bool(self._within(incarnation, first, last))
-
-    def _within(self, incarnation: int, first: int, last: int) -> list[Origin]:
-        return origins_within(self.sessions, incarnation, first, last)
+        return bool(_within(self.latest.get(incarnation, {}), first, last))
 
     def dump(self) -> list[tuple[int, int, dict[int, bytes]]]:
         """All answers, for a checkpoint."""
-        rows: list[tuple[int, int, dict[int, bytes]]] = []
-        for incarnation, session in self.sessions:
-            latest = self.latest[incarnation]
-            reply = latest.replies.get(session)
-            rows.append((incarnation, session, {} if reply is None else {latest.sequences[session]: reply}))
-        return rows
+        return [(each, session, dict([self.latest[each][session]])) for each, session in self.sessions]
 
     def load(self, rows: list[tuple[int, int, dict[int, bytes]]], gone: Iterable[SessionRange] = ()) -> None:
-        """Takes over what `dump` gave, and `gone.dump`."""
-        self.gone = GoneSessions(gone)
-        self.latest, self.sessions = {}, {}
+        """An empty table takes over what `dump` gave, and `gone.dump`."""
         for incarnation, session, answers in rows:
-            self.sessions[incarnation, session] = None
-            latest = self.latest.setdefault(incarnation, LatestAnswers())
-            latest.sequences[session] = sequence = max(answers, default=0)
-            if answers:
-                latest.replies[session] = answers[sequence]
+            if answers:  # a checkpoint of an earlier release may have none for a session, or several
+                self._record((incarnation, session), *max(answers.items()))
+        self.gone = GoneSessions(gone)
 
 
-def origins_within(origins: Collection[Origin], incarnation: int, first: int, last: int) -> list[Origin]:
-    """Those that are sessions of an interval of numbers; costs what the smaller of both does."""
-    if last - first < len(origins):
-        candidates = [(incarnation, session) for session in range(first, last + 1)]
-        return [origin for origin in candidates if origin in origins]
-    return [origin for origin in origins if origin[0] == incarnation and first <= origin[1] <= last]
-
-
-def numbers_within(numbers: Collection[int], first: int, last: int) -> list[int]:
-    """The same for numbers alone."""
-    if last - first < len(numbers):
-        return [number for number in range(first, last + 1) if number in numbers]
-    return [number for number in numbers if first <= number <= last]
+def _within(sessions: Collection[int], first: int, last: int) -> list[int]:
+    """Those that are in an interval of numbers; costs what the smaller of both does."""
+    if last - first < len(sessions):
+        return [session for session in range(first, last + 1) if session in sessions]
+    return [session for session in sessions if first <= session <= last]
 
 
 class AskedLast:
@@ -174,12 +132,8 @@ class AskedLast:
         self._by_incarnation: dict[int, dict[int, tuple[int, int]]] = {}
         """By session, sequence and attempt."""
 
-    def is_new(self, request: RequestRecord, attempt: int) -> bool:
-        """Takes note of a request. False: it is a late copy."""
-        return self.note(request.incarnation, request.session, request.sequence, attempt)
-
     def note(self, incarnation: int, session: int, sequence: int, attempt: int) -> bool:
-        """The same by the request's id."""
+        """Takes note of a request. False: it is a late copy."""
         known = self._by_incarnation.setdefault(incarnation, {})
         last = known.get(session)
         if last is not None and (sequence < last[0] or (sequence == last[0] and attempt <= last[1])):
@@ -204,7 +158,7 @@ class AskedLast:
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions."""
         known = self._by_incarnation.get(incarnation, {})
-        for session in numbers_within(known, first, last):
+        for session in _within(known, first, last):
             del known[session]
         if not known:
             self._by_incarnation.pop(incarnation, None)
@@ -214,25 +168,17 @@ class ForgetAnswers:
     """Inverse of recording answers; made before they are. It restores the sessions' previous requests exactly: by them
     the fast path's recovery tells what the log has."""
 
-    def __init__(self, table: RequestTable, incarnation: int, sessions: list[int], sequences: list[int]) -> None:
+    def __init__(self, table: RequestTable, answers: JointAnswers) -> None:
         self.table = table
-        self.incarnation = incarnation
-        self.sessions = sessions
-        self.sequences = sequences
-        latest = table.latest.get(incarnation) or LatestAnswers()
-        self.earlier = [latest.sequences.get(session) for session in sessions]
-        self.replies = [latest.replies.get(session) for session in sessions]
+        self.answers = answers
+        self.earlier = list(map(table.latest.get(answers.incarnation, {}).get, answers.sessions))
 
     def apply(self, space: object) -> None:
-        for session, sequence, earlier, reply in zip(self.sessions, self.sequences, self.earlier, self.replies):
-            latest = self.table.latest.get(self.incarnation)
-            if latest is None or latest.sequences.get(session) != sequence:
-                continue  # the session is gone
+        incarnation = self.answers.incarnation
+        for session, sequence, earlier in zip(self.answers.sessions, self.answers.sequences, self.earlier):
+            if self.table.find(incarnation, session, sequence) is None:
+                continue  # the session is gone, or has had a later request executed
             if earlier is None:
-                self.table.close((self.incarnation, session))
-                continue
-            latest.sequences[session] = earlier
-            if reply is None:
-                latest.replies.pop(session, None)
+                self.table.close(incarnation, session)
             else:
-                latest.replies[session] = reply
+                self.table.latest[incarnation][session] = earlier

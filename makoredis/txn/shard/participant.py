@@ -142,7 +142,7 @@ class Participant:
         if not self.is_serving:
             self.output.replies.append(Turned(ticket))
             return True
-        if request is not None and not self.asked.is_new(request, attempt):
+        if request is not None and not self.asked.note(request.incarnation, request.session, request.sequence, attempt):
             return False
         self._start(Submission(ticket, part, request))
         return True

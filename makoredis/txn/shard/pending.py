@@ -16,11 +16,9 @@ from makoredis.data.effects import AssignSlots, Undo
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 from makoredis.txn.commit.messages import KeyLock
-from makoredis.txn.dedup.records import RequestRecord
-from makoredis.txn.dedup.table import RequestTable
+from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
-from makoredis.txn.state.stragglers import current_answers
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, join, join_into
 
@@ -45,7 +43,7 @@ class PendingTransaction:
         self.is_told = is_told
         self.position = 0
         """Its place in the order of execution."""
-        self.request_count = record.request_count()
+        self.request_count = request_count(record)
         """How many clients' requests it was."""
         self.undo: list[Undo] = []
         self.is_final = False
@@ -54,11 +52,6 @@ class PendingTransaction:
         """Opens when it is final; made when somebody waits there."""
         self.lock_owner: Hashable = None
         """Synchronous execution: who holds its locks until it is durable."""
-
-    def answers(self, name: tuple[int, int, int]) -> bool:
-        """Whether it has the answer to a request of this name, or to a later one of its session too."""
-        request, others = self.record.request, self.record.others
-        return (request is not None and _is_named(request, name)) or (others is not None and others.has(*name))
 
 
 class PendingList:
@@ -94,9 +87,8 @@ class PendingList:
         """Appends a transaction. `undo` given: its effects are in the keyspace already."""
         if undo is None:
             undo = [effect.apply(self.space) for effect in transaction.record.effects]
-        is_straggler = transaction.record.ts <= self.kept_ts
-        undo += self._note_late_requests(transaction) if is_straggler else self._note_requests(transaction)
         transaction.undo = undo
+        self._note_answers(transaction, is_late=transaction.record.ts <= self.kept_ts)
         self.executed += transaction.request_count
         self.request_count += transaction.request_count
         transaction.position = self.executed
@@ -196,7 +188,8 @@ class PendingList:
     def of_request(self, name: tuple[int, int, int]) -> PendingTransaction | None:
         """The transaction of a request that is not final, itself or with a later request of its session."""
         for item in reversed(self.items):
-            if not item.is_final and item.answers(name):
+            answers = None if item.is_final else answers_of(item.record)
+            if answers is not None and answers.has(*name):
                 return item
         return None
 
@@ -335,18 +328,13 @@ class PendingList:
 
     def _redo(self, item: PendingTransaction) -> None:
         item.undo = [effect.apply(self.space) for effect in item.record.effects]
-        item.undo += self._note_late_requests(item)
+        self._note_answers(item, is_late=True)
 
-    def _note_late_requests(self, item: PendingTransaction) -> list[Undo]:
-        return [self.requests.add(answer) for answer in current_answers(item.record, self.requests)]
-
-    def _note_requests(self, item: PendingTransaction) -> list[Undo]:
-        """Records what clients were answered. Returns what takes that back."""
-        request, others = item.record.request, item.record.others
-        undo: list[Undo] = [] if request is None else [self.requests.add(request)]
-        if others is not None:
-            undo.append(self.requests.add_all(others))
-        return undo
+    def _note_answers(self, item: PendingTransaction, *, is_late: bool) -> None:
+        """Records what clients were answered, and what takes that back."""
+        answers = answers_of(item.record)
+        if answers is not None:
+            item.undo.append(self.requests.add(answers, is_late=is_late))
 
     def _clear_writers(self) -> None:
         self.writers.clear()
@@ -358,10 +346,6 @@ class PendingList:
         for item in self.items:
             if not item.is_final:
                 self._note(item)
-
-
-def _is_named(request: RequestRecord, name: tuple[int, int, int]) -> bool:
-    return (request.incarnation, request.session, request.sequence) == name
 
 
 def _position(item: PendingTransaction) -> int:

@@ -14,12 +14,12 @@ from collections.abc import Mapping
 from makoredis.base.record import record
 from makoredis.data.effects import Delete
 from makoredis.data.keyspace import Keyspace
-from makoredis.txn.dedup.table import RequestTable
+from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.shard.write_times import WriteTimes
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.rows import RowTimes, apply_unless_included
-from makoredis.txn.state.stragglers import current_answers, is_decided, learn_omitted, passable_ts, vector_of_record
+from makoredis.txn.state.stragglers import is_decided, learn_omitted, passable_ts, vector_of_record
 from makoredis.txn.watermark.tracker import FACTS_MAX, Knowledge
 
 COMMITTED_KEEP_US = 40_000_000
@@ -155,7 +155,7 @@ class Replica:
 
     def _apply(self, transaction: TransactionRecord) -> None:
         ts = transaction.ts
-        self.version += transaction.request_count()
+        self.version += request_count(transaction)
         if len(transaction.effects) > STEP_EFFECTS:
             self.space.begins_long(len(transaction.effects))
         for effect in transaction.effects:
@@ -170,14 +170,9 @@ class Replica:
             self.space.changes.note(transaction.effects)
         if transaction.cross is not None and transaction.cross.id is not None:
             self.committed[transaction.cross.id] = ts
-        if ts <= self.ts:
-            for answer in current_answers(transaction, self.requests):
-                self.requests.record(answer)
-            return
-        if transaction.request is not None:
-            self.requests.record(transaction.request)
-        if transaction.others is not None:
-            self.requests.record_all(transaction.others)
+        answers = answers_of(transaction)
+        if answers is not None:
+            self.requests.record(answers, is_late=ts <= self.ts)
 
     def forget_committed(self, ts: int) -> None:
         """Nobody asks any more about what is much older than `ts`."""

@@ -6,8 +6,6 @@ decided therefore commutes with the stragglers before it, and may take effect fi
 
 from collections.abc import Iterable
 
-from makoredis.txn.dedup.records import RequestRecord
-from makoredis.txn.dedup.table import RequestTable
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, from_wire
@@ -62,13 +60,3 @@ def first_writes(records: Iterable[TransactionRecord]) -> dict[Name, int]:
             if effect.key is not None:
                 found.setdefault((effect.db, effect.key), record.ts)
     return found
-
-
-def current_answers(record: TransactionRecord, requests: RequestTable) -> list[RequestRecord]:
-    """Its answers, except to sessions that have given up on it and have had a later request executed."""
-    answers = [] if record.request is None else [record.request]
-    others = record.others
-    if others is not None:
-        rows = zip(others.sessions, others.sequences, others.replies)
-        answers += [RequestRecord(others.incarnation, session, number, 0, reply) for session, number, reply in rows]
-    return [each for each in answers if not requests.is_past(each.incarnation, each.session, each.sequence)]

@@ -171,8 +171,8 @@ def rollback_keeps_sequences(patch: pytest.MonkeyPatch) -> None:
     apply = ForgetAnswers.apply
 
     def inexact(self: ForgetAnswers, space: object) -> None:
-        self.earlier = [earlier and sequence for earlier, sequence in zip(self.earlier, self.sequences)]
-        self.replies = [None] * len(self.replies)
+        sequences = self.answers.sequences
+        self.earlier = [earlier and (sequence, None) for earlier, sequence in zip(self.earlier, sequences)]
         apply(self, space)
 
     patch.setattr(ForgetAnswers, "apply", inexact)

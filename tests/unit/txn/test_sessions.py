@@ -14,6 +14,7 @@ from makoredis.txn.shard.output import Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader
+from tests.unit.txn.test_request_table import single
 
 WRITE = Part(b"new", [KeyLock(0, b"k", True)])
 
@@ -60,7 +61,7 @@ def test_intervals_are_as_a_set() -> None:
 def test_a_closed_session_is_dropped_and_its_late_copies_are_told() -> None:
     table = RequestTable()
     for session in (1, 2, 3):
-        table.record(request(session))
+        table.record(single(7, session, 1, b""))
     assert table.keeps(7, 2, 9) and not table.keeps(8, 0, 9) and not table.keeps(*(7, 4, 9))
     table.close_range(7, 1, 2)
     assert table.find(7, 1, 1) is None and table.find(7, 3, 1) is not None
@@ -71,15 +72,15 @@ def test_a_closed_session_is_dropped_and_its_late_copies_are_told() -> None:
 def test_what_is_applied_after_its_session_was_closed_leaves_nothing() -> None:
     table = RequestTable()
     table.close_range(7, 1, 1)
-    table.add(request(1)).apply(None)
-    table.record(request(1))
+    table.add(single(7, 1, 1, b"")).apply(None)
+    table.record(single(7, 1, 1, b""))
     assert not len(table) and not table.latest and table.is_past(7, 1, 1)
 
 
 def test_all_sessions_of_a_process_are_closed_in_one() -> None:
     table = RequestTable()
     for session in range(100):
-        table.record(request(session))
+        table.record(single(7, session, 1, b""))
     table.close_range(7, *ALL_SESSIONS)
     assert not len(table) and table.gone.dump() == [(7, *ALL_SESSIONS)]
 
