@@ -244,26 +244,13 @@ class LockTable:
     def _is_next(self, claim: _Claim) -> bool:
         """Whether granting it passes nobody that has waited longer."""
         for lock, key in zip(claim.wanted, claim.keys):
-            if lock.key is None:
-                if self._is_awaited_before(claim, lock):
-                    return False
-            elif not key.is_first(claim, lock.is_exclusive) or any(
+            if not key.is_first(claim, lock.is_exclusive) or any(
                 (lock.is_exclusive or is_exclusive) and other.number < claim.number
-                for area in self._overlapping(lock)
-                for other, is_exclusive in area.waiters.items()
+                for overlapping in self._overlapping(lock)
+                for other, is_exclusive in overlapping.waiters.items()
             ):
                 return False
         return True
-
-    def _is_awaited_before(self, claim: _Claim, lock: KeyLock) -> bool:
-        """Whether somebody who has waited longer wants something of a run of positions."""
-        for earlier in self._waiting.values():
-            if earlier is claim:
-                break
-            for other in earlier.wanted:
-                if (lock.is_exclusive or other.is_exclusive) and _overlap(lock, other):
-                    return True
-        return False
 
     def _is_blocked(self, lock: KeyLock, is_brief: bool) -> bool:
         """Whether a newcomer with this lock would have to wait."""
@@ -291,13 +278,6 @@ class LockTable:
             for (first, last), area in self._areas.items()
             if (first == 0 and last == POSITION_MAX) or (is_in_run and first <= position <= last)
         ]
-
-
-def _overlap(one: KeyLock, other: KeyLock) -> bool:
-    """Whether a lock on a run of positions and another lock mean some key both."""
-    if other.key is not None:
-        return one.covers(other.db, other.key)
-    return one.first <= other.last and other.first <= one.last
 
 
 def _number(claim: _Claim) -> int:
