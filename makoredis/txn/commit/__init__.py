@@ -1,4 +1,4 @@
 """Speculative two-phase commit.
 
-`coordinator` exchanges `messages` with each shard's `two_phase`. `resolution` decides without a coordinator.
+`coordinator` exchanges `messages` with each shard's `two_phase`, which also decides without a coordinator.
 """

@@ -3,7 +3,20 @@ coordinator is silent (Mako §4; docs/protocol.md).
 
 A prepared transaction holds its locks and is not in the keyspace: it was run once, for its results and effects, and
 taken back. A commit appends its effects. Whoever hears nothing asks the other participants, and while it asks its vote
-is frozen: then only their answers decide, not the coordinator (`resolution`).
+is frozen: then only their answers decide, not the coordinator.
+
+Whoever asks or is asked freezes its vote: it takes no commit from the coordinator any more, only from another
+participant that has committed. So the votes cannot change while they are collected:
+
+* one has committed ⇒ everybody commits, with its timestamp and vector;
+* one has aborted, refuses, or is led by a later epoch and has no record ⇒ everybody aborts: either the coordinator
+  never had all votes, or what was committed depends on a lost epoch and is void;
+* all are frozen ⇒ nobody has committed and nobody will: everybody aborts. So does at once who takes part alone, as in a
+  script that may touch more keys than it names.
+
+A later leader without a record is as good as an abort because every participant of a writing transaction logs a
+record, also one that only reads: had the record been chosen, the later leader would have it; if not, its epoch was
+closed below the participant's proposal, because an undecided transaction holds `closed_ts` back.
 """
 
 from collections import OrderedDict
@@ -30,7 +43,6 @@ from makoredis.txn.commit.messages import (
     TransactionId,
     sending_us,
 )
-from makoredis.txn.commit.resolution import Inquiry
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.shard.pending import PendingTransaction, depend_on, latest_ts, vector_of
 from makoredis.txn.watermark.vectors import Vector, from_wire, to_wire
@@ -62,8 +74,8 @@ class PreparedTransaction:
     notices: list[tuple[int, bytes, bytes, int]]
     """Of its own effects (`Access.notices`)."""
     deadline_us: int
-    inquiry: Inquiry | None = None
-    """Set when the vote is frozen."""
+    inquiry: set[int] | None = None
+    """Set when the vote is frozen: the other participants whose votes are not known to be."""
     inquiry_count: int = 0
     may_vote: bool = True
     """Synchronous execution: whether the vote is durable."""
@@ -382,18 +394,17 @@ class TwoPhaseCommit:
             return
         inquiry = self._freeze(transaction)
         transaction.inquiry_count += 1
-        if inquiry.verdict() is Fate.ABORTED:  # it takes part alone: there is nobody to ask
+        if not inquiry:  # it takes part alone: there is nobody to ask
             self._abort(prepare.id, prepare.started_ts)
             return
         for shard, epoch in prepare.epochs:
-            if shard != self.shard and shard not in inquiry.frozen:
+            if shard in inquiry:
                 query = Query(prepare.id, self.shard, epoch, prepare.started_ts)
                 participant.output.to_shards.append((shard, query))
 
-    def _freeze(self, transaction: PreparedTransaction) -> Inquiry:
+    def _freeze(self, transaction: PreparedTransaction) -> set[int]:
         if transaction.inquiry is None:
-            others = tuple(shard for shard, _ in transaction.prepare.epochs if shard != self.shard)
-            transaction.inquiry = Inquiry(others)
+            transaction.inquiry = {shard for shard, _ in transaction.prepare.epochs if shard != self.shard}
         return transaction.inquiry
 
     def _on_query(self, message: Query) -> None:
@@ -415,8 +426,9 @@ class TwoPhaseCommit:
         transaction = self.prepared.get(message.id)
         if transaction is None or transaction.inquiry is None:
             return
-        fate = transaction.inquiry.take(message)
-        if fate is Fate.COMMITTED:
+        if message.state == Fate.FROZEN:
+            transaction.inquiry.discard(message.shard)
+        if message.state == Fate.COMMITTED:
             self._commit(transaction, message)
-        elif fate is Fate.ABORTED:
+        elif message.state == Fate.ABORTED or not transaction.inquiry:
             self._abort(message.id, transaction.prepare.started_ts)

@@ -1,20 +1,30 @@
 """What participants conclude from each other's answers."""
 
+from makoredis.base.record import changed
 from makoredis.txn.commit.messages import Answer, Fate
-from makoredis.txn.commit.resolution import Inquiry
+from tests.unit.txn.test_participant import ID, fresh, prepare
 
 
-def answer(shard: int, fate: Fate) -> Answer:
-    return Answer((1, 1), shard, fate, 5, [], [])
+def fate_after(*answers: tuple[int, Fate]) -> Fate | None:
+    """What shard 0 makes of a transaction with shards 1 and 2 whose coordinator is silent."""
+    participant = fresh()
+    participant.step(changed(prepare(), epochs=[(0, 2), (1, 3), (2, 3)]))
+    participant.tick(participant.now_us + participant.resolve_after_us)
+    ts = participant.clock.last
+    for shard, fate in answers:
+        participant.step(Answer(ID, shard, fate, ts, [(0, 2, ts)], []))
+    if ID in participant.two_phase.prepared:
+        return None
+    return Fate.COMMITTED if participant.pending.items else Fate.ABORTED
 
 
 def test_all_frozen_means_aborted() -> None:
-    inquiry = Inquiry((1, 2))
-    assert inquiry.take(answer(1, Fate.FROZEN)) is None
-    assert inquiry.take(answer(1, Fate.FROZEN)) is None
-    assert inquiry.take(answer(2, Fate.FROZEN)) is Fate.ABORTED
+    assert fate_after((1, Fate.FROZEN)) is None
+    assert fate_after((1, Fate.FROZEN), (1, Fate.FROZEN)) is None
+    assert fate_after((1, Fate.FROZEN), (1, Fate.FROZEN), (2, Fate.FROZEN)) is Fate.ABORTED
 
 
 def test_one_answer_that_is_definite_decides() -> None:
-    assert Inquiry((1, 2)).take(answer(1, Fate.COMMITTED)) is Fate.COMMITTED
-    assert Inquiry((1, 2)).take(answer(2, Fate.ABORTED)) is Fate.ABORTED
+    assert fate_after((1, Fate.COMMITTED)) is Fate.COMMITTED
+    assert fate_after((1, Fate.FROZEN), (2, Fate.COMMITTED)) is Fate.COMMITTED
+    assert fate_after((2, Fate.ABORTED)) is Fate.ABORTED
