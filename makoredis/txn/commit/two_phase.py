@@ -24,7 +24,6 @@ from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from makoredis.base.record import record
 from makoredis.data.effects import Effect
 from makoredis.txn.commit.messages import (
     Abort,
@@ -44,8 +43,8 @@ from makoredis.txn.commit.messages import (
     sending_us,
 )
 from makoredis.txn.entries import CrossShard, TransactionRecord
-from makoredis.txn.shard.pending import PendingTransaction, depend_on, latest_ts, vector_of
-from makoredis.txn.watermark.vectors import Vector, from_wire, to_wire
+from makoredis.txn.shard.pending import PendingTransaction, latest_ts, vector_of
+from makoredis.txn.watermark.vectors import Vector, from_wire, join_into, to_wire
 
 if TYPE_CHECKING:
     from makoredis.txn.shard.participant import Participant
@@ -82,21 +81,6 @@ class PreparedTransaction:
     repeat_us: int = 0
     """When a copy of the prepare is answered again. A long vote is still on its way before."""
 
-    def vote(self, shard: int, epoch: int) -> Prepared:
-        """What to answer: yes."""
-        vector = to_wire(self.vector)
-        return Prepared(self.prepare.id, shard, epoch, self.proposal_ts, vector, self.results, self.lacking)
-
-
-@record
-class Outcome:
-    """What was committed."""
-
-    ts: int
-    vector: Vector
-    effects: list[tuple[int, list[Effect]]]
-    notices: list[tuple[int, bytes, bytes, int]]
-
 
 class Refusals:
     """Attempts that a shard has said no to, and says no to for ever."""
@@ -124,7 +108,7 @@ class TwoPhaseCommit:
         self.participant = participant
         self.shard, self.epoch = participant.shard, participant.epoch
         self.prepared: dict[TransactionId, PreparedTransaction] = {}
-        self.outcomes: dict[TransactionId, Outcome] = {}
+        self.outcomes: dict[TransactionId, PendingTransaction] = {}
         """Committed ones that somebody may still ask about: those that are neither final nor void."""
         self._refused = Refusals()
         self._queued: dict[TransactionId, Prepare] = {}
@@ -182,10 +166,10 @@ class TwoPhaseCommit:
         """No participant is undecided about a final transaction, and any may abort a void one. The replica remembers
         the final ones for a while."""
         for id, outcome in list(self.outcomes.items()):
-            if knowledge.is_decided(outcome.ts, outcome.vector):
+            if knowledge.is_decided(outcome.record.ts, outcome.vector):
                 del self.outcomes[id]
                 if not knowledge.is_broken(outcome.vector):
-                    self.participant.replica.committed[id] = outcome.ts
+                    self.participant.replica.committed[id] = outcome.record.ts
 
     def refuse(
         self, message: Prepare, reason: Refusal, moved: bytes = b"", blocked: Iterable[KeyLock] = ()
@@ -259,17 +243,15 @@ class TwoPhaseCommit:
         """The locks are held: runs it, takes it back, votes."""
         participant = self.participant
         part = message.part
-        moved = participant.misrouted(message)
-        if moved:
-            self.refuse(message, Refusal.MOVED, moved)
-            participant.unlock(message.id)
-            return
-        if participant.is_stuck(locks):
-            self.refuse(message, Refusal.NOT_SERVING)
-            participant.unlock(message.id)
-            return
-        if not participant.watches_hold(part.watches):
-            self.refuse(message, Refusal.WATCH)
+        refusal = None
+        if moved := participant.misrouted(message):
+            refusal = Refusal.MOVED
+        elif participant.is_stuck(locks):
+            refusal = Refusal.NOT_SERVING
+        elif not participant.watches_hold(part.watches):
+            refusal = Refusal.WATCH
+        if refusal is not None:
+            self.refuse(message, refusal, moved)
             participant.unlock(message.id)
             return
         seen = participant.pending.seen_by(locks)
@@ -280,7 +262,7 @@ class TwoPhaseCommit:
         if not any(lock.is_exclusive for lock in locks):
             effects, notices = [], []  # deletions of what has expired: for whoever holds the key exclusively
         vector = vector_of(seen, participant.knowledge)
-        depend_on(vector, self.shard, self.epoch, latest_ts(seen))
+        join_into(vector, {(self.shard, self.epoch): latest_ts(seen)})
         deadline_us = participant.now_us + participant.resolve_after_us + message.patience_us
         participant.clock.observe(part.after_ts)
         proposal_ts = participant.clock.tick(participant.wall_us)
@@ -297,8 +279,9 @@ class TwoPhaseCommit:
     def _vote(self, transaction: PreparedTransaction) -> None:
         if transaction.may_vote:
             transaction.repeat_us = self.participant.now_us + sending_us(len(transaction.results))
-            vote = transaction.vote(self.shard, self.epoch)
-            self.participant.output.to_nodes.append((transaction.prepare.coordinator, vote))
+            prepare, ts, vector = transaction.prepare, transaction.proposal_ts, to_wire(transaction.vector)
+            vote = Prepared(prepare.id, self.shard, self.epoch, ts, vector, transaction.results, transaction.lacking)
+            self.participant.output.to_nodes.append((prepare.coordinator, vote))
 
     def _on_commit(self, message: Commit) -> None:
         transaction = self.prepared.get(message.id)
@@ -355,8 +338,7 @@ class TwoPhaseCommit:
         notices = (decision.notices if self.shard == min(by_shard) else []) if by_shard else transaction.notices
         cross = CrossShard(id, decision.vector, decision.effects, decision.notices)
         record_ = TransactionRecord(decision.ts, effects, None, notices, [], cross)
-        item = participant.append(PendingTransaction(record_, vector))
-        self.outcomes[id] = Outcome(decision.ts, vector, decision.effects, decision.notices)
+        item = self.outcomes[id] = participant.append(PendingTransaction(record_, vector))
         if participant.is_synchronous:
             item.lock_owner = id
             del self.prepared[id]
@@ -413,8 +395,10 @@ class TwoPhaseCommit:
         transaction, outcome = self.prepared.get(message.id), self.outcomes.get(message.id)
         answer = Answer(message.id, self.shard, Fate.ABORTED, 0, [], [])
         if outcome is not None:
-            vector, effects = to_wire(outcome.vector), outcome.effects
-            answer = Answer(message.id, self.shard, Fate.COMMITTED, outcome.ts, vector, effects, outcome.notices)
+            ts, cross = outcome.record.ts, outcome.record.cross
+            assert cross is not None
+            vector = cross.dependencies
+            answer = Answer(message.id, self.shard, Fate.COMMITTED, ts, vector, cross.effects, cross.notices)
         elif transaction is not None:
             self._freeze(transaction)
             answer = Answer(message.id, self.shard, Fate.FROZEN, 0, [], [])

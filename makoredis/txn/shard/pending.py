@@ -20,7 +20,7 @@ from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.watermark.tracker import Knowledge
-from makoredis.txn.watermark.vectors import Vector, join, join_into
+from makoredis.txn.watermark.vectors import Vector, join
 
 NO_SHARDS: frozenset[int] = frozenset()
 
@@ -360,9 +360,3 @@ def vector_of(seen: Iterable[PendingTransaction], knowledge: Knowledge) -> Vecto
 def latest_ts(seen: Iterable[PendingTransaction]) -> int:
     """The highest timestamp among them; 0 if none."""
     return max((item.record.ts for item in seen), default=0)
-
-
-def depend_on(vector: Vector, shard: int, epoch: int, ts: int) -> None:
-    """Adds one dependency to a vector."""
-    if ts:
-        join_into(vector, {(shard, epoch): ts})

@@ -13,7 +13,6 @@ from collections.abc import Iterable, Sequence
 from random import Random
 
 from makoredis.base.record import record
-from makoredis.txn.commit.two_phase import Outcome
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import PendingTransaction
@@ -90,11 +89,10 @@ def _replay(
     participant: Participant, index: int, transaction: TransactionRecord, knowledge: Knowledge, is_told: bool = False
 ) -> None:
     participant.clock.observe(transaction.ts)
-    vector = vector_of_record(transaction)
+    item = PendingTransaction(transaction, vector_of_record(transaction), index, is_told=is_told)
     cross = transaction.cross
     if cross is not None and cross.id is not None:  # somebody may ask about it
-        participant.two_phase.outcomes[cross.id] = Outcome(transaction.ts, vector, cross.effects, cross.notices)
-    if not knowledge.is_broken(vector):
-        item = PendingTransaction(transaction, vector, index, is_told=is_told)
+        participant.two_phase.outcomes[cross.id] = item
+    if not knowledge.is_broken(item.vector):
         participant.pending.execute(item)
         participant.note_written(item)
