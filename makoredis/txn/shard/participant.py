@@ -110,8 +110,6 @@ class Participant:
         self.proposals = Proposals(epoch)
         self._own: list[ClosedEpochs] = []
         """How this shard's earlier epochs ended; true once the first entry is chosen."""
-        self._locked: deque[PendingTransaction] = deque()
-        """Synchronous execution: what holds its locks until its entry is chosen."""
         self.held = Held()
         self._wanted_ts = 0
         """Somebody waits for the watermark to get here."""
@@ -194,9 +192,7 @@ class Participant:
 
     def proposed(self, index: int) -> None:
         """The entry just taken has its place in the log."""
-        transactions = self.proposals.proposed(index)
-        if self.is_synchronous:
-            self._locked += [item for item in transactions if item.lock_owner is not None]
+        self.proposals.proposed(index)
         if not self.opening_index:
             self.opening_index = index
 
@@ -204,15 +200,17 @@ class Participant:
         """Everything up to `index` is on a majority."""
         self.chosen_index = max(self.chosen_index, index)
         watermark = 0
+        durable: list[PendingTransaction] = []
         while (entry := self.proposals.take_chosen(index)) is not None:
-            watermark = entry.closed_ts
-            self.replica.note_entry(entry.index, entry.closed_ts, entry.facts, self.knowledge)
-            for sessions in entry.closed_sessions:
-                self.requests.close_range(*sessions)
-            for id in entry.prepared:
-                self.two_phase.vote_durably(id)
-        while self._locked and self._locked[0].index <= index:
-            self._unlock_item(self._locked.popleft())
+            payload = entry.payload
+            watermark = payload.closed_ts
+            self.replica.note_entry(entry.index, payload, self.knowledge)
+            if self.is_synchronous:
+                durable += entry.transactions
+                for id in payload.prepared:
+                    self.two_phase.vote_durably(id)
+        for item in durable:
+            self._unlock_item(item)
         self.replica.index = self.chosen_index
         if self.opening_index and index >= self.opening_index and not self.is_serving:
             self._open()

@@ -17,41 +17,20 @@ from makoredis.txn.watermark.tracker import Knowledge
 class Proposed:
     """An entry on its way."""
 
-    def __init__(
-        self,
-        index: int,
-        closed_ts: int,
-        facts: list[ClosedEpochs],
-        closed_sessions: list[SessionRange],
-        prepared: list[TransactionId],
-    ) -> None:
+    def __init__(self, payload: EntryPayload, transactions: list[PendingTransaction], index: int = 0) -> None:
         """
         Args:
             index: its place in the log; 0: it has none yet.
-            prepared: votes that wait for it.
         """
+        self.payload = payload
+        self.transactions = transactions
         self.index = index
-        self.closed_ts = closed_ts
-        self.facts = facts
-        self.closed_sessions = closed_sessions
-        self.prepared = prepared
 
 
 class Proposals:
     """What one leadership has to say in its log."""
 
-    __slots__ = (
-        "_entries",
-        "_logged",
-        "_proposing",
-        "_taken",
-        "closed_sessions",
-        "epoch",
-        "facts",
-        "request_count",
-        "turn",
-        "votes",
-    )
+    __slots__ = ("_entries", "_logged", "_taken", "closed_sessions", "epoch", "facts", "request_count", "turn", "votes")
 
     def __init__(self, epoch: int) -> None:
         self.epoch = epoch
@@ -70,8 +49,6 @@ class Proposals:
         self._entries: deque[Proposed] = deque()
         """On their way."""
         self._taken: Proposed | None = None
-        self._proposing: list[PendingTransaction] = []
-        """The transactions of `_taken`."""
 
     # -- what the next entry says
 
@@ -108,7 +85,7 @@ class Proposals:
 
     def has_uncommitted_facts(self) -> bool:
         """Whether a successor might not know of an epoch's end, and so keep a transaction that is void here."""
-        return bool(self.facts) or any(entry.facts for entry in self._entries)
+        return bool(self.facts) or any(entry.payload.facts for entry in self._entries)
 
     def is_under_way(self) -> bool:
         """Whether there is more to be chosen."""
@@ -118,36 +95,33 @@ class Proposals:
 
     def take(self, closed_ts: int) -> EntryPayload:
         """The payload of the next entry; `proposed` has to follow."""
-        self._proposing, self.turn = self.turn, []
+        records = [item.record for item in self.turn]
+        payload = EntryPayload(self.epoch, closed_ts, records, [], self.facts, self.votes, [], self.closed_sessions)
+        self._taken = Proposed(payload, self.turn)
+        self.turn, self.facts, self.closed_sessions, self.votes = [], [], [], []
         self.request_count = 0
-        taken = self._taken = Proposed(0, closed_ts, self.facts, self.closed_sessions, self.votes)
-        self.facts, self.closed_sessions, self.votes = [], [], []
-        records = [item.record for item in self._proposing]
-        facts, closed_sessions = taken.facts, taken.closed_sessions
-        return EntryPayload(self.epoch, closed_ts, records, [], facts, taken.prepared, [], closed_sessions)
+        return payload
 
     def take_first(self, closed_ts: int) -> EntryPayload:
         """The same with only the first transaction, and the facts. All else waits for a later entry."""
-        self._proposing = [self.turn.pop(0)]
-        self.request_count -= self._proposing[0].request_count
-        facts, self.facts = self.facts, []
-        self._taken = Proposed(0, closed_ts, facts, [], [])
-        return EntryPayload(self.epoch, closed_ts, [self._proposing[0].record], [], facts)
+        first = self.turn.pop(0)
+        self.request_count -= first.request_count
+        payload = EntryPayload(self.epoch, closed_ts, [first.record], [], self.facts)
+        self._taken, self.facts = Proposed(payload, [first]), []
+        return payload
 
-    def proposed(self, index: int) -> list[PendingTransaction]:
-        """The entry just taken has its place in the log. Returns its transactions."""
+    def proposed(self, index: int) -> None:
+        """The entry just taken has its place in the log."""
         taken, self._taken = self._taken, None
         assert taken is not None
-        transactions, self._proposing = self._proposing, []
-        for item in transactions:
+        for item in taken.transactions:
             item.index = index
         taken.index = index
         self._entries.append(taken)
-        return transactions
 
     def inherit(self, index: int, entry: EntryPayload) -> None:
         """An entry of the log from before this leadership that may not be chosen yet."""
-        self._entries.append(Proposed(index, entry.closed_ts, entry.facts, entry.closed_ranges, []))
+        self._entries.append(Proposed(entry, [], index))
 
     def take_chosen(self, index: int) -> Proposed | None:
         """The first entry on its way, if everything up to `index` is chosen and it is among that."""

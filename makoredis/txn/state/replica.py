@@ -80,24 +80,24 @@ class Replica:
         for transaction in entry.transactions:
             self.undecided.append(LoggedTransaction(index, transaction))
             self.clock_ts = max(self.clock_ts, transaction.ts)
-        self.note_entry(index, entry.closed_ts, entry.facts, knowledge)
-        for sessions in entry.closed_ranges:
-            self.requests.close_range(*sessions)
+        self.note_entry(index, entry, knowledge)
 
     def defer(self, transaction: LoggedTransaction) -> None:
         """Takes over a chosen transaction that is not in the keyspace, from a checkpoint or a leader."""
         self.undecided.append(transaction)
         self.has_stragglers |= transaction.record.ts <= self.ts
 
-    def note_entry(self, index: int, closed_ts: int, facts: list[ClosedEpochs], knowledge: Knowledge) -> None:
+    def note_entry(self, index: int, entry: EntryPayload, knowledge: Knowledge) -> None:
         """An entry is chosen; its transactions are somebody else's business."""
         self.index = index
-        self.closed_ts = max(self.closed_ts, closed_ts)
-        self.clock_ts = max(self.clock_ts, closed_ts)
-        if not facts:
+        self.closed_ts = max(self.closed_ts, entry.closed_ts)
+        self.clock_ts = max(self.clock_ts, self.closed_ts)
+        for sessions in entry.closed_ranges:
+            self.requests.close_range(*sessions)
+        if not entry.facts:
             return
-        knowledge.learn(facts)
-        self.facts.extend(facts)
+        knowledge.learn(entry.facts)
+        self.facts.extend(entry.facts)
         if len(self.facts) > FACTS_MAX:
             self.facts = knowledge.still_needed(self.facts)
 
