@@ -310,10 +310,7 @@ class Participant:
         everything = list(self.pending.items)
         later = self.pending.take_back(self.chosen_index)
         for item in everything:
-            self._note(item.record.effects, self.clock.last)
-            self.written.note_rolled_back(item.record.effects)
-            if item.gate is not None and not item.is_final and not item.gate.is_void:
-                self.output.voided += void(item.gate)
+            self._note_rolled_back(item, self.clock.last)
         replica = self.replica
         replica.version = self.version
         replica.ts = self.pending.kept_ts
@@ -445,7 +442,7 @@ class Participant:
             self.locks.wait(submission, submission.part.locks, is_brief=is_brief)
         else:
             self._run_single(submission)
-            if self.is_synchronous and not self._keeps_locks(submission):
+            if self._is_done_with_locks(submission):
                 self.unlock(submission)
 
     def _run_single(self, submission: Submission) -> None:
@@ -572,6 +569,12 @@ class Participant:
         if self.space.changes is not None:
             self.space.changes.note(effects)
 
+    def _note_rolled_back(self, item: PendingTransaction, ts: int) -> None:
+        self._note(item.record.effects, ts)
+        self.written.note_rolled_back(item.record.effects)
+        if item.gate is not None and not item.is_final and not item.gate.is_void:
+            self.output.voided += void(item.gate)
+
     def is_stuck(self, locks: Sequence[KeyLock]) -> bool:
         """Whether these keys show a transaction that waits for a shard that is down."""
         return bool(self.pending.stuck) and self.pending.is_stuck(self.pending.seen_by(locks))
@@ -623,10 +626,8 @@ class Participant:
         self.history.clear()
         ts = self.clock.tick(self.wall_us)
         for item in voided:
-            self._note(item.record.effects, ts)
-            self.written.note_rolled_back(item.record.effects)
+            self._note_rolled_back(item, ts)
             self._unlock_item(item)
-            self.output.voided += void(item.gate) if item.gate is not None else []
         self.proposals.drop_void()
         return True
 
@@ -638,19 +639,16 @@ class Participant:
         while granted:
             owner = granted.popleft()
             if isinstance(owner, Submission):
-                self._start_locked(owner, granted)
+                self._run_single(owner)
+                if self._is_done_with_locks(owner):
+                    granted.extend(self.locks.release(owner))
             else:
                 self.two_phase.granted(owner)
 
-    def _start_locked(self, submission: Submission, granted: deque[Hashable]) -> None:
-        """A transaction of this shard alone has waited, and may run."""
-        self._run_single(submission)
-        if self.is_synchronous and not self._keeps_locks(submission):
-            granted.extend(self.locks.release(submission))
-
-    def _keeps_locks(self, submission: Submission) -> bool:
+    def _is_done_with_locks(self, submission: Submission) -> bool:
+        """Synchronous execution: whether a submission that has just run has logged nothing that keeps its locks."""
         items = self.pending.items
-        return self.is_synchronous and bool(items) and items[-1].lock_owner is submission
+        return self.is_synchronous and not (items and items[-1].lock_owner is submission)
 
     def _unlock_item(self, item: PendingTransaction) -> None:
         """Synchronous execution: a transaction is durable here, or void."""

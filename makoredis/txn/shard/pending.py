@@ -111,16 +111,11 @@ class PendingList:
                     self.handovers.append(transaction)
 
     def seen_by(self, locks: Sequence[KeyLock]) -> list[PendingTransaction]:
-        """The transactions whose effects show on these keys and are not final."""
+        """The transactions whose effects show on these keys and are not final; for keys alone, see `seen_on`."""
         if not self._plain and not self._bound:
             return []
-        if any(lock.key is None for lock in locks):
-            return [*self._plain, *self._bound]
-        seen = {self.writers.get((lock.db, lock.key)) for lock in locks if lock.key is not None}
-        seen.add(self.barrier)
-        if self.handovers:
-            seen.update(self._handovers_of(lock.key for lock in locks if lock.key is not None))
-        return sorted((item for item in seen if item is not None), key=_position)
+        names = [(lock.db, lock.key) for lock in locks if lock.key is not None]
+        return self.seen_on(names) if len(names) == len(locks) else [*self._plain, *self._bound]
 
     @property
     def has_bound(self) -> bool:

@@ -18,7 +18,7 @@ Loaded, it is no state that ever was before the log has been taken in to `rows_t
 
 from collections.abc import Callable
 
-from makoredis.base.record import Wire, field, wire_decoder
+from makoredis.base.record import Wire, changed, field, wire_decoder
 from makoredis.txn.dedup.sessions import SessionRange
 from makoredis.txn.entries import ClosedEpochs, TransactionRecord
 from makoredis.txn.watermark.tracker import Knowledge
@@ -89,25 +89,13 @@ def finish(saved: ShardCheckpoint, rows_ts: int, knowledge: Knowledge) -> ShardC
     """The checkpoint as it is written, when all rows are captured and what they show `is_settled`."""
     assert rows_ts >= saved.rows_ts
     is_ahead = rows_ts > knowledge.global_ts
-    return ShardCheckpoint(
-        saved.index,
-        saved.ts,
-        rows_ts,
-        saved.closed_ts,
-        max(saved.clock_ts, rows_ts),
-        saved.undecided,
-        saved.facts,
-        known_facts(knowledge),
-        saved.requests,
-        saved.closed_sessions,
-        saved.committed,
-        saved.committed_floor,
-        saved.gone,
-        saved.libraries,
-        saved.catalog,
-        saved.databases,
-        knowledge.global_ts if is_ahead else None,
-        to_wire(knowledge.satisfied()) if is_ahead else [],
+    return changed(
+        saved,
+        rows_ts=rows_ts,
+        clock_ts=max(saved.clock_ts, rows_ts),
+        known=known_facts(knowledge),
+        global_ts=knowledge.global_ts if is_ahead else None,
+        satisfied=to_wire(knowledge.satisfied()) if is_ahead else [],
     )
 
 

@@ -46,8 +46,6 @@ class Knowledge:
         """Of all watermarks."""
         self._lowest = [(0, shard) for shard in sorted(shards)]
         """A heap of all shards, each with a timestamp that its watermark has reached."""
-        self._crowded: set[int] = set()
-        """Shards with more than `FACTS_MAX` facts."""
         self.set_version = 0
         """Of the shard set that `shards` come from."""
         self.heard_version = 0
@@ -132,9 +130,9 @@ class Knowledge:
 
     def forget(self) -> None:
         """Drops what nobody depends on any more."""
-        for shard in self._crowded:
-            if len(self.closed[shard]) > FACTS_MAX:
-                self.closed[shard] = self.still_needed(self.closed[shard])
+        for shard, facts in self.closed.items():
+            if len(facts) > FACTS_MAX:
+                self.closed[shard] = self.still_needed(facts)
 
     def learn(self, facts: Iterable[ClosedEpochs]) -> bool:
         """Takes in facts from an announcement or a log. Returns whether any is new.
@@ -148,8 +146,6 @@ class Knowledge:
                 if self._is_forgotten(fact):
                     continue
                 self.closed.setdefault(fact.shard, []).append(fact)
-                if len(self.closed[fact.shard]) > FACTS_MAX:
-                    self._crowded.add(fact.shard)
                 is_new = True
                 self.version += 1
                 self.facts_version += 1
