@@ -16,12 +16,8 @@ decided, so that a shard that is down costs the others neither memory nor checkp
 
 from collections import deque
 from collections.abc import Iterable
-from typing import Protocol
 
-from makoredis.data.keyspace import Keyspace
-from makoredis.txn.dedup.table import RequestTable
-from makoredis.txn.entries import TransactionRecord
-from makoredis.txn.shard.write_times import WriteTimes
+from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 
@@ -30,42 +26,8 @@ PATIENCE_SECONDS = 2.0
 MARKS = 8
 """How often in that time the ends of the logs are noted."""
 
-
-class Local(Protocol):
-    """What the snapshot needs of a shard on this node: a `Replica`, or the `Participant` that leads."""
-
-    reports: bool
-    written: WriteTimes
-    requests: RequestTable
-
-    @property
-    def version(self) -> int: ...
-
-    @property
-    def space(self) -> Keyspace: ...
-
-    @property
-    def ts(self) -> int: ...
-
-    @property
-    def complete_to(self) -> int: ...
-
-    @property
-    def rows_ts(self) -> int: ...
-
-    def step_to(self, ts: int) -> int: ...
-
-    def advance_to(self, ts: int, knowledge: Knowledge) -> None: ...
-
-    def pass_to(self, ts: int, knowledge: Knowledge) -> None: ...
-
-    def stragglers(self) -> list[TransactionRecord]: ...
-
-    def shows(self, db: int, key: bytes, ts: int) -> bool: ...
-
-    def shows_all(self) -> bool: ...
-
-    def waiting_count(self) -> int: ...
+Local = Replica | Participant
+"""A shard on this node: its replica, or the participant that leads it."""
 
 
 class Snapshot:
