@@ -3,7 +3,7 @@
 Invariants:
 * `items` is in execution order, which is log order. Undone from the last to the first, they lead back to a state of
   transactions only that are final and that every snapshot of this node shows.
-* `writers[(db, key)]` is the last transaction not yet final that wrote a key.
+* `writers[(db, key)]` is the last transaction not yet final that wrote a key, after `_note_rest`.
 * A transaction's vector covers the open part of the vectors of all whose effects it saw, so whoever saw a void one is
   void too, and those after it in `items` that are not void did not see it: they can be applied again as they are.
 * For the same reason a final one commutes with all before it that are not final, so it may leave `items` first.
@@ -78,6 +78,8 @@ class PendingList:
         """Not final, and depends on nothing but its place in the log."""
         self._bound: list[PendingTransaction] = []
         """Not final, and depends on other shards."""
+        self._unnoted_count = 0
+        """So many were appended to `_plain` and are not among the writers. Most are final before anybody asks."""
 
     def __len__(self) -> int:
         """Transactions that are not final."""
@@ -95,9 +97,17 @@ class PendingList:
         self.items.append(transaction)
         if transaction.vector:
             self._bound.append(transaction)
+            self._note_rest()
+            self._note(transaction)
         else:
             self._plain.append(transaction)
-        self._note(transaction)
+            self._unnoted_count += 1
+
+    def _note_rest(self) -> None:
+        count, self._unnoted_count = self._unnoted_count, 0
+        if count:
+            for at in range(-min(count, len(self._plain)), 0):
+                self._note(self._plain[at])
 
     def _note(self, transaction: PendingTransaction) -> None:
         for effect in transaction.record.effects:
@@ -127,6 +137,7 @@ class PendingList:
         in the log, the last stands for all."""
         if not self._plain and not self._bound:
             return []
+        self._note_rest()
         writers = self.writers
         seen = {} if self.barrier is None else {self.barrier.position: self.barrier}
         for name in names:
@@ -146,6 +157,7 @@ class PendingList:
 
     def shows_on(self, names: list[tuple[int, bytes]]) -> bool:
         """Whether `seen_on` would find anything."""
+        self._note_rest()
         if self.barrier is not None or self.handovers:
             return bool(self.seen_on(names))
         writers = self.writers
@@ -158,6 +170,7 @@ class PendingList:
     def awaited_shards(self, names: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes], frozenset[int]]:
         """Of those keys on which something shows that depends on other shards, on which."""
         found: dict[tuple[int, bytes], frozenset[int]] = {}
+        self._note_rest()
         if self.barrier is None and not self.handovers:
             for name in names:
                 writer = self.writers.get(name)
@@ -258,7 +271,7 @@ class PendingList:
             self.barrier = None
         if item in self.handovers:
             self.handovers.remove(item)
-        for effect in item.record.effects:
+        for effect in item.record.effects if self.writers else []:
             key = effect.key
             if key is not None:
                 name = (effect.db, key)
@@ -335,6 +348,7 @@ class PendingList:
         self.writers.clear()
         self.barrier = None
         self.handovers.clear()
+        self._unnoted_count = 0
 
     def _rebuild_writers(self) -> None:
         self._clear_writers()
@@ -352,6 +366,9 @@ def vector_of(seen: Iterable[PendingTransaction], knowledge: Knowledge) -> Vecto
     return join(knowledge.open_part(item.vector) for item in seen)
 
 
-def latest_ts(seen: Iterable[PendingTransaction]) -> int:
+def latest_ts(seen: list[PendingTransaction]) -> int:
     """The highest timestamp among them; 0 if none."""
-    return max((item.record.ts for item in seen), default=0)
+    ts = 0
+    for item in seen:
+        ts = max(ts, item.record.ts)
+    return ts

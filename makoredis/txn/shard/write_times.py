@@ -12,7 +12,7 @@ What a checkpoint has to write is what was changed: written, or taken back. If t
 whole shard was changed, it is everything.
 """
 
-from collections.abc import Iterable, Mapping, Sized
+from collections.abc import Iterable
 from typing import Any, Final
 
 from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
@@ -37,7 +37,7 @@ WATCHED_KEY_BYTES_MAX = 512
 _NONE: Final[dict[bytes, int]] = {}
 
 
-def _count(by_database: Mapping[int, Sized]) -> int:
+def _count(by_database: dict[int, dict[bytes, Any]]) -> int:
     count = 0
     for keys in by_database.values():
         count += len(keys)
@@ -180,7 +180,7 @@ class WriteTimes:
     def _handed_over(self, position: int) -> int:
         return max((ts for first, last, ts in self._runs if first <= position <= last), default=0)
 
-    def note(self, effects: Iterable[Effect], ts: int) -> None:
+    def note(self, effects: list[Effect], ts: int) -> None:
         """A transaction with these effects happened, or was taken back, at `ts`."""
         if self.journals.by_db:
             self.journals.note(effects, ts)

@@ -11,7 +11,6 @@ When the snapshot stands still, `ts` goes on without it. What is undecided then 
 from collections import OrderedDict, deque
 from collections.abc import Mapping
 
-from makoredis.base.record import record
 from makoredis.data.effects import Delete
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
@@ -32,14 +31,14 @@ STEP_SHARE = 8
 """But at least one in so many of the transactions that wait, since each step goes over all of them."""
 
 
-@record
 class LoggedTransaction:
-    """One of a log's transactions, and where it is."""
+    """One of a log's transactions, and where it is. No `@record`, whose constructor is not compiled."""
 
-    index: int
-    record: TransactionRecord
-    is_told: bool = False
-    """Whether this node has reported it as final, when it led the shard."""
+    def __init__(self, index: int, record: TransactionRecord, is_told: bool = False) -> None:
+        self.index = index
+        self.record = record
+        self.is_told = is_told
+        """Whether this node has reported it as final, when it led the shard."""
 
 
 class Replica:

@@ -55,6 +55,19 @@ def test_writes_of_an_entry_share_a_gate_that_opens_when_it_is_chosen() -> None:
     assert participant.in_place.gate_of([J]) is None and participant.in_place.gate_of([K]) is second
 
 
+def test_a_reader_finds_the_pending_writes_that_nobody_has_asked_about() -> None:
+    participant = fresh()
+    put(participant, K)
+    assert participant.take_entry() is not None
+    participant.proposed(2)
+    second = put(participant, J)
+    participant.chosen(2)
+    assert not participant.pending.shows_on([K]) and participant.pending.shows_on([J])
+    assert put(participant, K) is second and participant.in_place.gate_of([K]) is second
+    end_turn(participant, 3)
+    assert not participant.pending.shows_on([K, J]) and not participant.pending.writers
+
+
 def test_emptying_a_database_holds_up_every_read() -> None:
     participant = fresh()
     participant.in_place.access.apply(FlushDatabase(0))
