@@ -18,6 +18,10 @@ class Rows:
     def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         yield from sorted((key, value) for key, value in self.by_key.items() if start <= key < stop)
 
+    def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
+        keys = [key for key, _ in self.scan(start, stop)]
+        return (keys[at : at + count] for at in range(0, len(keys), count))
+
     def snapshot(self) -> "Rows":
         """As they are now."""
         frozen = Rows(self.place)

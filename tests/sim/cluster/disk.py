@@ -20,6 +20,7 @@ class MemoryEngine:
         path.mkdir(exist_ok=True)
         self.rows = rows
         self.place, self.get, self.scan, self.snapshot = rows.place, rows.get, rows.scan, rows.snapshot
+        self.key_batches = rows.key_batches
 
     def batch(self, ops: Iterable[Op]) -> Ops:
         return list(ops)

@@ -56,6 +56,10 @@ class MemoryEngine:
             if key in self.rows:
                 yield key, self.rows[key]
 
+    def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
+        keys = [key for key, _ in self.scan(start, stop)]
+        return (keys[at : at + count] for at in range(0, len(keys), count))
+
     def write(self, ops: Ops) -> None:
         for key, value in ops:
             if value is None:
