@@ -243,7 +243,7 @@ class TwoPhaseCommit:
         """The locks are held: runs it, takes it back, votes."""
         participant = self.participant
         part = message.part
-        refusal = None
+        refusal: Refusal | None = None
         if moved := participant.misrouted(message):
             refusal = Refusal.MOVED
         elif participant.is_stuck(locks):
