@@ -71,8 +71,7 @@ from makoredis.txn.gate import Gate
 from makoredis.txn.shard.output import Output, Reply, Turned
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
 from makoredis.txn.shard.slot_migration import moved
-from makoredis.txn.state.follower import Snapshot
-from makoredis.txn.state.replica import Replica
+from makoredis.txn.state.follower import Snapshot, replica_of
 from makoredis.txn.watermark.tracker import Knowledge
 
 AUTHORS_KEEP_US = 1_000_000
@@ -173,7 +172,6 @@ class Shards:
         self._results: list[Reply | Finished | Logged] = []
         self._turned: list[Ticket] = []
         self._voided: list[Gate] = []
-        self._reported: list[TransactionRecord] = []
         self.reports = False
         """Whether what becomes final is collected for `take_final`."""
         self.tick_due = 0.0
@@ -191,7 +189,7 @@ class Shards:
         if replica.shard != METADATA:
             self.replicas[replica.shard] = replica
             replica.gathering.keeps_clients = len(self.slots.shards) == 1
-            self.snapshot.local[replica.shard].reports = self.reports
+            replica_of(self.snapshot.local[replica.shard]).reports = self.reports
         self._note_group(replica.shard)
         self._is_stirred = True
 
@@ -355,8 +353,7 @@ class Shards:
             return False
         self._refresh(replica)
         request = RequestRecord(ticket.incarnation, ticket.session, ticket.sequence, ticket.sequence - 1, b"")
-        if participant.submit(ticket, part, request, ticket.attempt):
-            replica.in_progress.add(ticket)
+        participant.submit(ticket, part, request, ticket.attempt)
         return True
 
     def serving(self, shard: ShardId) -> Participant | None:
@@ -384,17 +381,14 @@ class Shards:
             return
         self.reports = is_wanted
         for local in self.snapshot.local.values():
-            local.reports = is_wanted
-            if isinstance(local, Participant):
-                local.replica.reports = is_wanted  # as it will be again
+            replica_of(local).reports = is_wanted
 
     def take_final(self) -> list[TransactionRecord]:
         """What has become final since the last call, of each shard in its order: at once where this node leads it, and
         where another does, when the snapshot here shows it."""
-        final, self._reported = self._reported, []
+        final: list[TransactionRecord] = []
         for local in self.snapshot.local.values():
-            replica = local.replica if isinstance(local, Participant) else local
-            assert isinstance(replica, Replica)
+            replica = replica_of(local)
             if replica.applied:
                 final += replica.applied
                 replica.applied = []
@@ -639,21 +633,19 @@ class Shards:
 
     def _route(self, replica: ShardReplica, output: Output) -> bool:
         self._voided += output.voided
-        self._reported += [item.record for item in output.final]
         for node, answer in output.to_nodes:
             self._to_coordinator(node, answer)
         for target, query in output.to_shards:
             self._to_leader(ShardId(target), query)
         for reply in output.replies:
             if isinstance(reply.ticket, Ticket):
-                self._reply(replica, reply.ticket, reply)
+                self._reply(reply.ticket, reply)
         if output.watermark is not None:
             self.announcer.note(output.watermark)
             self.leaders.note(replica.shard, self.turn_began)
         return bool(output.to_nodes or output.to_shards)
 
-    def _reply(self, replica: ShardReplica, ticket: Ticket, reply: Reply | Turned) -> None:
-        replica.in_progress.discard(ticket)
+    def _reply(self, ticket: Ticket, reply: Reply | Turned) -> None:
         if not isinstance(reply, Reply):
             self.turn_away(ticket)
         elif ticket.node == self.node:

@@ -6,7 +6,7 @@ While another node leads, what is chosen goes to the shard's replica in the node
 keyspace, and in the end takes back what the snapshot does not show.
 """
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from random import Random
 
 from makoredis.base import console
@@ -68,13 +68,10 @@ class ShardReplica(LogOwner):
         self.participant: Participant | None = None
         self.fast: FastReplica | None = None
         """None in the metadata group."""
-        self.in_progress: set[Hashable] = set()
-        """Tickets that the participant owes an answer."""
         self.serving: Participant | None = None
         """The participant, while it is known that transactions may run in place: until anything happens."""
         self.left: Output | None = None
-        """What the end of a leadership has left: what became final with it, if anybody wants to hear of that, gates
-        that never open, and tickets that it will not answer any more."""
+        """What the end of a leadership has left: gates that never open, and tickets that it will not answer."""
         self.early: list[TransactionRecord] = []
         """What is chosen and depends on no other shard, where this replica may be the first to know."""
         self.wall_us = 0
@@ -362,15 +359,13 @@ class ShardReplica(LogOwner):
         """What was executed and not chosen is forgotten; whether it is chosen after all, the next leader finds out."""
         if self.participant is not None:
             self.undone_count += self.participant.pending.request_count
-            self.snapshot.local[self.shard], _ = self.participant.step_down()
+            self.snapshot.local[self.shard], tickets = self.participant.step_down()
             output, left = self.participant.take_output(), self.left or Output()
             left.voided += output.voided
-            left.final += output.final
-            left.replies += [Turned(ticket) for ticket in self.in_progress]
+            left.replies += [Turned(ticket) for ticket in tickets]
             self.left = left
         self.participant = None
         self._payload = None
-        self.in_progress.clear()
 
     def _recover(self) -> Participant:
         wall_us = self.wall_us + self.clock_offset_us
@@ -382,7 +377,6 @@ class ShardReplica(LogOwner):
         participant.is_synchronous = self.is_synchronous
         participant.set_version = self.set_version
         participant.held.may_ask = True
-        participant.reports = participant.replica.reports
         self.participant = self.snapshot.local[self.shard] = participant
         if self.fast is not None:
             self.fast.repropose(participant)

@@ -16,7 +16,7 @@ from makoredis.cluster.net.feed_messages import FROM_NOW, BarrierRequest, Barrie
 from makoredis.cluster.shards import Shards
 from makoredis.server.notify.source import Send, changes_of
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.follower import Local
+from makoredis.txn.state.follower import Local, replica_of
 from makoredis.txn.state.replica import LoggedTransaction, Replica
 from makoredis.txn.watermark.vectors import from_wire
 
@@ -60,7 +60,7 @@ class ChangeStream:
             self._set = shards.slots.set
             for shard in self._set.replicated():
                 if shards.holds(shard):
-                    self._reporting[shard] = _replica(shards.snapshot.local[shard])
+                    self._reporting[shard] = replica_of(shards.snapshot.local[shard])
                 else:
                     self.cursors[shard] = Cursor(FROM_NOW)
         self._choose_sources()
@@ -71,7 +71,7 @@ class ChangeStream:
         shards, local = self._shards, self._shards.snapshot.local
         for shard, replica in list(self._reporting.items()):
             present = local.get(shard)
-            is_same = present is not None and _replica(present) is replica and not shards.slots.set.is_removed(shard)
+            is_same = present is not None and replica_of(present) is replica and not shards.slots.set.is_removed(shard)
             if not is_same or not (isinstance(present, Participant) or shards.holds(shard)):
                 self._take_over(shard, replica)
         if shards.slots.set is not self._set:
@@ -79,9 +79,9 @@ class ChangeStream:
         for shard in shards.replicas if self.cursors else ():
             cursor = self.cursors.get(shard)
             if cursor is not None:
-                replica = _replica(local[shard])
+                replica = replica_of(local[shard])
                 replica.applied = []
-                local[shard].reports = replica.reports = replica.index == cursor.index and shards.holds(shard)
+                replica.reports = replica.index == cursor.index and shards.holds(shard)
                 if replica.reports:
                     self._hand_back(shard, local[shard])
 
@@ -96,7 +96,7 @@ class ChangeStream:
 
     def _hand_back(self, shard: ShardId, local: Local) -> None:
         """A replica is at the cursor's entry. It must not report what the cursor has read."""
-        replica = self._reporting[shard] = _replica(local)
+        replica = self._reporting[shard] = replica_of(local)
         del self.cursors[shard]
         replica.undecided = deque([LoggedTransaction(each.index, each.record, True) for each in replica.undecided])
         for item in local.pending.items if isinstance(local, Participant) else ():
@@ -212,12 +212,6 @@ class Barrier:
         if self._missing() or self._shards.knowledge.is_outdated:
             return False
         return self._stream.complete_ts() >= max(self._answers.values())
-
-
-def _replica(local: Local) -> Replica:
-    replica = local.replica if isinstance(local, Participant) else local
-    assert isinstance(replica, Replica)
-    return replica
 
 
 def _ts(change: Change) -> int:

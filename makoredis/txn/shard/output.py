@@ -5,7 +5,6 @@ from collections.abc import Hashable
 from makoredis.base.record import record
 from makoredis.txn.commit.messages import Answer, CoordinatorMessage, Query, Watermark
 from makoredis.txn.gate import Gate
-from makoredis.txn.shard.pending import PendingTransaction
 
 
 @record
@@ -35,9 +34,7 @@ class Output:
         self.watermark: Watermark | None = None
         self.voided: list[Gate] = []
         """Gates that never open; whoever waits there has to run again."""
-        self.final: list[PendingTransaction] = []
-        """What has become final, in order, if the driver wants to tell somebody (`reports`)."""
 
     def is_empty(self) -> bool:
         """Whether there is nothing to do."""
-        return not (self.to_nodes or self.to_shards or self.replies or self.watermark or self.voided or self.final)
+        return not (self.to_nodes or self.to_shards or self.replies or self.watermark or self.voided)

@@ -88,8 +88,6 @@ class Participant:
         self.set_version = 0
         """Kept by the driver: of the latest shard set that is committed in this shard's log."""
         self.resolve_after_us = RESOLVE_AFTER_US
-        self.reports = False
-        """Whether the driver wants to hear of what has become final."""
         self.opening_index = 0
         self.requests = replica.requests
         self.asked = AskedLast()
@@ -238,8 +236,8 @@ class Participant:
             gate = item.gate
             if gate is not None and not gate.is_open:
                 gate.open()
-        if self.reports:
-            self.output.final += [item for item in done if not item.is_told]
+        if self.replica.reports:
+            self.replica.applied += [item.record for item in done if not item.is_told]
         if done or has_voided:
             self._release_replies()
         self.two_phase.forget(knowledge)
@@ -304,7 +302,8 @@ class Participant:
         """
         self.is_serving = False
         self.settle()
-        tickets = [waiting.submission.ticket for waiting in self.held.waiting]
+        tickets = [reply.ticket for reply in self.output.replies]
+        tickets += [waiting.submission.ticket for waiting in self.held.waiting]
         tickets += [owner.ticket for owner in self.locks.waiting() if isinstance(owner, Submission)]
         self.held = Held()
         everything = list(self.pending.items)

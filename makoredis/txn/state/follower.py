@@ -30,6 +30,11 @@ Local = Replica | Participant
 """A shard on this node: its replica, or the participant that leads it."""
 
 
+def replica_of(local: Local) -> Replica:
+    """It stays the same object while this node leads."""
+    return local.replica if isinstance(local, Participant) else local
+
+
 class Snapshot:
     """All shards of one node at one timestamp."""
 

@@ -70,7 +70,7 @@ class Replica:
         self.reports = False
         """Whether `applied` is collected. Somebody has to empty it."""
         self.applied: list[TransactionRecord] = []
-        """What became visible, in order."""
+        """What became visible, or final at a leader here, in order."""
 
     # -- following
 
