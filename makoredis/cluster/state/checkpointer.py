@@ -21,36 +21,34 @@ from contextlib import contextmanager
 from itertools import chain, repeat
 from math import inf
 
-from makoredis.base.ids import Index, Slot
+from makoredis.base.ids import Index
 from makoredis.base.record import wire_encode
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
-from makoredis.cluster.state.checkpoint_rows import (
-    CAPTURE_KEYS_BETWEEN_LOOKS,
-    CAPTURE_SECONDS_PER_TICK,
-    QUEUE_BYTES_MAX,
-    Cleaner,
-    captured_bytes,
-    captured_max,
-)
+from makoredis.cluster.state.cleaner import QUEUE_BYTES_MAX, Cleaner
 from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.data.disposal import Disposal
 from makoredis.data.effects import Effect, MoveValue
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
-from makoredis.storage.engine import Ops
-from makoredis.storage.state import CheckpointWriter, StateTable
+from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.storage.engine import Ops, ops_size
+from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, is_settled, keeps_stragglers
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.state.stragglers import Name, first_writes
 
-SLOT_TABLE_TAG = 1
-"""The type in the row of the table of slots; which one it is, its database says."""
+CAPTURE_SECONDS_PER_TICK = 0.02
+"""Share of a tick (0.1 s) that capturing may take from serving."""
+CAPTURE_KEYS_BETWEEN_LOOKS = 16
+CAPTURED_BATCHES_MAX = 64
+"""Capturing pauses while so many batches (of 1 MiB) wait for their entries or for the disk."""
+ROW_OVERHEAD_BYTES = 160
+"""What the objects of a captured row take beyond what it counts for in a batch."""
 COMMITTED_BYTES = 380
 """What a replica takes to remember that one transaction over several shards was committed."""
 
@@ -86,7 +84,6 @@ class _Capture:
         self.is_done = False
         """Whether all keys are captured."""
         self._steps = RowCapture(local.space, local.written.journals, writer, self._row_index).steps(names)
-        self._has_table = False
         self._had_stragglers = bool(local.stragglers())
         self._missing: dict[Name, int] = {}
         """By key, the first transaction that is left out of the keyspace while rows are captured."""
@@ -103,33 +100,25 @@ class _Capture:
     def capture(self, pace: Pace, batches_max: int) -> None:
         """Captures keys until the time is over, so many batches wait, or all are done."""
         with without_undecided(self.local) as self._missing:
-            self._capture(pace, batches_max)
-
-    def _capture(self, pace: Pace, batches_max: int) -> None:
-        if not self._has_table:
-            self._write_table()
-        for _ in self._steps:
-            self.batches += self.writer.take_batches()
-            if pace.is_over() or len(self.batches) >= batches_max:
-                break
-        else:
-            self.is_done = True
-            self.close()
+            for _ in self._steps:
+                self.batches += self.writer.take_batches()
+                if pace.is_over() or len(self.batches) >= batches_max:
+                    return
+        self.is_done = True
+        self.close()
         self.batches += self.writer.take_batches()
+
+    def memory_bytes(self) -> int:
+        """About how much memory the rows take that are not handed to the disk yet."""
+        rows = self.writer.open_batch()
+        full = sum(CHECKPOINT_BATCH_BYTES + ROW_OVERHEAD_BYTES * len(ops) for ops in self.batches)
+        return full + ops_size(rows) + ROW_OVERHEAD_BYTES * len(rows) + self.writer.own_tombstone_bytes()
 
     def close(self) -> None:
         """Releases the views of the keyspace."""
         self._steps = iter(())
         for database in self.local.space.by_id:
             database.listing = None
-
-    def _write_table(self) -> None:
-        """Whose slots are whose, as a row like any other."""
-        self._has_table = True
-        table = self.local.space.slot_table
-        if table is not None:
-            index = self._row_index(SLOT_TABLE_DB, SLOT_TABLE_KEY)
-            self.writer.put((SLOT_TABLE_DB, Slot(0), SLOT_TABLE_KEY, index, None, SLOT_TABLE_TAG, table.encode()))
 
     def _row_index(self, db: int, key: bytes) -> Index:
         """The timestamp that a key's row goes up to, which is its index here."""
@@ -163,7 +152,6 @@ class ShardCheckpointer:
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
         self.disposal = Disposal()
-        self.disposal_pace = Pace(CAPTURE_SECONDS_PER_TICK)
         self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
         self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
 
@@ -182,7 +170,7 @@ class ShardCheckpointer:
     def set_budget(self, budget: Budget) -> None:
         """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
         self.budget = budget
-        written = self._state().written
+        written = self.state().written
         written.bytes_max = budget.group_bytes
         if key_set_bytes(written.changed_keys()) > budget.changed_bytes:
             written.lose_changed()
@@ -191,24 +179,17 @@ class ShardCheckpointer:
 
     def history_bytes(self) -> int:
         """About how much memory the records of past writes and the captured rows take."""
-        state, capture = self._state(), self._capture
+        state, capture = self.state(), self._capture
         size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
         size += state.written.journals.memory_bytes()
         if capture is not None:
             size += 0 if capture.is_done else self._taken_bytes
-            size += captured_bytes(capture.batches, capture.writer)
+            size += capture.memory_bytes()
         return size
 
-    def expire_history(self, wall_us: int) -> None:
-        """Forgets what expires with time, also while no write moves the shard's timestamps."""
-        self._state().forget_committed(wall_us)
-
-    def release_history(self, keep_bytes: int) -> None:
-        """Forgets the write times beyond so many bytes."""
-        self._state().written.shrink_to(keep_bytes)
-
-    def _state(self) -> Replica:
+    def state(self) -> Replica:
+        """The shard's state with its history, whether or not it is led here."""
         local = self.replica.snapshot.local[self.replica.shard]
         state = local.replica if isinstance(local, Participant) else local
         assert isinstance(state, Replica)
@@ -236,7 +217,7 @@ class ShardCheckpointer:
         memory that is about to be free."""
         for database in space.by_id:
             database.disposal = self.disposal if self.budget.group_bytes == UNLIMITED else None
-        pace = self.disposal_pace.start()
+        pace = self.cleaning_pace.start()
         while self.disposal.step() and not pace.is_over():
             continue
 
@@ -256,7 +237,7 @@ class ShardCheckpointer:
 
     def _forget_changes(self) -> None:
         """The next checkpoint will be a full one, which needs no record of what has changed."""
-        state = self._state()
+        state = self.state()
         state.written.lose_changed()
         state.written.journals.clear()
         state.space.moves.partners.clear()
@@ -295,7 +276,7 @@ class ShardCheckpointer:
     def _proceed(self, capture: _Capture) -> None:
         if capture.batches and self._is_final(capture):
             self._hand_over(capture)  # before more rows make it wait for the watermark again
-        batches_max = captured_max(self.budget)
+        batches_max = min(CAPTURED_BATCHES_MAX, self.budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
         if not capture.is_done and len(capture.batches) < batches_max:
             capture.capture(self.pace.start(), batches_max)
         is_final = self._is_final(capture)

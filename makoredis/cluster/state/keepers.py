@@ -57,9 +57,9 @@ class Keepers:
         return log_bytes + sum(checkpointer.history_bytes() for checkpointer in self.checkpointers())
 
     def expire_history(self, wall_us: int) -> None:
-        """Forgets what is kept for a fixed time."""
+        """Forgets what is kept for a fixed time, also while no write moves a shard's timestamps."""
         for checkpointer, _ in self._of_shards:
-            checkpointer.expire_history(wall_us)
+            checkpointer.state().forget_committed(wall_us)
 
     def release_history(self, data_bytes: int) -> None:
         """Cuts history down once, to the budget that a limit of the data's size would give."""
@@ -67,7 +67,7 @@ class Keepers:
         for group in self._logged:
             group.core.keep_at_most(keep_bytes)
         for checkpointer, _ in self._of_shards:
-            checkpointer.release_history(keep_bytes)
+            checkpointer.state().written.shrink_to(keep_bytes)
         self.set_budget(self._budget)
 
     def is_clean(self) -> bool:

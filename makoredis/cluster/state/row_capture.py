@@ -7,11 +7,14 @@ from makoredis.data import parts
 from makoredis.data.encoding import encode_apart, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name
+from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Value
 from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, CheckpointWriter, Row
 from makoredis.txn.state.journal import Journal, Journals
 
+SLOT_TABLE_TAG = 1
+"""The type in the row of the table of slots; which one it is, its database says."""
 SHRUNK_FACTOR = 2
 """A collection is written whole again when its stored base is so many times as long as it is now."""
 
@@ -32,8 +35,11 @@ class RowCapture:
         self._index_of = index_of
 
     def steps(self, names: Iterable[Name]) -> Iterator[None]:
-        """Writes key after key, each as it is at its first step."""
-        moves, writer = self._space.moves, self._writer
+        """Writes the slot table as a row like any other, then key after key, each as it is at its first step."""
+        moves, writer, table = self._space.moves, self._writer, self._space.slot_table
+        if table is not None:
+            index = self._index_of(SLOT_TABLE_DB, SLOT_TABLE_KEY)
+            writer.put((SLOT_TABLE_DB, Slot(0), SLOT_TABLE_KEY, index, None, SLOT_TABLE_TAG, table.encode()))
         written: set[Name] = set()
         for name in names:
             if written and name in written:

@@ -1,38 +1,19 @@
-"""Limits on the rows that a checkpoint captures, and the deletion of what it has replaced."""
+"""The deletion of what a checkpoint has replaced."""
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from makoredis.cluster.group.log_owner import Disk, Written, nothing
-from makoredis.cluster.state.budget import UNLIMITED, Budget
+from makoredis.cluster.state.budget import UNLIMITED
 from makoredis.cluster.state.pace import Pace
-from makoredis.storage.engine import Ops, Reader, ops_size
-from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
+from makoredis.storage.engine import Ops, Reader
+from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
 
-CAPTURE_SECONDS_PER_TICK = 0.02
-"""Share of a tick (0.1 s) that capturing may take from serving."""
-CAPTURE_KEYS_BETWEEN_LOOKS = 16
-CAPTURED_BATCHES_MAX = 64
-"""Capturing pauses while so many batches (of 1 MiB) wait for their entries or for the disk."""
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
 """No more is handed to the disk while so much waits for it, so that checkpoints don't hold up the turns' entries."""
 DELETION_BYTES_FACTOR = 8
 """A queued deletion takes up to so many times the memory that it counts for."""
-ROW_OVERHEAD_BYTES = 160
-"""What the objects of a captured row take beyond what it counts for in a batch."""
-
-
-def captured_max(budget: Budget) -> int:
-    """How many batches may wait."""
-    return min(CAPTURED_BATCHES_MAX, budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
-
-
-def captured_bytes(batches: Iterable[Ops], writer: CheckpointWriter) -> int:
-    """About how much memory the rows take that a checkpoint has not handed to the disk yet."""
-    rows = writer.open_batch()
-    full = sum(CHECKPOINT_BATCH_BYTES + ROW_OVERHEAD_BYTES * len(ops) for ops in batches)
-    return full + ops_size(rows) + ROW_OVERHEAD_BYTES * len(rows) + writer.own_tombstone_bytes()
 
 
 class Cleaner:
