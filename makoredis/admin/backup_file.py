@@ -10,7 +10,8 @@ from zlib import crc32
 import msgspec
 
 from makoredis.base.record import wire_decoder
-from makoredis.cluster.state.backup import END, FORMAT_VERSION, FRAME, MAGIC, NUMBER, BackupHead, FrameKind, ShardPart
+from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead, ShardPart
+from makoredis.cluster.state.frames import FrameKind, read_frames
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.state import Row, decode_row
@@ -57,7 +58,6 @@ class BackupFile:
     def __init__(self, file: BinaryIO) -> None:
         """Reads all of it once. Raises: NotABackup."""
         self._file = file
-        self._crc = 0
         self.head = self._check()
 
     def load(self) -> Keyspace:
@@ -110,32 +110,7 @@ class BackupFile:
         file.seek(0)
         if file.read(len(MAGIC)) != MAGIC:
             raise NotABackup("this is not a makoredis backup")
-        self._crc = crc32(MAGIC)
-        count = 0
-        while True:
-            before = self._crc
-            kind, body = self._frame()
-            if kind == FrameKind.END:
-                if body != END.pack(count, crc32(FRAME.pack(END.size, FrameKind.END), before)):
-                    raise self._damaged("the checksum does not match")
-                if file.read(1):
-                    raise self._damaged("there is data after its end")
-                return
-            count += 1
-            yield kind, body
-
-    def _frame(self) -> tuple[int, bytes]:
-        start = self._file.read(FRAME.size)
-        if len(start) < FRAME.size:
-            raise self._damaged("it is cut off")
-        length, kind = FRAME.unpack(start)
-        if length > FRAME_BYTES_MAX:
-            raise self._damaged(f"a frame has an invalid length of {length:,} bytes")
-        body = self._file.read(length)
-        if len(body) < length:
-            raise self._damaged("it is cut off")
-        self._crc = crc32(body, crc32(start, self._crc))
-        return kind, body
+        return read_frames(file, self._damaged, crc32(MAGIC), FRAME_BYTES_MAX)
 
     def _damaged(self, what: str) -> NotABackup:
         return NotABackup(f"the backup is damaged: {what} (at byte {self._file.tell():,})")

@@ -2,5 +2,5 @@
 
 * writing: `checkpointer`, `row_capture`, `cleaner`, at a `pace` and within a `budget`; `keepers` drives all of a node
 * reading: `loading`, `row_loading`; `definitions` is what clients see of the metadata group
-* sending: `snapshots`, `snapshot_stream`, `backup`
+* sending: `snapshots`, `snapshot_stream` and `backup`, in `frames`
 """

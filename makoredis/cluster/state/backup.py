@@ -1,11 +1,10 @@
 """Backups: the whole keyspace as of one timestamp, read from frozen views of the nodes' stores while they run.
 
     file = MAGIC frame(head) (frame(shard) frame(row)* frame(entry)*)* frame(end)
-    frame = length(4) kind(1) body
 
 The head holds the function libraries, the catalog, and the cluster's users and parameters. Each shard's part is its
-fuzzy checkpoint and the log behind it, from any of its replicas (`server.transfer.backups`). The end has the number of
-frames and a checksum of everything before it.
+fuzzy checkpoint and the log behind it, from any of its replicas (`server.transfer.backups`). `frames` describes the
+frames and the end.
 
 No row is newer than the timestamp, and every part's log is committed and closed up to it, so everything up to it is
 final or void. The reader (`makoredis.admin.backup_file`) does what a follower does: it loads each checkpoint, takes in
@@ -15,14 +14,14 @@ is included whole or not at all.
 
 import struct
 from collections.abc import Iterator
-from enum import IntEnum
-from zlib import crc32
 
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.ids import Index, ShardId
 from makoredis.base.record import Wire, changed, field, wire_encode
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.shards import Shards
+from makoredis.cluster.state.frames import Chunks, FrameKind, frame
+from makoredis.cluster.state.frames import ending as ending
 from makoredis.consensus.types import EntryKind
 from makoredis.storage.engine import Reader
 from makoredis.storage.errors import Damaged
@@ -38,18 +37,8 @@ FORMAT_VERSION = 3
 ENTRIES_BYTES = 1 << 20
 """Read from the log at a time."""
 
-FRAME = struct.Struct(">IB")
-END = struct.Struct(">QI")
 NUMBER = struct.Struct(">Q")
 """A shard, or an entry's index."""
-
-
-class FrameKind(IntEnum):
-    HEAD = 1
-    ROW = 2
-    ENTRY = 3
-    END = 4
-    SHARD = 5
 
 
 class ShardPart(Wire):
@@ -143,9 +132,7 @@ class FrozenShards:
             raise
         self._last = [part.index for part in self._parts]
         """Where each part's log ends."""
-        self._frames = self._all_frames()
-        self._frame_count = 0
-        self._buffer = bytearray()
+        self._chunks = Chunks(self._all_frames())
 
     def describe(self) -> Frozen:
         rows_ts = max((decode_checkpoint(part.blob).rows_ts for part in self._parts if part.blob), default=0)
@@ -187,13 +174,8 @@ class FrozenShards:
     def read(self, bytes_max: int) -> Piece:
         """The next bytes of the parts. Raises: ClientError, StorageError."""
         self._check_store()
-        buffer = self._buffer
-        while len(buffer) <= bytes_max and (frame := next(self._frames, None)) is not None:
-            buffer += frame
-            self._frame_count += 1
-        data = bytes(buffer[:bytes_max])
-        del buffer[:bytes_max]
-        return Piece(data, 0 if buffer else self._frame_count)
+        data, is_last = self._chunks.read(bytes_max)
+        return Piece(data, self._chunks.frame_count if is_last else 0)
 
     def close(self) -> None:
         """Lets the store forget the moment."""
@@ -208,22 +190,16 @@ class FrozenShards:
         first, second = self._views[0], self._views[-1]
         for part, last in zip(self._parts, self._last):
             shard = ShardId(part.shard)
-            yield _frame(FrameKind.SHARD, NUMBER.pack(shard))
+            yield frame(FrameKind.SHARD, NUMBER.pack(shard))
             for row in StateTable(first, shard).rows(first):
-                yield _frame(FrameKind.ROW, wire_encode(row))
+                yield frame(FrameKind.ROW, wire_encode(row))
             yield from _entry_frames(first, shard, part.checkpoint_index + 1, part.index)
             yield from _entry_frames(second, shard, part.index + 1, last)
 
 
 def beginning(head: BackupHead) -> bytes:
     """The file up to the first part."""
-    return MAGIC + _frame(FrameKind.HEAD, wire_encode(head))
-
-
-def ending(frames: int, crc: int) -> bytes:
-    """The end of a file that has so many frames, and this checksum so far."""
-    end = FRAME.pack(END.size, FrameKind.END)
-    return end + END.pack(frames, crc32(end, crc))
+    return MAGIC + frame(FrameKind.HEAD, wire_encode(head))
 
 
 def _last_index(replica: ShardReplica) -> int:
@@ -253,13 +229,9 @@ def _disk_is_behind() -> ClientError:
     return ClientError("TRYAGAIN this replica's disk has not caught up yet")
 
 
-def _frame(kind: FrameKind, body: bytes) -> bytes:
-    return FRAME.pack(len(body), kind) + body
-
-
 def _entry_frames(view: Reader, shard: ShardId, first: int, last: int) -> Iterator[bytes]:
     while first <= last:
         for entry in read_entries(view, shard, Index(first), Index(last), ENTRIES_BYTES):
             first = entry.index + 1
             if entry.kind == EntryKind.NORMAL:
-                yield _frame(FrameKind.ENTRY, NUMBER.pack(entry.index) + entry.payload)
+                yield frame(FrameKind.ENTRY, NUMBER.pack(entry.index) + entry.payload)

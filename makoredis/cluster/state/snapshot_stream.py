@@ -1,13 +1,10 @@
 """A snapshot as a stream of bytes: what a leader sends to a replica that is too far behind.
 
-    stream = frame(header) frame(row)* frame()  count(8) crc(4)
-    frame  = length(4) body
+    stream = frame(header) frame(row)* frame(end)
 
-The header has the checkpoint's blob, each row is one of the state table's, tombstones too. The checksum covers all
-before it, so that a stream that was cut, or damaged while it was kept aside, is noticed before it takes effect.
+The header has the checkpoint's blob, each row is one of the state table's, tombstones too (`frames`).
 """
 
-import struct
 from collections.abc import Iterable, Iterator
 from typing import BinaryIO
 from zlib import crc32
@@ -15,13 +12,11 @@ from zlib import crc32
 import msgspec
 
 from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.cluster.state.frames import Chunks, FrameKind, ending, frame, read_frames
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import NEXT_PART, TOMBSTONE, Row, decode_row
 
-STREAM_VERSION = 1
-
-_LENGTH = struct.Struct(">I")
-_END = struct.Struct(">QI")
+STREAM_VERSION = 2
 
 
 class StreamHeader(Wire):
@@ -35,90 +30,43 @@ _decode_header = wire_decoder(StreamHeader)
 
 
 class StreamWriter:
-    """Gives out a snapshot's bytes in pieces of any size, each once."""
+    """Makes the stream as its chunks are read."""
 
     def __init__(self, blob: bytes, rows: Iterable[Row]) -> None:
         self.key_count = 0
         """Of the keys that have been read so far."""
-        self._frames = _frames(blob, self._counted(rows))
-        self._buffer = bytearray()
-        self._is_exhausted = False
+        self.chunks = Chunks(self._frames(blob, rows))
 
-    def _counted(self, rows: Iterable[Row]) -> Iterator[Row]:
+    def _frames(self, blob: bytes, rows: Iterable[Row]) -> Iterator[bytes]:
+        data = frame(FrameKind.HEAD, wire_encode(StreamHeader(STREAM_VERSION, blob)))
+        crc = crc32(data)
+        yield data
         for row in rows:
             self.key_count += row[5] not in (TOMBSTONE, NEXT_PART)
-            yield row
-
-    def read(self, bytes_max: int) -> tuple[bytes, bool]:
-        """The next bytes, and whether they are the last ones."""
-        buffer = self._buffer
-        while len(buffer) <= bytes_max and not self._is_exhausted:
-            frame = next(self._frames, None)
-            if frame is None:
-                self._is_exhausted = True
-            else:
-                buffer += frame
-        data = bytes(buffer[:bytes_max])
-        del buffer[:bytes_max]
-        return data, self._is_exhausted and not buffer
+            data = frame(FrameKind.ROW, wire_encode(row))
+            crc = crc32(data, crc)
+            yield data
+        yield ending(self.chunks.frame_count, crc)
 
 
-def _frames(blob: bytes, rows: Iterable[Row]) -> Iterator[bytes]:
-    header = wire_encode(StreamHeader(STREAM_VERSION, blob))
-    crc = 0
-    count = 0
-    frame = _LENGTH.pack(len(header)) + header
-    for row in rows:
-        crc = crc32(frame, crc)
-        yield frame
-        body = wire_encode(row)
-        frame = _LENGTH.pack(len(body)) + body
-        count += 1
-    crc = crc32(frame, crc)
-    yield frame
-    end = _LENGTH.pack(0)
-    yield end + _END.pack(count, crc32(end, crc))
+def read_stream(file: BinaryIO) -> tuple[bytes, Iterator[Row]]:
+    """The blob, and all rows in their order.
+
+    Raises: Damaged, at the latest behind the last row, if these are not the bytes that were sent.
+    """
+    frames = read_frames(file, lambda what: Damaged(file.name, what))
+    try:
+        header: StreamHeader = _decode_header(next(frames, (0, b""))[1])
+    except msgspec.DecodeError as error:
+        raise Damaged(file.name, f"is not a snapshot ({error})") from error
+    if header.version != STREAM_VERSION:
+        raise Damaged(file.name, f"a snapshot of version {header.version}, this makoredis reads {STREAM_VERSION}")
+    return header.blob, _rows(file, frames)
 
 
-class StreamReader:
-    """Reads a stream back from a file. `blob` is there at once; `rows` checks the end."""
-
-    def __init__(self, file: BinaryIO) -> None:
-        """Raises: Damaged when the file does not begin with a header of this version."""
-        self._file = file
-        self._crc = 0
-        body = self._frame()
+def _rows(file: BinaryIO, frames: Iterator[tuple[int, bytes]]) -> Iterator[Row]:
+    for count, (_, body) in enumerate(frames):
         try:
-            header: StreamHeader = _decode_header(body)
+            yield decode_row(body)
         except msgspec.DecodeError as error:
-            raise Damaged(file.name, f"is not a snapshot ({error})") from error
-        if header.version != STREAM_VERSION:
-            raise Damaged(file.name, f"a snapshot of version {header.version}, this makoredis reads {STREAM_VERSION}")
-        self.blob = header.blob
-
-    def rows(self) -> Iterator[Row]:
-        """All rows in their order.
-
-        Raises: Damaged, at the latest at the end, if these are not the bytes that were sent.
-        """
-        count = 0
-        while body := self._frame():
-            try:
-                row = decode_row(body)
-            except msgspec.DecodeError as error:
-                raise Damaged(self._file.name, f"row {count} cannot be read ({error})") from error
-            yield row
-            count += 1
-        if self._file.read() != _END.pack(count, self._crc):
-            raise Damaged(self._file.name, "the snapshot's trailer does not match its contents")
-
-    def _frame(self) -> bytes:
-        head = self._file.read(_LENGTH.size)
-        if len(head) < _LENGTH.size:
-            raise Damaged(self._file.name, "the snapshot is cut off")
-        (length,) = _LENGTH.unpack(head)
-        body = self._file.read(length)
-        if len(body) < length:
-            raise Damaged(self._file.name, "the snapshot is cut off")
-        self._crc = crc32(body, crc32(head, self._crc))
-        return body
+            raise Damaged(file.name, f"row {count} cannot be read ({error})") from error

@@ -27,14 +27,15 @@ from makoredis.base.ids import Index
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.pace import Pace
-from makoredis.cluster.state.snapshot_stream import StreamReader, StreamWriter
+from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import SnapshotMetadata
-from makoredis.storage.engine import Engine, Ops, Snapshot
+from makoredis.storage.engine import Engine, Snapshot
 from makoredis.storage.errors import Damaged
-from makoredis.storage.state import Row, StateTable
+from makoredis.storage.state import CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 
 TRANSFERS_MAX = 2
@@ -83,7 +84,7 @@ class _Outgoing:
         if offset != self.offset + len(self.data) or self.is_last:
             return False
         self.offset = offset
-        self.data, self.is_last = self.stream.read(bytes_max)
+        self.data, self.is_last = self.stream.chunks.read(bytes_max)
         return True
 
 
@@ -192,35 +193,6 @@ class SnapshotSender:
         )
 
 
-class _Installation:
-    """A received snapshot on its way into the state's place."""
-
-    def __init__(self, host: ShardReplica, table: StateTable, file: BinaryIO, metadata: SnapshotMetadata) -> None:
-        """Raises: Damaged."""
-        self.metadata = metadata
-        self.file = file
-        self.blob = b""
-        self._rows: Iterator[Row] = iter(())
-        if host.core.status().node not in metadata.configuration.witnesses:  # those get nothing but the metadata
-            reader = StreamReader(file)
-            self.blob, self._rows = reader.blob, reader.rows()
-        self.loader = host.new_loader(metadata, self.blob)
-        self.writer = table.replacement_writer()
-
-    def build(self, pace: Pace) -> bool:
-        """Takes rows over as long as there is time. Returns whether all are done.
-
-        Raises: Damaged.
-        """
-        writer, loader = self.writer, self.loader
-        for row in self._rows:
-            writer.put(row)
-            loader.put(row)
-            if pace.is_over():
-                return False
-        return True
-
-
 class SnapshotReceiver:
     """Keeps aside what arrives, and puts it in the state's place when the core says so."""
 
@@ -236,22 +208,21 @@ class SnapshotReceiver:
         self._path: Path = store.directory.path / (RECEIVING_FILE + suffix)
         self._path.unlink(missing_ok=True)
         self._file: BinaryIO | None = None
-        self._arrived: SnapshotMetadata | None = None
-        """Of a snapshot that is here as a whole and waits for the store."""
-        self._installation: _Installation | None = None
+        self._installation: Iterator[None] | None = None
+        """The remaining steps. It has none left while the disk writes the last batch."""
         self.pace = Pace(INSTALL_SECONDS_PER_TICK, ROWS_BETWEEN_LOOKS)
         self._stepped_at = inf
 
     @property
     def is_installing(self) -> bool:
         """Whether the state is being replaced; it is the old one until that is done."""
-        return self._arrived is not None or self._installation is not None
+        return self._installation is not None
 
     def write(self, chunk: ChunkWrite) -> None:
         """Keeps a chunk, or says that it does not fit on the disk: then it comes again."""
         try:
             if chunk.offset == 0:
-                self._drop_file()
+                self.close()
                 self._file = self._path.open("w+b")
             assert self._file is not None, "the first chunk has offset 0"
             self._file.seek(chunk.offset)
@@ -269,66 +240,62 @@ class SnapshotReceiver:
     def install(self, metadata: SnapshotMetadata) -> None:
         """All has arrived: the new state is built beside the old one, as soon as the store can be read."""
         assert self._file is not None and self._installation is None
-        self._arrived = metadata
-        self._begin_if_open()
-
-    def _begin_if_open(self) -> None:
-        """After a full disk the store is closed until it can be opened anew."""
-        metadata = self._arrived
-        if metadata is None or self._file is None or not self.store.is_open:
-            return
-        self._arrived = None
-        self.checkpoints.stop_for_snapshot()
-        self._file.seek(0)
-        try:
-            self._installation = _Installation(self.host, self.table, self._file, metadata)
-        except Damaged:
-            self._reject(metadata)
+        self._installation, self._stepped_at = self._steps(self._file, metadata), inf
 
     def tick(self) -> None:
         """Goes on with an installation."""
-        self._begin_if_open()
-        installation = self._installation
-        if installation is None or self._file is None or self.host.disk.queued_bytes > INSTALL_QUEUE_BYTES_MAX:
-            return
-        self.pace.seconds = min(INSTALL_SECONDS_PER_TICK, INSTALL_SHARE * max(0.0, self.host.now() - self._stepped_at))
+        if self._installation is not None and self.host.disk.queued_bytes <= INSTALL_QUEUE_BYTES_MAX:
+            elapsed = max(0.0, self.host.now() - self._stepped_at)
+            self.pace.seconds = min(INSTALL_SECONDS_PER_TICK, INSTALL_SHARE * elapsed)
+            next(self._installation, None)
+            self._stepped_at = self.host.now()
+
+    def _steps(self, file: BinaryIO, metadata: SnapshotMetadata) -> Iterator[None]:
+        """Builds the new state, with a pause whenever the time is over, and has the disk switch to it."""
+        host = self.host
+        while not self.store.is_open:  # after a full disk, until it can be opened again
+            yield
+        self.checkpoints.stop_for_snapshot()
+        file.seek(0)
         try:
-            is_done = installation.build(self.pace.start())
+            is_witness = host.core.status().node in metadata.configuration.witnesses  # those get only the metadata
+            blob, rows = (b"", iter(())) if is_witness else read_stream(file)
+            loader, writer = host.new_loader(metadata, blob), self.table.replacement_writer()
+            self.pace.start()
+            for row in rows:
+                writer.put(row)
+                loader.put(row)
+                if self.pace.is_over():
+                    self._hand_over(writer)
+                    yield
+                    self.pace.start()
         except Damaged:
-            self._reject(installation.metadata)
+            self.close()
+            self._end()
+            host.core.snapshot_rejected(metadata)
             return
-        for ops in installation.writer.take_batches():
+        self._hand_over(writer)
+        self.close()
+        ops = writer.finish(metadata, blob) + host.log.reset_ops(metadata.index, metadata.term)
+        host.disk.submit(ops, Written(lambda: self._switch_memory(loader, metadata)))
+
+    def _hand_over(self, writer: CheckpointWriter) -> None:
+        for ops in writer.take_batches():
             self.host.disk.submit(ops, Written(nothing))
-        self._stepped_at = inf if is_done else self.host.now()
-        if is_done:
-            self._drop_file()
-            self._switch_disk(installation)
+
+    def _switch_memory(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
+        """The disk has the new state: so has the memory from now on."""
+        self.host.take_state(loader, metadata)
+        self.installed_count += 1
+        self._end()
+        self.host.core.snapshot_installed(metadata)
+
+    def _end(self) -> None:
+        self._installation = None
+        self.checkpoints.restart_after_snapshot()
 
     def close(self) -> None:
-        """This node stops: what was received is void."""
-        self._drop_file()
-
-    def _switch_disk(self, installation: _Installation) -> None:
-        metadata = installation.metadata
-        ops: Ops = installation.writer.finish(metadata, installation.blob)
-        ops += self.host.log.reset_ops(metadata.index, metadata.term)
-        self.host.disk.submit(ops, Written(lambda: self._switch_memory(installation)))
-
-    def _switch_memory(self, installation: _Installation) -> None:
-        """The disk has the new state: so has the memory from now on."""
-        self.host.take_state(installation.loader, installation.metadata)
-        self._installation = None
-        self.installed_count += 1
-        self.checkpoints.restart_after_snapshot()
-        self.host.core.snapshot_installed(installation.metadata)
-
-    def _reject(self, metadata: SnapshotMetadata) -> None:
-        self._installation = None
-        self._drop_file()
-        self.checkpoints.restart_after_snapshot()
-        self.host.core.snapshot_rejected(metadata)
-
-    def _drop_file(self) -> None:
+        """Deletes what was received."""
         if self._file is not None:
             with suppress(OSError):  # a chunk that did not fit on the disk is written once more
                 self._file.close()

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.base.ids import Index, Slot
-from makoredis.cluster.state.snapshot_stream import StreamReader, StreamWriter
+from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import TOMBSTONE, Row
 
@@ -20,7 +20,7 @@ def chunks(rows: list[Row], size: int) -> list[bytes]:
     writer = StreamWriter(b"blob", iter(rows))
     found = []
     while True:
-        data, is_last = writer.read(size)
+        data, is_last = writer.chunks.read(size)
         assert len(data) == size or is_last
         found.append(data)
         if is_last:
@@ -30,8 +30,8 @@ def chunks(rows: list[Row], size: int) -> list[bytes]:
 def read(path: Path, data: bytes) -> tuple[bytes, list[Row]]:
     path.write_bytes(data)
     with path.open("rb") as file:
-        reader = StreamReader(file)
-        return reader.blob, list(reader.rows())
+        blob, rows = read_stream(file)
+        return blob, list(rows)
 
 
 @pytest.mark.parametrize("size", [1000, 65536, 10_000_000])
