@@ -13,11 +13,11 @@ A draining shard (`shard_set`) sets goals for whatever it still has, and every s
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from makoredis.base import console
 from makoredis.base.ids import ShardId
-from makoredis.base.record import record
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
@@ -37,15 +37,19 @@ LOOK_AGAIN_TICKS = 12_000
 """After so many, ten minutes, it is seen whether keys that were too large still are: that takes seconds."""
 
 
-@record
+@dataclass(slots=True, eq=False)
 class MoveTicket:
-    """A batch of a shard that is led here."""
+    """A batch of a shard that is led here: the positions from `first` to `last`."""
 
-    shard: int
-    number: int
-
-    def __hash__(self) -> int:
-        return hash((self.shard, self.number))
+    shard: ShardId
+    target: int
+    first: int
+    last: int
+    ahead: Ahead | None = None
+    """Its value, if that is large and is sent ahead."""
+    size: int = 0
+    """Of that value."""
+    is_begun: bool = False
 
 
 class Mover:
@@ -60,15 +64,10 @@ class Mover:
         self.slots = slots
         self.replicas = replicas
         self.submit_own = submit_own
-        self.batches = 0
-        """Since start."""
-        self._under_way: dict[int, MoveTicket] = {}
+        self._batches: dict[int, MoveTicket] = {}
+        """By shard, the one that is under way or waits for its value."""
         self._is_due = True
         self.long_values: LongValues | None = None
-        self._sending: dict[int, tuple[Goal, int, int, int, Ahead]] = {}
-        """By shard, the next batch and how long its value is, while that is sent ahead."""
-        self._sent: dict[int, Ahead] = {}
-        """By shard, what was sent ahead for the batch under way."""
         self._too_large: set[int] = set()
         """Positions of keys that cannot go."""
         self._ticks = 0
@@ -79,12 +78,10 @@ class Mover:
         self._ticks += 1
         if self._ticks % LOOK_AGAIN_TICKS == 0:
             self._too_large.clear()
-        for shard, (goal, _, _, _, ahead) in list(self._sending.items()):
-            replica = self.replicas.get(ShardId(shard))
-            if replica is None or replica.participant is None or not self.slots.set.accepts_slots(goal.shard):
-                del self._sending[shard]  # the next leader begins anew
-                if self.long_values is not None:
-                    self.long_values.end(ahead)
+        for ticket in [each for each in self._batches.values() if not each.is_begun]:
+            replica = self.replicas.get(ticket.shard)
+            if replica is None or replica.participant is None or not self.slots.set.accepts_slots(ticket.target):
+                self._end(ticket)  # the next leader begins anew
 
     def proceed(self, coordinator: Coordinator) -> bool:
         """Begins the next batch of each shard that has something to move. Returns whether there was anything."""
@@ -94,13 +91,13 @@ class Mover:
         has_begun = False
         for shard, replica in self.replicas.items():
             participant = replica.participant
-            if participant is not None and replica.is_serving() and shard not in self._under_way:
+            if participant is not None and replica.is_serving():
                 has_begun |= self._begin(coordinator, shard, participant.space, replica.core.entry_bytes_max)
         return has_begun
 
     def _begin(self, coordinator: Coordinator, shard: ShardId, space: Keyspace, entry_bytes_max: int) -> bool:
-        if shard in self._sending:
-            return self._go_on(coordinator, shard)
+        if shard in self._batches:
+            return self._go_on(coordinator, self._batches[shard])
         table, known = space.slot_table, self.slots.set
         if table is None:
             return False
@@ -114,8 +111,9 @@ class Mover:
                 return self._aim(shard, [Goal(goal.first, goal.last, 0)])
             found = self._next_batch(space, shard, goal, entry_bytes_max // 10 * 9)  # an entry says more than that
             if found is not None:
-                if not self._sends_ahead(space, shard, goal, *found):
-                    self._move(coordinator, shard, goal, *found)
+                ticket = self._batches[shard] = MoveTicket(shard, goal.shard, found[0], found[1])
+                self._send_ahead(space, ticket)
+                self._go_on(coordinator, ticket)
                 return True
         if any(next_run(space, shard, goal) is None for goal in goals):
             self.submit_own(shard, reach(shard))
@@ -128,25 +126,24 @@ class Mover:
             self.submit_own(shard, aim([shard], goal)[shard])
         return bool(goals)
 
-    def _sends_ahead(self, space: Keyspace, shard: ShardId, goal: Goal, first: int, last: int) -> bool:
-        """Sends a batch's value to the other nodes, if it is large: there is only one then. Returns whether it does."""
-        item = next(keys_in(space, first, last), None)
+    def _send_ahead(self, space: Keyspace, ticket: MoveTicket) -> None:
+        """Sends a batch's value to the other nodes, if it is large: there is only one then."""
+        item = next(keys_in(space, ticket.first, ticket.last), None)
         encoded = b"" if item is None else content(space, *item[1:])[0]
-        if self.long_values is None or len(encoded) <= AHEAD_BYTES:
-            return False
-        ahead = self.long_values.send([encoded], [shard, ShardId(goal.shard)], is_kept=True)
-        self._sending[shard] = (goal, first, last, len(encoded), ahead)
-        return True
+        if self.long_values is not None and len(encoded) > AHEAD_BYTES:
+            ticket.ahead = self.long_values.send([encoded], [ticket.shard, ShardId(ticket.target)], is_kept=True)
+            ticket.size = len(encoded)
 
-    def _go_on(self, coordinator: Coordinator, shard: ShardId) -> bool:
-        """Begins a batch whose value was sent ahead, once it is there. What has changed meanwhile the shards see."""
-        goal, first, last, size, ahead = self._sending[shard]
-        assert self.long_values is not None
-        if not self.long_values.is_there(ahead) or not self.slots.set.accepts_slots(goal.shard):
+    def _go_on(self, coordinator: Coordinator, ticket: MoveTicket) -> bool:
+        """Begins a batch, once a value that was sent ahead is there. What has changed meanwhile the shards see."""
+        if ticket.is_begun or not self.slots.set.accepts_slots(ticket.target):
             return False
-        del self._sending[shard]
-        self._sent[shard] = ahead
-        self._move(coordinator, shard, goal, first, last, size)
+        if ticket.ahead is not None and self.long_values is not None and not self.long_values.is_there(ticket.ahead):
+            return False
+        ticket.is_begun = True
+        self._begin_long(ticket.size)
+        parts, combine = batch(ticket.shard, ticket.target, ticket.first, ticket.last), partial(self._combine, ticket)
+        coordinator.begin(ticket, parts, is_read_only=False, combine=combine, result_bytes=ticket.size)
         return True
 
     def _next_batch(self, space: Keyspace, shard: ShardId, goal: Goal, bytes_max: int) -> tuple[int, int] | None:
@@ -165,25 +162,9 @@ class Mover:
             return self._next_batch(space, shard, goal, bytes_max)
         return None
 
-    def _move(
-        self, coordinator: Coordinator, shard: ShardId, goal: Goal, first: int, last: int, size: int = 0
-    ) -> None:
-        self._begin_long(size)
-        self.batches += 1
-        ticket = self._under_way[shard] = MoveTicket(shard, self.batches)
-        coordinator.begin(
-            ticket,
-            batch(shard, goal.shard, first, last),
-            is_read_only=False,
-            combine=partial(self._combine, shard, goal.shard, first, last, size),
-            result_bytes=size,
-        )
-
-    def _combine(
-        self, source: int, target: int, first: int, last: int, size: int, results: Mapping[int, bytes]
-    ) -> dict[int, list[Effect]]:
-        self._begin_long(size)
-        return batch_effects(source, target, first, last, results)
+    def _combine(self, ticket: MoveTicket, results: Mapping[int, bytes]) -> dict[int, list[Effect]]:
+        self._begin_long(ticket.size)
+        return batch_effects(ticket.shard, ticket.target, ticket.first, ticket.last, results)
 
     def _begin_long(self, size: int) -> None:
         """Others are told that this node may be busy with a large value."""
@@ -194,12 +175,14 @@ class Mover:
         """A batch is over, one way or the other; the tables know."""
         ticket = result.ticket
         assert isinstance(ticket, MoveTicket)
-        self._under_way.pop(ticket.shard, None)
-        ahead = self._sent.pop(ticket.shard, None)
-        if ahead is not None and self.long_values is not None:
-            self.long_values.end(ahead)
+        self._end(ticket)
         if result.ts:
             self._is_due = True
+
+    def _end(self, ticket: MoveTicket) -> None:
+        self._batches.pop(ticket.shard, None)
+        if ticket.ahead is not None and self.long_values is not None:
+            self.long_values.end(ticket.ahead)
 
 
 def drain_goals(table: SlotTable, shard: int, targets: Sequence[int]) -> list[Goal]:

@@ -4,9 +4,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.ids import ShardId
-from makoredis.cluster.directory.slot_migration import Mover
+from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
 from makoredis.cluster.directory.slots import SlotMap
-from makoredis.data.slot_goals import Goal
 
 
 def test_a_value_that_was_sent_ahead_is_forgotten_with_the_leadership() -> None:
@@ -16,10 +15,9 @@ def test_a_value_that_was_sent_ahead_is_forgotten_with_the_leadership() -> None:
     long_values: Any = SimpleNamespace(end=ended.append)
     mover.long_values = long_values
     ahead: Any = object()
-    goal = Goal(0, 1, 2)
-    mover._sending[1] = (goal, 0, 1, 2, ahead)
+    mover._batches[1] = MoveTicket(ShardId(1), 2, 0, 1, ahead, 2)
     mover.tick()
-    assert mover._sending and not ended
+    assert mover._batches and not ended
     replica.participant = None
     mover.tick()
-    assert not mover._sending and ended == [ahead]
+    assert not mover._batches and ended == [ahead]
