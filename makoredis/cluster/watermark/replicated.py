@@ -7,30 +7,13 @@ says anew up to where it goes.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import astuple, dataclass, field
+from dataclasses import dataclass, field
 from random import Random
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.membership.driver import Group
+from makoredis.base.record import changed
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.messages import AskReplicas, ReplicaCount
-from makoredis.consensus.core import Status
-
-
-def count_replicas(leader: Status, index: int, *, are_synced: bool = False) -> int:
-    """How many replicas beside its leader have a log up to an index; `are_synced`: whatever happens."""
-    peers = leader.peers.values()
-    return sum((peer.synced_index if are_synced else peer.match_index) >= index for peer in peers)
-
-
-@dataclass(slots=True)
-class _Mark:
-    """What is known of one shard."""
-
-    term: int
-    index: int
-    count: int
-    is_synced: bool = False
-    """Whether the leader's own disk has it."""
 
 
 @dataclass(slots=True)
@@ -39,7 +22,8 @@ class _Question:
 
     wanted: int
     are_synced: bool
-    marks: dict[int, _Mark] = field(default_factory=dict)
+    marks: dict[int, ReplicaCount] = field(default_factory=dict)
+    """By shard, what its latest leader has answered."""
 
 
 class Replicated:
@@ -48,7 +32,7 @@ class Replicated:
     def __init__(
         self,
         node: NodeId,
-        replicas: Mapping[ShardId, Group],
+        replicas: Mapping[ShardId, ShardReplica],
         shards: Callable[[], Mapping[ShardId, bool]],
         leader_of: Callable[[ShardId], tuple[int, int]],
         send: Callable[[NodeId, AskReplicas | ReplicaCount], None],
@@ -85,9 +69,11 @@ class Replicated:
 
     def count(self, number: int) -> int:
         """How many replicas beside its leader every shard has, as far as this node knows."""
-        question = self._questions[number]
-        self._look(question)
-        marks = question.marks
+        for shard in self.replicas:
+            found = self._answer(self._request(number, shard))
+            if found is not None:
+                self.answered(found)
+        marks = self._questions[number].marks
         return min((marks[shard].count if shard in marks else 0) for shard in self.shards())
 
     def is_synced_here(self, number: int) -> bool:
@@ -104,55 +90,48 @@ class Replicated:
         for number, question in self._questions.items():
             self._ask(number, question)
 
-    def _look(self, question: _Question) -> None:
-        """At the shards that are led here."""
-        for shard in self.replicas:
-            found = self._found(shard, question.marks.get(shard), question.are_synced)
-            if found is not None:
-                self._note(question, shard, found)
-
     def _ask(self, number: int, question: _Question) -> None:
         """Asks the leaders of the other shards."""
         for shard, is_held in self.shards().items():
             mark = question.marks.get(shard)
             leader, _ = self.leader_of(shard)
             needs_disk = question.are_synced and not is_held and not (mark is not None and mark.is_synced)
-            if leader in (0, self.node) or (mark is not None and mark.count >= question.wanted and not needs_disk):
-                continue
-            term, index = (0, 0) if mark is None else (mark.term, mark.index)
-            self.send(NodeId(leader), AskReplicas(shard, number, term, index, question.are_synced))
+            if leader not in (0, self.node) and (mark is None or mark.count < question.wanted or needs_disk):
+                self.send(NodeId(leader), self._request(number, shard))
 
-    def _found(self, shard: ShardId, mark: _Mark | None, are_synced: bool) -> _Mark | None:
+    def _request(self, number: int, shard: ShardId) -> AskReplicas:
+        question = self._questions[number]
+        mark = question.marks.get(shard)
+        term, index = (0, 0) if mark is None else (mark.term, mark.index)
+        return AskReplicas(shard, number, term, index, question.are_synced)
+
+    def _answer(self, request: AskReplicas) -> ReplicaCount | None:
         """What a leader here knows. None: there is none, or not yet."""
-        replica = self.replicas.get(shard)
+        replica = self.replicas.get(ShardId(request.shard))
         if replica is None or not replica.is_settled():
             return None
         status = replica.core.status()
-        is_known = mark is not None and mark.term == status.term
-        index = mark.index if mark is not None and is_known else status.last_index
-        count = count_replicas(status, index, are_synced=are_synced)
-        return _Mark(status.term, index, count, replica.synced.index >= index)
-
-    @staticmethod
-    def _note(question: _Question, shard: int, found: _Mark) -> None:
-        mark = question.marks.get(shard)
-        if mark is None or found.term > mark.term:
-            question.marks[shard] = found
-        elif (found.term, found.index) == (mark.term, mark.index):
-            mark.count = max(mark.count, found.count)
-            mark.is_synced |= found.is_synced
+        index = request.index if request.term == status.term else status.last_index
+        peers = status.peers.values()
+        count = sum((peer.synced_index if request.are_synced else peer.match_index) >= index for peer in peers)
+        return ReplicaCount(request.shard, request.number, status.term, index, count, replica.synced.index >= index)
 
     # -- messages
 
     def asked(self, sender: NodeId, message: AskReplicas) -> None:
         """Another node's client wants to know."""
-        shard = ShardId(message.shard)
-        found = self._found(shard, _Mark(message.term, message.index, 0), message.are_synced)
+        found = self._answer(message)
         if found is not None:
-            self.send(sender, ReplicaCount(shard, message.number, *astuple(found)))
+            self.send(sender, found)
 
-    def answered(self, message: ReplicaCount) -> None:
+    def answered(self, found: ReplicaCount) -> None:
         """A leader says what it knows."""
-        question = self._questions.get(message.number)
-        if question is not None:
-            self._note(question, message.shard, _Mark(message.term, message.index, message.count, message.is_synced))
+        question = self._questions.get(found.number)
+        if question is None:
+            return
+        mark = question.marks.get(found.shard)
+        if mark is None or found.term > mark.term:
+            question.marks[found.shard] = found
+        elif (found.term, found.index) == (mark.term, mark.index):
+            count, is_synced = max(mark.count, found.count), mark.is_synced or found.is_synced
+            question.marks[found.shard] = changed(mark, count=count, is_synced=is_synced)
