@@ -99,10 +99,10 @@ def set_version_of(configuration: Configuration) -> int:
 
 def located(configuration: Configuration, addresses: Mapping[int, Address], format: int = 1) -> Configuration:
     """With the addresses of its members, and the format in which they write."""
-    return _noted(configuration, Notes(dict(addresses), format=format))
+    return with_notes(configuration, Notes(dict(addresses), format=format))
 
 
-def _noted(configuration: Configuration, notes: Notes, leaving: Collection[NodeId] = ()) -> Configuration:
+def with_notes(configuration: Configuration, notes: Notes, leaving: Collection[NodeId] = ()) -> Configuration:
     """A configuration with notes about its members, and about those who leave, as they still have to be reached."""
     members = configuration.members()
     addresses = notes.addresses
@@ -129,26 +129,10 @@ def added(current: Configuration, new: dict[NodeId, Address]) -> Configuration:
     With a replication factor they stay learners, and the planner gives them replicas.
     """
     notes = notes_of(current)
-    learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
     staying = wanted_members(current)
     has_goal = notes.goal or not (new.keys() <= staying or placement_of(current).replicas)
     goal = staying.union(new) if has_goal else ()
-    return _checked(current, current.voters, learners, _with(notes, _with_addresses(notes, new), goal))
-
-
-def removed(current: Configuration, node: NodeId) -> Configuration:
-    """Without one node.
-
-    Raises: ClientError.
-    """
-    need_member(current, node)
-    notes = notes_of(current)
-    voters = tuple(each for each in current.voters if each != node)
-    learners = tuple(each for each in current.learners if each != node)
-    goal = {each for each in notes.goal if each != node}
-    if goal == {*voters}:
-        goal = set()
-    return _checked(current, voters, learners, _with(notes, notes.addresses, goal))
+    return _with_learners(current, notes, new, goal)
 
 
 def leaving(current: Configuration, node: NodeId) -> Configuration:
@@ -160,7 +144,7 @@ def leaving(current: Configuration, node: NodeId) -> Configuration:
     notes = notes_of(current)
     goal = wanted_members(current) - {node}
     _check_data_kept(current, goal)
-    return _noted(current, _with(notes, notes.addresses, goal), current.members())
+    return with_notes(current, changed(notes, goal=sorted(goal)), current.members())
 
 
 def replaced(current: Configuration, old: Collection[NodeId], new: dict[NodeId, Address]) -> Configuration:
@@ -185,8 +169,7 @@ def replaced(current: Configuration, old: Collection[NodeId], new: dict[NodeId, 
         raise ClientError("TRYAGAIN another membership change is in progress")
     _check_data_kept(current, goal)
     notes = changed(notes, placement=notes.placement and placement.replacing(sorted(old), sorted(new)))
-    learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
-    return _checked(current, current.voters, learners, _with(notes, _with_addresses(notes, new), goal))
+    return _with_learners(current, notes, new, goal)
 
 
 def drained(current: Configuration, node: NodeId, *, is_drained: bool) -> Configuration:
@@ -200,23 +183,18 @@ def drained(current: Configuration, node: NodeId, *, is_drained: bool) -> Config
     able = {*current.voters}.union(*placement_of(current).replicas.values())
     if is_drained and not able - {*current.witnesses} - nodes:
         raise ClientError("ERR no node would be left to lead; undrain or add a node first")
-    return _noted(current, changed(notes, drained=sorted(nodes)))
+    return with_notes(current, changed(notes, drained=sorted(nodes)))
 
 
 def pinned(current: Configuration, pins: Mapping[int, int]) -> Configuration:
     """With other wishes who shall lead which shard; the earlier ones are void."""
     notes = notes_of(current)
-    return _noted(current, changed(notes, pinned=dict(pins)))
-
-
-def with_notes(current: Configuration, notes: Notes) -> Configuration:
-    """With other notes."""
-    return _noted(current, notes)
+    return with_notes(current, changed(notes, pinned=dict(pins)))
 
 
 def in_format(current: Configuration, format: int) -> Configuration:
     """With another format of the data."""
-    return _noted(current, changed(notes_of(current), format=format))
+    return with_notes(current, changed(notes_of(current), format=format))
 
 
 def with_shards(current: Configuration, shard_set: ShardSet) -> Configuration:
@@ -224,14 +202,14 @@ def with_shards(current: Configuration, shard_set: ShardSet) -> Configuration:
     notes = notes_of(current)
     pins = {shard: node for shard, node in notes.pinned.items() if not shard_set.is_removed(shard)}
     placement = notes.placement and notes.placement.without_shards(shard_set.is_removed)
-    return _noted(current, changed(notes, shard_set=shard_set, pinned=pins, placement=placement))
+    return with_notes(current, changed(notes, shard_set=shard_set, pinned=pins, placement=placement))
 
 
 def with_placement(current: Configuration, placement: Placement) -> Configuration:
     """With another placement. What it says of nodes that are not members is dropped."""
     if not placement.replication_factor:
         placement = changed(placement, replicas={})  # the factor was taken out of the files: all nodes hold all again
-    return _noted(current, changed(notes_of(current), placement=placement))
+    return with_notes(current, changed(notes_of(current), placement=placement))
 
 
 def completed(
@@ -255,7 +233,7 @@ def completed(
         known = changed(known, placed={shard: [*wanted_group(placed, shard).voters] for shard in known.founding})
     if (placement, known) == (notes.placement, notes.shard_set):
         return target
-    return _noted(target, changed(notes, placement=placement, shard_set=known))
+    return with_notes(target, changed(notes, placement=placement, shard_set=known))
 
 
 def step_to_goal(
@@ -289,7 +267,7 @@ def numbered(current: Configuration, target: Configuration) -> Configuration:
     goal_number = number if notes.goal and notes.goal != before.goal else before.goal_number
     last_node = max((before.last_node, *current.members(), *target.members()))
     notes = changed(notes, number=number, goal_number=goal_number, last_node=last_node)
-    return _noted(target, notes, current.members())
+    return with_notes(target, notes, current.members())
 
 
 def first_group(cluster: Configuration, shard: int) -> Configuration:
@@ -299,7 +277,7 @@ def first_group(cluster: Configuration, shard: int) -> Configuration:
         cluster: all first members as voters, with the metadata group's notes.
     """
     wanted = wanted_group(cluster, shard)
-    return _noted(wanted, notes_of(cluster) if shard == METADATA else _shard_notes(cluster, shard, wanted))
+    return with_notes(wanted, notes_of(cluster) if shard == METADATA else _shard_notes(cluster, shard, wanted))
 
 
 def following(current: Configuration, leading: Configuration, shard: int) -> Configuration | None:
@@ -453,12 +431,13 @@ def need_member(current: Configuration, node: NodeId) -> None:
         raise ClientError(f"ERR node {node} is not a member of the cluster")
 
 
-def _with(notes: Notes, addresses: Mapping[int, Address], goal: Collection[int]) -> Notes:
-    return changed(notes, addresses=dict(addresses), goal=sorted(goal))
-
-
-def _with_addresses(notes: Notes, new: Mapping[NodeId, Address]) -> dict[int, Address]:
-    return {**notes.addresses, **{int(node): at for node, at in new.items()}}
+def _with_learners(
+    current: Configuration, notes: Notes, new: Mapping[NodeId, Address], goal: Collection[int]
+) -> Configuration:
+    """With a goal and the addresses of these nodes; those of them that have no vote are learners."""
+    learners = tuple(sorted({*current.learners, *(node for node in new if not current.votes(node))}))
+    addresses = {**notes.addresses, **{int(node): at for node, at in new.items()}}
+    return _checked(current, current.voters, learners, changed(notes, addresses=addresses, goal=sorted(goal)))
 
 
 def _checked(
@@ -471,4 +450,4 @@ def _checked(
     witnesses = tuple(node for node in current.witnesses if node in voters)
     target = Configuration(voters=voters, learners=learners, witnesses=witnesses)
     check_target(current, target)
-    return _noted(target, notes, current.members())
+    return with_notes(target, notes, current.members())

@@ -6,11 +6,12 @@ from makoredis.base.errors import ClientError
 from makoredis.cluster.directory.shard_set import first_set
 from makoredis.cluster.membership.joining import Request, founded, joined, roster
 from makoredis.cluster.membership.members import (
+    leaving,
     located,
     notes_of,
     numbered,
     placement_of,
-    removed,
+    step_to_goal,
     wanted_members,
     with_shards,
 )
@@ -46,7 +47,7 @@ def test_of_two_nodes_that_claim_one_id_the_second_has_to_retry() -> None:
 
 def test_the_id_of_a_removed_node_or_of_one_in_the_file_is_not_given_out() -> None:
     two = _join(_alone(), 2, "b")
-    one = numbered(two, removed(two, 2))
+    one = numbered(two, step_to_goal(leaving(two, 2), ()))
     assert _next_node(one) == 3
     assert _next_node(one, reserved=(7,)) == 8
     with pytest.raises(ClientError, match="has taken id 2"):

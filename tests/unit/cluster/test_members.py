@@ -15,7 +15,6 @@ from makoredis.cluster.membership.members import (
     numbered,
     pinned,
     preferred_leader,
-    removed,
     replaced,
     spread_pins,
     step_to_goal,
@@ -72,6 +71,13 @@ def test_a_replacement_passes_through_one_joint_phase_and_keeps_addresses_until_
     assert (final.voters, final.outgoing, notes_of(final).goal) == (ids(4, 5, 6), (), [])
 
 
+def removed(current: Configuration, node: NodeId) -> Configuration:
+    """At the end of a removal."""
+    done = step_to_goal(leaving(current, node), ())
+    assert done is not None
+    return done
+
+
 def test_removing_a_node_that_never_came_takes_the_goal_back() -> None:
     back = removed(added(THREE, at(4)), NodeId(4))
     assert (back.voters, back.learners, notes_of(back).goal) == (ids(1, 2, 3), (), [])
@@ -87,7 +93,7 @@ def test_drained_nodes_are_noted_until_undrained() -> None:
 def test_refusals() -> None:
     with pytest.raises(ClientError, match="node 9 is not a member"):
         removed(THREE, NodeId(9))
-    with pytest.raises(ClientError, match="needs a voter"):
+    with pytest.raises(ClientError, match="no node would be left to store"):
         removed(Configuration(voters=ids(1)), NodeId(1))
     with pytest.raises(ClientError, match="node 7 is not a voter"):
         replaced(THREE, ids(7), at(8))
