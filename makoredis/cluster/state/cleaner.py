@@ -51,27 +51,21 @@ class Cleaner:
         """
         queue_bytes_max = min(QUEUE_BYTES_MAX, buffer_bytes // DELETION_BYTES_FACTOR)
         while self.store.is_open and self.disk.queued_bytes <= queue_bytes_max:
-            ops = self._next_cut() if is_log_only else self.next_deletion()
+            ops = self.next_deletion(is_log_only=is_log_only)
             if ops is None:
                 return
             self.disk.submit(ops, Written(nothing))
             if pace.is_over():
                 return
 
-    def _next_cut(self) -> Ops | None:
+    def next_deletion(self, *, is_log_only: bool = False) -> Ops | None:
+        """The next batch of deletions; None: all is clean."""
         while self._cuts:
             ops = next(self._cuts[0], None)
             if ops is not None:
                 return ops
             self._cuts.popleft()
-        return None
-
-    def next_deletion(self) -> Ops | None:
-        """The next batch of deletions; None: all is clean."""
-        ops = self._next_cut()
-        if ops is not None:
-            return ops
-        if not self.has_garbage:
+        if is_log_only or not self.has_garbage:
             return None
         engine = self.store.engine
         if self._garbage is None or self._garbage_of is not engine:
