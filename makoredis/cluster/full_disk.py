@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.membership.driver import Group
+from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
@@ -105,7 +105,7 @@ class FullDisk:
         if report is not None:
             self._log(*report)
 
-    def hand_over(self, groups: Mapping[ShardId, Group], now: float) -> None:
+    def hand_over(self, groups: Mapping[ShardId, ShardReplica], now: float) -> None:
         """A leader that cannot write has its groups led by replicas that can."""
         for shard, group in groups.items():
             status = group.core.status()

@@ -32,7 +32,7 @@ from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.feed_messages import Definitions
 from makoredis.cluster.net.inbox import Inbox
 from makoredis.cluster.net.long_values import LongValues
-from makoredis.cluster.net.messages import PROTOCOL_VERSION, Followed, Hello, PeerMessage
+from makoredis.cluster.net.messages import PROTOCOL_VERSION, Hello, PeerMessage
 from makoredis.cluster.net.outbox import BYTE_SECONDS, Outbox
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.reports import CatchingUp, GroupReports
@@ -42,7 +42,7 @@ from makoredis.cluster.start_checks import check_members, check_volatile, moved_
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.definitions import CommittedDefinitions
 from makoredis.cluster.state.keepers import Keepers
-from makoredis.cluster.state.row_loading import PROGRESS_SECONDS, Progress
+from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
 from makoredis.consensus.raft import Raft
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
@@ -142,12 +142,9 @@ class Node:
         status, first = self.metadata.core.status(), {*settings.members, *settings.witnesses}
         self.format.follow(status, is_alone=not self.is_replicated)
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
-        self.membership = Membership(
-            settings.id, self.metadata, settings.addresses, self._dial, self._report, self._formats, settings.labels
-        )
-        self.membership.is_connected = self.is_connected
+        self.membership = Membership(settings, shards, self._dial, self._formats)
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
-        replicas = LocalReplicas(loader, self.membership)
+        replicas = LocalReplicas(loader)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
@@ -279,12 +276,6 @@ class Node:
 
     def _formats(self) -> Mapping[NodeId, int]:
         return {node: hello.format for node, hello in self._hellos().items()}
-
-    def _report(self, node: NodeId, report: Followed) -> None:
-        if node == self.settings.id:
-            self.membership.followed(report)
-        else:
-            self.outbox.send(node, report)
 
     def keep_alive(self) -> None:
         """Called often by a long command, so that the node keeps its leaderships and the command its locks."""

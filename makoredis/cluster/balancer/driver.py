@@ -8,7 +8,7 @@ replacement has caught up (`membership.driver`).
 from collections.abc import Callable
 from contextlib import suppress
 
-from makoredis.base.errors import Busy, ClientError, NotLeader
+from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
 from makoredis.cluster.balancer.reporter import Reporter
@@ -19,7 +19,6 @@ from makoredis.cluster.membership.members import leaving, notes_of, placement_of
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.keepers import Keepers
-from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels, Placement
 from makoredis.placement.planner import plan
@@ -64,12 +63,12 @@ class Balancer:
         configuration = status.configuration
         silent = connectivity.unlinked(configuration.members()) if status.node in configuration.voters else ()
         self.silence.observe(silent, now, has_majority=connectivity.reaches_majority(configuration.voters))
-        if not self.membership.group.is_settled() or now < self._plan_due:
+        if not self.membership.metadata.is_settled() or now < self._plan_due:
             return
-        status = self.membership.group.core.status()
+        status = self.membership.metadata.core.status()
         is_steady = status.configuration_index <= status.commit_index and not status.configuration.is_joint
         if is_steady and all(seconds >= DOUBT_SECONDS for seconds in self.silence.seconds.values()):
-            with suppress(ChangeRefused, NotLeader, Busy, ClientError):  # the next tick tries again
+            with suppress(Retryable, ClientError):  # the next tick tries again
                 self._plan(status.configuration, now)
 
     def _plan(self, current: Configuration, now: float) -> None:
@@ -96,7 +95,7 @@ class Balancer:
 
     def knows_every_node(self) -> bool:
         """Whether every member has either reported or is down. A plan leaves out a node that is just arriving."""
-        status = self.membership.group.core.status()
+        status = self.membership.metadata.core.status()
         up = self.connectivity.node_reports().keys() - self.silence.at_least(0.0)
         down = self.silence.at_least(DOUBT_SECONDS) - {node for node, peer in status.peers.items() if peer.is_live}
         return status.configuration.members() <= {*up, *down}

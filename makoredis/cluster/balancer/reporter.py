@@ -58,8 +58,7 @@ class Reporter:
         if peer.is_caught_up:
             return 100
         if peer.state == "snapshot":
-            senders = [each.sender for each in self.keepers.all_snapshots() if each.sender.host.shard == shard]
-            done, total = senders[0].keys_sent(node), self._sizes[shard].key_count()
+            done, total = self.keepers.of[shard].sender.keys_sent(node), self._sizes[shard].key_count()
         else:
             done, total = peer.match_index, status.commit_index
         before = self._copied.get(shard, {}).get(node, 0)  # the log follows a snapshot

@@ -10,7 +10,7 @@ committed it. Nothing is remembered outside the logs, so any leader continues th
 from collections.abc import Callable
 from contextlib import suppress
 
-from makoredis.base.errors import Busy, ClientError, NotLeader
+from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.directory.shard_set import ShardSet, closed, closing, founded, grown, recorded
@@ -20,8 +20,7 @@ from makoredis.cluster.membership.members import notes_of, with_shards
 from makoredis.cluster.net.messages import ShardSetNews
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
-from makoredis.cluster.state.row_loading import Progress
-from makoredis.consensus.core import ChangeRefused
+from makoredis.cluster.state.loading import Progress
 from makoredis.consensus.types import Configuration
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.storage.layout import FORMAT_WITH_SHARD_SET
@@ -66,7 +65,7 @@ class Resizer:
 
     def tick(self, now: float) -> None:
         """A heartbeat has passed."""
-        shards, metadata = self._shards, self._membership.group
+        shards, metadata = self._shards, self._membership.metadata
         news, shards.set_news = shards.set_news, {}
         if not self._replicas.is_available:
             return
@@ -142,11 +141,11 @@ class Resizer:
         is_due = not known.version or known.founding or self._settings.shards > known.last
         if not is_due and not any(each is not None for each in proposed):
             return
-        configuration = self._membership.group.core.status().configuration
+        configuration = self._membership.metadata.core.status().configuration
         latest = notes_of(configuration).shard_set
         if (0 if latest is None else latest.version) != known.version:
             return
-        with suppress(ChangeRefused, NotLeader, Busy, ClientError):
+        with suppress(Retryable, ClientError):
             target = self._next(known, configuration, proposed)
             if target is not None:
                 self._membership.change(with_shards(configuration, target))

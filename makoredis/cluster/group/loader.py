@@ -24,9 +24,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.keepers import Keepers
-from makoredis.cluster.state.loading import load_replica
-from makoredis.cluster.state.row_loading import Progress, leftovers
-from makoredis.cluster.state.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
+from makoredis.cluster.state.loading import Progress, leftovers, load_replica
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, Entry, HardState, SnapshotMetadata
@@ -144,12 +142,8 @@ class GroupLoader:
         replica.note_log(entries, table.checkpoint.index)
         replica.applied_index = table.checkpoint.index
         checkpointer = ShardCheckpointer(replica, self.store, table)
-        replica.snapshots = snapshots = Snapshots(
-            SnapshotSender(replica, self.store, checkpointer),
-            SnapshotReceiver(replica, self.store, table, checkpointer),
-        )
         shards.add(replica)
-        self.keepers.add(replica, checkpointer, snapshots)
+        self.keepers.add(checkpointer)
         return checkpointer
 
     def _core(

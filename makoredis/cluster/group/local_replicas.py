@@ -13,8 +13,7 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.group.loader import GroupLoader, stored_set, stored_shards
 from makoredis.cluster.group.log_owner import Written, nothing
-from makoredis.cluster.membership.driver import Membership, ShardMembership
-from makoredis.cluster.state.row_loading import Progress
+from makoredis.cluster.state.loading import Progress
 from makoredis.consensus.types import Configuration, HardState
 from makoredis.storage.engine import Ops
 from makoredis.storage.layout import (
@@ -36,14 +35,13 @@ SWEEP_BYTES_MAX = 4 << 20
 
 
 class LocalReplicas:
-    """Keeps the node's shards, their membership drivers, their checkpointers and the disk in step."""
+    """Keeps the node's shards, their checkpointers and the disk in step."""
 
-    def __init__(self, loader: GroupLoader, membership: Membership) -> None:
+    def __init__(self, loader: GroupLoader) -> None:
         self._loader = loader
         self._store = loader.store
         self._disk = loader.disk
         self._shards = loader.shards
-        self._membership = membership
         self._garbage: dict[ShardId, deque[tuple[bytes, bytes]]] = {}
         """By shard, ranges of rows that are still to be deleted. An entry stays until the disk has finished."""
         self._unwritten = 0
@@ -70,7 +68,7 @@ class LocalReplicas:
         """Starts the replicas that are on the disk, and resumes the sweeps of others. Only before the node runs."""
         engine = self._store.engine
         for shard in stored_shards(engine):
-            self._start(shard, progress, None)
+            self._loader.start(shard, progress, None)
         for table in _TABLES:
             start, stop = table_range(table)
             while (row := next(iter(engine.scan(start, stop)), None)) is not None:
@@ -85,13 +83,7 @@ class LocalReplicas:
 
     def create(self, shard: ShardId, members: Configuration) -> None:
         """Starts an empty replica. With no `members` it waits until the group's leader sends it the log."""
-        self._start(shard, _no_progress, members)
-
-    def _start(self, shard: ShardId, progress: Progress, members: Configuration | None) -> None:
-        settings, replica = self._loader.settings, self._loader.start(shard, progress, members).replica
-        self._membership.shards[shard] = ShardMembership(
-            settings.id, shard, replica, is_spread=settings.spreads_leaders
-        )
+        self._loader.start(shard, _no_progress, members)
 
     def found(self, shard: ShardId, members: Configuration) -> None:
         """Replaces a blank replica, which has no rows, by one with its first members."""
@@ -116,8 +108,7 @@ class LocalReplicas:
         self._delete([(hard_state_key(shard), None)])
 
     def _stop(self, shard: ShardId) -> None:
-        self._loader.keepers.remove(self._shards.replicas[shard])
-        self._membership.forget(shard)
+        self._loader.keepers.remove(shard)
         self._shards.remove(shard)
 
     def _sweep(self, shard: ShardId) -> None:

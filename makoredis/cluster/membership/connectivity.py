@@ -17,13 +17,13 @@ reaches both ends cannot lead (a witness, a drained node, a full disk), the lead
 """
 
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
 
-from makoredis.base.errors import Busy, ClientError, NotLeader
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import changed
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.full_disk import Successors
-from makoredis.cluster.membership.driver import GroupMembership, Membership
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.membership.driver import Membership, successors, try_transfer
 from makoredis.cluster.membership.members import wanted_voters
 from makoredis.cluster.net.messages import Links, PeerMessage
 from makoredis.cluster.reports import group_name
@@ -86,17 +86,16 @@ class Connectivity:
         Args:
             own: goes to the metadata leader with the report on the links.
         """
-        peers = membership.statuses[ShardId(0)].configuration.members() - {self.node}
+        peers = membership.statuses[METADATA].configuration.members() - {self.node}
         heard = sorted(peer for peer in peers if peer in self._reports and not self._is_silent(peer, now))
-        self._report(peers, heard, now, membership.group.leader, own)
+        self._report(peers, heard, now, membership.metadata.leader, own)
         reports = {self.node: self._own, **{peer: self._reports[peer] for peer in heard}}
         self._compare({node: len(report.linked) for node, report in reports.items()}, now)
         membership.avoided = {*self._lesser_since, *self._avoided_until}
-        groups: dict[ShardId, GroupMembership] = {ShardId(0): membership, **membership.shards}
+        led = [group for group in membership.shards.groups.values() if group.is_leader]
         if self.node in self._lesser_since:
-            for each in groups.values():
-                if each.group.is_leader:
-                    each.group.core.wake()  # an idle node would look again only in a second
+            for group in led:
+                group.core.wake()  # an idle node would look again only in a second
         if now - self._lesser_since.get(self.node, now) < CONFIRM_SECONDS:
             self._successors.clear()
             return
@@ -105,9 +104,8 @@ class Connectivity:
             for peer in heard
             if reports[peer].can_lead and len(reports[peer].linked) > len(self._own.linked)
         }
-        for shard, each in groups.items():
-            if each.group.is_leader:
-                self._hand_over(shard, each, better, now)
+        for group in led:
+            self._hand_over(group, better, now)
 
     def node_reports(self) -> dict[NodeId, NodeReport]:
         """This node's own, and at the metadata leader those of the members that it hears."""
@@ -155,18 +153,17 @@ class Connectivity:
             if now - since >= CONFIRM_SECONDS:
                 self._avoided_until[node] = now + AVOID_SECONDS
 
-    def _hand_over(self, shard: ShardId, membership: GroupMembership, better: dict[NodeId, int], now: float) -> None:
+    def _hand_over(self, group: ShardReplica, better: dict[NodeId, int], now: float) -> None:
         """Transfers one group to a node with the greatest reach among those of `better` that can lead it."""
-        status = membership.group.core.status()
+        status = group.core.status()
         wanted = wanted_voters(status.configuration)  # any other would hand it back
-        able = [node for node in membership.successors(status) if node in better and node in wanted]
+        able = [node for node in successors(group) if node in better and node in wanted]
         if not able or status.transferring_to is not None:
             return
         greatest = max(better[node] for node in able)
         best = [node for node in able if better[node] == greatest]
-        target = self._successors.setdefault(shard, Successors()).next(best, now)
+        target = self._successors.setdefault(group.shard, Successors()).next(best, now)
         if target is not None:
             lost = ", ".join(map(str, sorted({*self._reports[target].linked} - {self.node, *self._own.linked})))
-            self._log("warning", f"no link with node {lost}: asking node {target} to lead {group_name(shard)}")
-            with suppress(NotLeader, Busy, ClientError):
-                membership.group.transfer_leadership(target)
+            self._log("warning", f"no link with node {lost}: asking node {target} to lead {group_name(group.shard)}")
+            try_transfer(group, target)

@@ -16,7 +16,6 @@ def grow(node: Node, settings: NodeSettings) -> None:
     for each in fields(settings):  # in place: all parts of the node share this one object
         setattr(node.settings, each.name, getattr(settings, each.name))
     node.is_replicated = True
-    node.membership.known = settings.addresses
     heartbeat_us = int(settings.tick_seconds * 1e6)
     node.shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
     for group in node.shards.groups.values():

@@ -280,6 +280,7 @@ def first_group(cluster: Configuration, shard: int) -> Configuration:
     return with_notes(wanted, notes_of(cluster) if shard == METADATA else _shard_notes(cluster, shard, wanted))
 
 
+@lru_cache(maxsize=SHARDS_MAX)  # every tick asks for each shard that is led here
 def following(current: Configuration, leading: Configuration, shard: int) -> Configuration | None:
     """The configuration by which a shard's group takes over what the metadata group wants of it.
 

@@ -21,7 +21,6 @@ from makoredis.base.record import Wire, changed, field, wire_encode
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.frames import Chunks, FrameKind, frame
-from makoredis.cluster.state.frames import ending as ending
 from makoredis.consensus.types import EntryKind
 from makoredis.storage.engine import Reader
 from makoredis.storage.errors import Damaged

@@ -1,6 +1,6 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
-from makoredis.cluster.group.log_owner import LogOwner
+from makoredis.base.ids import ShardId
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.snapshots import Snapshots
@@ -11,22 +11,18 @@ class Keepers:
     """All of one node."""
 
     def __init__(self) -> None:
-        self._logged: list[LogOwner] = []
-        self._of_shards: list[tuple[ShardCheckpointer, Snapshots]] = []
+        self.of: dict[ShardId, Snapshots] = {}
+        """By group; each has the group's checkpointer."""
         self._finished_at = 0.0
         self._budget = Budget()
 
-    def add(self, shard: LogOwner, checkpointer: ShardCheckpointer, snapshots: Snapshots) -> None:
+    def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
-        self._logged.append(shard)
-        self._of_shards.append((checkpointer, snapshots))
+        self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
 
-    def remove(self, shard: LogOwner) -> None:
+    def remove(self, shard: ShardId) -> None:
         """Stops those of a shard whose replica is destroyed."""
-        self._logged.remove(shard)
-        found = next(each for each in self._of_shards if each[0].replica is shard)
-        self._of_shards.remove(found)
-        found[1].close()
+        self.of.pop(shard).close()
 
     def tick(self, log_bytes_max: int, disk: DiskState, *, is_refusing: bool) -> None:
         """Goes on with what is under way, and begins a checkpoint of each group whose log is longer than that.
@@ -36,9 +32,10 @@ class Keepers:
         """
         log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
         self.finished_at()
-        for checkpointer, snapshots in self._of_shards:
+        is_full = disk is DiskState.FULL or is_refusing
+        for snapshots in self.of.values():
             snapshots.tick()
-            is_full = disk is DiskState.FULL or is_refusing
+            checkpointer = snapshots.checkpointer
             if not snapshots.receiver.is_installing and (not is_full or checkpointer.is_running):
                 checkpointer.tick(log_bytes_max)
 
@@ -47,26 +44,24 @@ class Keepers:
         self._budget = budget
         for checkpointer in self.checkpointers():
             checkpointer.set_budget(budget)
-        for group in self._logged:
-            is_alone = group.core.state.is_only_voter and not group.core.state.peers
-            group.core.keep_at_most(ALONE_LOG_BYTES if is_alone else budget.group_bytes)
+            core = checkpointer.replica.core
+            is_alone = core.state.is_only_voter and not core.state.peers
+            core.keep_at_most(ALONE_LOG_BYTES if is_alone else budget.group_bytes)
 
     def history_bytes(self) -> int:
         """About how much memory the logs, the records of past writes and the rows of checkpoints take."""
-        log_bytes = sum(group.core.status().log_bytes for group in self._logged)
-        return log_bytes + sum(checkpointer.history_bytes() for checkpointer in self.checkpointers())
+        return sum(each.replica.core.status().log_bytes + each.history_bytes() for each in self.checkpointers())
 
     def expire_history(self, wall_us: int) -> None:
         """Forgets what is kept for a fixed time, also while no write moves a shard's timestamps."""
-        for checkpointer, _ in self._of_shards:
+        for checkpointer in self.checkpointers():
             checkpointer.state().forget_committed(wall_us)
 
     def release_history(self, data_bytes: int) -> None:
         """Cuts history down once, to the budget that a limit of the data's size would give."""
-        keep_bytes = budget_for(max(data_bytes, 1), data_bytes, len(self._of_shards) - 1).group_bytes
-        for group in self._logged:
-            group.core.keep_at_most(keep_bytes)
-        for checkpointer, _ in self._of_shards:
+        keep_bytes = budget_for(max(data_bytes, 1), data_bytes, len(self.of) - 1).group_bytes
+        for checkpointer in self.checkpointers():
+            checkpointer.replica.core.keep_at_most(keep_bytes)
             checkpointer.state().written.shrink_to(keep_bytes)
         self.set_budget(self._budget)
 
@@ -80,10 +75,10 @@ class Keepers:
             checkpointer.request()
 
     def checkpointers(self) -> list[ShardCheckpointer]:
-        return [checkpointer for checkpointer, _ in self._of_shards]
+        return [each.checkpointer for each in self.of.values()]
 
     def all_snapshots(self) -> list[Snapshots]:
-        return [snapshots for _, snapshots in self._of_shards]
+        return list(self.of.values())
 
     def is_installing(self) -> bool:
         """Whether a snapshot from a leader is being installed."""
@@ -91,12 +86,12 @@ class Keepers:
 
     def install(self) -> None:
         """Goes on with these between two ticks."""
-        for _, snapshots in self._of_shards:
+        for snapshots in self.of.values():
             snapshots.receiver.tick()
 
     def log_bytes(self) -> int:
         """How much log a start has to replay."""
-        return sum(each.log_size.bytes for each in self._logged)
+        return sum(each.replica.log_size.bytes for each in self.checkpointers())
 
     def count(self) -> int:
         """Checkpoints since start."""

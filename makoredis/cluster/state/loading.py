@@ -1,17 +1,25 @@
 """From rows and record of a shard's checkpoint to a replica (`txn.state.replica`)."""
 
+import time
+from collections.abc import Callable, Iterator
+
 from makoredis.base.errors import Fatal
-from makoredis.cluster.state.row_loading import Progress, load_rows
 from makoredis.data import parts
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
-from makoredis.storage.engine import Reader
+from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, Row, StateTable
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
 from makoredis.txn.state.journal import Journals
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
+
+PROGRESS_SECONDS = 1.0
+"""Between lines on how far a start is."""
+KEYS_BETWEEN_LOOKS = 4096
+
+Progress = Callable[[str], None]
 
 
 class ShardLoader:
@@ -26,7 +34,7 @@ class ShardLoader:
         """
         self.shard = shard
         self.space = space
-        self.saved = decode_checkpoint(blob) if blob else _without_data(index)
+        self.saved = decode_checkpoint(blob) if blob else ShardCheckpoint(index, 0, 0, 0, 0, [], [], [], [], [])
         if self.saved.databases > len(space.by_id):
             raise Fatal(
                 f"the data has {self.saved.databases} databases, the configuration only {len(space.by_id)}; set the "
@@ -78,18 +86,25 @@ class ShardLoader:
         return replica
 
 
-def _without_data(index: int) -> ShardCheckpoint:
-    return ShardCheckpoint(index, 0, 0, 0, 0, [], [], [], [], [])
-
-
 def load_replica(
     reader: Reader, table: StateTable, space: Keyspace, knowledge: Knowledge, progress: Progress
 ) -> Replica:
-    """The replica of the checkpoint on the disk; an empty one if there is none yet.
+    """The replica of the checkpoint on the disk; an empty one if there is none yet. Says now and then how far it is.
 
     Raises: StorageError for damage.
     """
     checkpoint = table.checkpoint
     loader = ShardLoader(table.shard, space, checkpoint.blob, checkpoint.index)
-    load_rows(reader, table, loader.put, progress)
+    put, next_report = loader.put, time.monotonic() + PROGRESS_SECONDS
+    for count, row in enumerate(table.rows(reader)):
+        put(row)
+        if count % KEYS_BETWEEN_LOOKS == 0 and time.monotonic() > next_report:
+            next_report = time.monotonic() + PROGRESS_SECONDS
+            progress(f"loading the checkpoint: {count:,} keys")
     return loader.replica(knowledge)
+
+
+def leftovers(reader: Reader, table: StateTable) -> Iterator[Ops]:
+    """Deletes what interrupted checkpoints have left on the disk. To be written before anything else is."""
+    yield from table.unfinished_ops(reader)
+    yield from table.garbage_ops(reader)

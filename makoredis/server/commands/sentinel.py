@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.membership.driver import successors
 from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
 from makoredis.commands.help import help_reply
@@ -102,7 +103,7 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
         raise ClientError("INPROG Failover already in progress")
     node, shards = server.node, server.node.shards
     alive = addresses.keys() & alive_nodes(node) - {leader, *notes_of(shards.cluster()).drained}
-    caught_up = node.membership.successors(node.main_group().core.status())
+    caught_up = successors(node.main_group())
     order = sorted(alive, key=lambda each: (each not in caught_up, each != node.settings.id, each))
     transfers = []
     for shard in shards.slots.shards:

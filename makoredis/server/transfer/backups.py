@@ -25,8 +25,8 @@ from makoredis.cluster.state.backup import (
     FrozenShards,
     Piece,
     beginning,
-    ending,
 )
+from makoredis.cluster.state.frames import ending
 from makoredis.server.net.session import Session
 from makoredis.server.request.router import Router
 from makoredis.server.settings.local import LocalSettings

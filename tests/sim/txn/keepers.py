@@ -7,9 +7,9 @@ from typing import Any
 
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.loading import leftovers
 from makoredis.cluster.state.pace import Pace
-from makoredis.cluster.state.row_loading import leftovers
-from makoredis.cluster.state.snapshots import SnapshotReceiver, Snapshots, SnapshotSender
+from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.storage.state import StateTable
 from tests.sim.rows import Rows
@@ -87,10 +87,9 @@ class Keeper:
         self.rng = rng
         self.checkpointer = checkpointer = kind(replica, store, table)
         checkpointer.pace = checkpointer.cleaning_pace = Steps(rng)
-        self.receiver = SnapshotReceiver(replica, store, table, checkpointer)
+        self.snapshots = Snapshots(checkpointer)
+        self.receiver = self.snapshots.receiver
         self.receiver.pace = checkpointer.pace
-        self.snapshots = Snapshots(SnapshotSender(replica, store, checkpointer), self.receiver)
-        replica.snapshots = self.snapshots
         self._done = (0, 0)
 
     def tick(self, chance: float) -> Iterator[str]:

@@ -15,8 +15,7 @@ from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.state import checkpointer as shard_checkpointer
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.loading import load_replica
-from makoredis.cluster.state.row_loading import leftovers
+from makoredis.cluster.state.loading import leftovers, load_replica
 from makoredis.consensus.types import Configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.layout import shard_range

@@ -17,9 +17,8 @@ from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.group.log_owner import Token
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
-from makoredis.cluster.state.loading import load_replica
+from makoredis.cluster.state.loading import leftovers, load_replica
 from makoredis.cluster.state.pace import Pace
-from makoredis.cluster.state.row_loading import leftovers
 from makoredis.commands.registry import WouldBlock, load
 from makoredis.consensus.core import CoreConfig
 from makoredis.consensus.raft import Raft

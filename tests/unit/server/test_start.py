@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.cluster import node
-from makoredis.cluster.state import row_loading as loading
+from makoredis.cluster.state import loading
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
 from makoredis.server.server import Server
