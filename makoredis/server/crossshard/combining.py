@@ -116,7 +116,8 @@ class Combining:
         job, parts = bundle.jobs[0], dict[int, Part]()
         writes, after_ts = not job.run.is_read_only, max([each.session.seen_ts for each in bundle.jobs])
         may_borrow = runs_locked and all(each.may_borrow for each in bundle.jobs)
-        walks, whole = (None, []) if job.walks is None else (sorted(job.walks), lock_on_all(is_exclusive=writes))
+        walks = None if job.walks is None else sorted(job.walks)
+        whole = [] if walks is None else lock_on_all(is_exclusive=writes)
         for shard, names in divided.items():
             known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
             fetch = Fetch(names, job.run.no_touch, writes, known_ts, walks, [*job.ranges], job.is_escalated)
