@@ -10,12 +10,11 @@ from importlib import import_module
 from pkgutil import iter_modules
 from typing import Any, Final, TypeVar
 
-from makoredis.base.errors import ClientError, printable
+from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.counters import Counters
 from makoredis.commands.registry import COMMANDS, SERIES, load
 from makoredis.commands.table import TABLE, CommandRow
-from makoredis.data.access import Access
 from makoredis.server import commands
 from makoredis.server.info.latencies import no_latencies, record_latency
 from makoredis.server.info.stats import Stats
@@ -72,29 +71,22 @@ class Route(Counters):
         self.missed = 0
         """How often its reply was null."""
 
-    def answer(self, stats: Stats, access: Access, argv: list[bytes]) -> Any:
-        """`call`, and counts a miss."""
-        reply = self.call(stats, access, argv)
-        if reply is None:
-            self.missed += 1
-        return reply
-
-    def call(self, stats: Stats, access: Access, argv: list[bytes]) -> Any:
-        """Runs a plain request. An error is its reply, and does not undo what was done."""
-        handler, count = self.handler, len(argv)
+    def call(self, stats: Stats, subject: object, argv: list[bytes]) -> Any:
+        """Calls the handler on an `Access`, or on a session. An error is its reply, and does not undo what was done."""
+        handler, count = self.handler, len(argv) if self.skip == 1 else 0
         reply: Any
         try:
             if count == 2:  # as the last line, which takes half as long as a quick command
-                reply = handler(access, argv[1])
+                reply = handler(subject, argv[1])
             elif count == 3:
-                reply = handler(access, argv[1], argv[2])
+                reply = handler(subject, argv[1], argv[2])
             elif count == 4:
-                reply = handler(access, argv[1], argv[2], argv[3])
+                reply = handler(subject, argv[1], argv[2], argv[3])
             else:
-                reply = handler(access, *argv[1:])
+                reply = handler(subject, *argv[self.skip :])
         except ClientError as error:
             self.failed += 1
-            reply = stats.error_reply(error)
+            reply = stats.error_reply(error.as_sent(argv[1]) if isinstance(error, SubcommandError) else error)
         return reply
 
     def is_on_keys(self) -> bool:

@@ -338,8 +338,6 @@ class Scratch:
             seconds_max: after this no further command is run.
         """
         self.access.begin(now_ms)
-        scripting = self.handlers.scripting
-        scripting.disk_refusal = lambda: refusal
         try:
             with lent(self.node.definitions(), self.access) as changes:
                 ran = run(self.handlers, self.access, operation, refusal, seconds_max)
@@ -358,7 +356,6 @@ class Scratch:
             return Ran([])
         finally:
             self.access.rollback()
-            scripting.disk_refusal = scripting.refusal_here
 
     def close(self) -> None:
         """Leaves what was borrowed, or guessed, as it was."""

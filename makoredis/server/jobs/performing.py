@@ -282,11 +282,12 @@ def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None,
         reply: Any
         if refusal is not None and route.is_write:
             reply, is_refused = handlers.stats.error_reply(ClientError(refusal)), True
-        elif refusal is not None:
-            with handlers.scripting.refusing(refusal):
-                reply = handlers.invoke(access, route, words)
         else:
-            reply = handlers.invoke(access, route, words)
+            handlers.scripting.disk_refusal = refusal
+            try:
+                reply = handlers.invoke(access, route, words)
+            finally:
+                handlers.scripting.disk_refusal = None
         if isinstance(reply, WouldBlock):
             blocked, reply = blocked_of(reply, operation.protocol), None
         replies.append(encode(reply, protocol))

@@ -48,7 +48,9 @@ class SnapshotReads:
         access, started = self._view(shard), perf_counter()
         access.select(session.database)
         access.protocol = session.protocol
-        data = encode(route.answer(self.handlers.stats, access, argv), session.protocol)
+        reply = route.call(self.handlers.stats, access, argv)
+        route.missed += reply is None
+        data = encode(reply, session.protocol)
         assert not access.effects, "a read has changed a snapshot"
         session.seen_ts = max(session.seen_ts, self.shards.snapshot.ts)
         self.accounts.count(session, route, argv, perf_counter() - started)

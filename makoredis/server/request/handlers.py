@@ -4,7 +4,7 @@ import traceback
 from typing import Any
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal, SubcommandError
+from makoredis.base.errors import Fatal
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
 from makoredis.server.conditions import Conditions
@@ -31,10 +31,7 @@ class Handlers:
             return _pong_to_subscriber(argv)
         if route.is_data:
             return self.invoke(self.begin(session), route, argv)
-        try:
-            return route.handler(session, *argv[route.skip :])
-        except ClientError as error:
-            return self._failed(route, error, argv)
+        return route.call(self.stats, session, argv)
 
     def call_own(self, session: Session, route: Route, argv: list[bytes]) -> Any:
         """The reply to a part of a transaction that is not about keys, by the client's own node.
@@ -65,14 +62,7 @@ class Handlers:
             access.space.begins_long(len(argv))
         if access.leaves_no_trace and route.name != "TOUCH":
             return self._invoke_without_trace(access, route, argv)
-        try:
-            return route.handler(access, *argv[route.skip :])
-        except ClientError as error:
-            return self._failed(route, error, argv)
-
-    def _failed(self, route: Route, error: ClientError, argv: list[bytes]) -> Error:
-        route.failed += 1
-        return self.stats.error_reply(error.as_sent(argv[1]) if isinstance(error, SubcommandError) else error)
+        return route.call(self.stats, access, argv)
 
     def _invoke_without_trace(self, access: Access, route: Route, argv: list[bytes]) -> Any:
         database = access.database

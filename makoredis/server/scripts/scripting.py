@@ -6,8 +6,7 @@ SHUTDOWN.
 """
 
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -104,8 +103,8 @@ class Scripting(Surroundings):
         """What the present run may use, if it runs on a shard's leader."""
         self.nobody = Session(0, None, INTERNAL, INTERNAL, 0.0)
         """Who calls scripts that are run for clients of any node."""
-        self.disk_refusal: Callable[[], str | None] = self.refusal_here
-        """The error for writes of the present run: this node's disk, or those of the shards' leaders, is full."""
+        self.disk_refusal: str | None = None
+        """The error for writes of the present job, as the shards' leaders say. No batch runs while they refuse."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
         self._counts: dict[Counters, tuple[int, int, int]] = {}
@@ -130,19 +129,6 @@ class Scripting(Surroundings):
     def answers_within(self, session: Session) -> bool:
         """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
         return bool(session.in_exec) or self.run_of_now is not None
-
-    def refusal_here(self) -> str | None:
-        """Why this node's disk takes no writes."""
-        return self.node.full_disk.refusal
-
-    @contextmanager
-    def refusing(self, refusal: str) -> Iterator[None]:
-        """Scripts get this error for their writes."""
-        before, self.disk_refusal = self.disk_refusal, lambda: refusal
-        try:
-            yield
-        finally:
-            self.disk_refusal = before
 
     # -- a run
 
@@ -235,9 +221,8 @@ class Scripting(Surroundings):
     def write_refusal(
         self, row: CommandRow | None, argv: Sequence[bytes], *, is_write: bool, denies_oom: bool
     ) -> ClientError | None:
-        full = self.disk_refusal() if is_write else None
-        if full is not None:
-            return ClientError(full)
+        if is_write and self.disk_refusal is not None:
+            return ClientError(self.disk_refusal)
         if is_write and self.conditions.lacks_replicas():
             return NO_REPLICAS
         if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
