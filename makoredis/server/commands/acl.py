@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base import console
 from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import int64, wrong_arity
-from makoredis.commands.help import help_reply
 from makoredis.commands.table import TABLE
 from makoredis.server.acl.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
 from makoredis.server.acl.control import user_name
@@ -199,36 +198,3 @@ def _require_file(server: "Server") -> None:
             "SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in "
             "order to store users in the Redis configuration."
         )
-
-
-@session_command("ACL|HELP", "Returns helpful text about the different subcommands.")
-def acl_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "ACL",
-        "CAT [<category>]",
-        "    List all commands that belong to <category>, or all command categories",
-        "    when no category is specified.",
-        "DELUSER <username> [<username> ...]",
-        "    Delete a list of users.",
-        "DRYRUN <username> <command> [<arg> ...]",
-        "    Returns whether the user can execute the given command without executing the command.",
-        "GETUSER <username>",
-        "    Get the user's details.",
-        "GENPASS [<bits>]",
-        "    Generate a secure 256-bit user password. The optional `bits` argument can",
-        "    be used to specify a different size.",
-        "LIST",
-        "    Show users details in config file format.",
-        "LOAD",
-        "    Reload users from the ACL file.",
-        "LOG [<count> | RESET]",
-        "    Show the ACL log entries.",
-        "SAVE",
-        "    Save the current config to the ACL file.",
-        "SETUSER <username> <attribute> [<attribute> ...]",
-        "    Create or modify a user with the specified attributes.",
-        "USERS",
-        "    List all the registered usernames.",
-        "WHOAMI",
-        "    Return the current connection username.",
-    )

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, double, int64
-from makoredis.commands.help import help_reply
 from makoredis.server.info.cluster import role_reply
 from makoredis.server.info.latencies import histogram
 from makoredis.server.info.sections import info_text
@@ -137,22 +136,6 @@ def slowlog_reset(server: "Server", session: Session) -> Reply:
     return OK
 
 
-@session_command("SLOWLOG|HELP", "Returns helpful text about the different subcommands.")
-def slowlog_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "SLOWLOG",
-        "GET [<count>]",
-        "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-        "    Entries are made of:",
-        "    id, timestamp, time in microseconds, arguments array, client IP and port,",
-        "    client name",
-        "LEN",
-        "    Return the length of the slowlog.",
-        "RESET",
-        "    Reset the slowlog.",
-    )
-
-
 # -- LATENCY
 
 
@@ -196,26 +179,6 @@ def latency_histogram(server: "Server", session: Session, *names: bytes) -> Repl
         row = Map([(b"calls", buckets[-1][1]), (b"histogram_usec", Map(buckets))])
         rows.append((route.name.lower().encode(), row))
     return Map(rows)
-
-
-@session_command("LATENCY|HELP", "Returns helpful text about the different subcommands.")
-def latency_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "LATENCY",
-        "DOCTOR",
-        "    Return a human readable latency analysis report.",
-        "GRAPH <event>",
-        "    Return an ASCII latency graph for the <event> class.",
-        "HISTORY <event>",
-        "    Return time-latency samples for the <event> class.",
-        "LATEST",
-        "    Return the latest latency samples for all events.",
-        "RESET [<event> ...]",
-        "    Reset latency data of one or more <event> classes.",
-        "    (default: reset all data for all event classes)",
-        "HISTOGRAM [COMMAND ...]",
-        "    Return a cumulative distribution of commands' latencies in histogram format.",
-    )
 
 
 # -- MEMORY (USAGE is a command on keys)
@@ -299,24 +262,6 @@ def memory_purge(server: "Server", session: Session) -> Reply:
 @session_command("MEMORY|MALLOC-STATS", "Returns the allocator statistics.")
 def memory_malloc_stats(server: "Server", session: Session) -> Reply:
     return Verbatim(b"txt", b"Stats not supported for the current allocator")
-
-
-@session_command("MEMORY|HELP", "Returns helpful text about the different subcommands.")
-def memory_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "MEMORY",
-        "DOCTOR",
-        "    Return memory problems reports.",
-        "MALLOC-STATS",
-        "    Return internal statistics report from the memory allocator.",
-        "PURGE",
-        "    Attempt to purge dirty pages for reclamation by the allocator.",
-        "STATS",
-        "    Return information about the memory usage of the server.",
-        "USAGE <key> [SAMPLES <count>]",
-        "    Return memory in bytes used by <key> and its value. Nested values are",
-        "    sampled up to <count> times (default: 5, 0 means sample all).",
-    )
 
 
 # -- DEBUG

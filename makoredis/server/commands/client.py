@@ -4,7 +4,6 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, int64, timeout_in_ms
-from makoredis.commands.help import help_reply
 from makoredis.server.acl.control import user_name
 from makoredis.server.commands.connection import checked_name
 from makoredis.server.info.client_info import client_type
@@ -207,46 +206,3 @@ def client_unblock(server: "Server", session: Session, number: bytes, *mode: byt
         return 0
     waits, waiting, with_error = server.waits, server.router.waiting, how == b"ERROR"
     return int(waits.unblock(target, with_error=with_error) or waiting.unblock(target, with_error=with_error))
-
-
-@session_command("CLIENT|HELP", "Returns helpful text about the different subcommands.")
-def client_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "CLIENT",
-        "CACHING (YES|NO)",
-        "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
-        "GETREDIR",
-        "    Return the client ID we are redirecting to when tracking is enabled.",
-        "GETNAME",
-        "    Return the name of the current connection.",
-        "ID",
-        "    Return the ID of the current connection.",
-        "INFO",
-        "    Return information about the current client connection.",
-        "KILL <ip:port>",
-        "    Kill connection made from <ip:port>.",
-        "KILL <option> <value> [<option> <value> [...]]",
-        "    Kill connections. Options: ADDR, LADDR, TYPE, USER, ID, SKIPME.",
-        "LIST [TYPE <type> | ID <id> ...]",
-        "    Return information about client connections.",
-        "UNPAUSE",
-        "    Stop the current client pause, resuming traffic.",
-        "PAUSE <timeout> [WRITE|ALL]",
-        "    Suspend all, or just write, clients for <timeout> milliseconds.",
-        "REPLY (ON|OFF|SKIP)",
-        "    Control the replies sent to the current connection.",
-        "SETNAME <name>",
-        "    Assign the name <name> to the current connection.",
-        "SETINFO <option> <value>",
-        "    Set client meta attributes: LIB-NAME, LIB-VER.",
-        "UNBLOCK <clientid> [TIMEOUT|ERROR]",
-        "    Unblock the specified blocked client.",
-        "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
-        "    Control server assisted client side caching.",
-        "TRACKINGINFO",
-        "    Report tracking status for the current connection.",
-        "NO-EVICT (ON|OFF)",
-        "    Protect current client connection from eviction.",
-        "NO-TOUCH (ON|OFF)",
-        "    Don't let this connection's reads count as uses of keys.",
-    )

@@ -7,7 +7,6 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
-from makoredis.commands.help import help_reply
 from makoredis.data.slots import slot_of
 from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
@@ -275,28 +274,3 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
 
 def _runs(shards: list[ShownShard]) -> list[tuple[int, int]]:
     return sorted(run for shard in shards for run in shard.slots)
-
-
-@session_command("CLUSTER|HELP", "Returns helpful text about the different subcommands.")
-def cluster_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "CLUSTER",
-        "COUNTKEYSINSLOT <slot>",
-        "    Return the number of keys in <slot>.",
-        "GETKEYSINSLOT <slot> <count>",
-        "    Return key names stored by current node in a slot.",
-        "INFO",
-        "    Return information about the cluster.",
-        "KEYSLOT <key>",
-        "    Return the hash slot for <key>.",
-        "MYID",
-        "    Return the node id.",
-        "NODES",
-        "    Return cluster configuration seen by node.",
-        "REPLICAS <node-id>",
-        "    Return <node-id> replicas.",
-        "SLOTS",
-        "    Return information about slots range mappings.",
-        "SHARDS",
-        "    Return information about slot range mappings and the nodes associated with them.",
-    )

@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING
 from makoredis.base.config import ConfigError
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
-from makoredis.commands.help import help_reply
 from makoredis.server.config import redis_conf
 from makoredis.server.config.config_file import rewrite
 from makoredis.server.net.session import Session
@@ -57,21 +56,6 @@ def config_rewrite(server: "Server", session: Session) -> Reply:
         raise ClientError(f"ERR Rewriting config file: {reason}") from None
     server.settings.saved(written)
     return OK
-
-
-@session_command("CONFIG|HELP", "Returns helpful text about the different subcommands.")
-def config_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "CONFIG",
-        "GET <pattern>",
-        "    Return parameters matching the glob-like <pattern> and their values.",
-        "SET <directive> <value>",
-        "    Set the configuration <directive> to <value>.",
-        "RESETSTAT",
-        "    Reset statistics reported by the INFO command.",
-        "REWRITE",
-        "    Rewrite the configuration file.",
-    )
 
 
 def _text(value: bytes) -> str:

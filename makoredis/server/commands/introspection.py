@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.glob import matches
-from makoredis.commands.help import help_reply
 from makoredis.commands.table import TABLE, CommandRow, KeySpec, documents
 from makoredis.server.acl.categories import ALL_CATEGORIES, categories_of
 from makoredis.server.net.session import Session
@@ -68,31 +67,6 @@ def command_getkeys(server: "Server", session: Session, *argv: bytes) -> Reply:
 def command_getkeysandflags(server: "Server", session: Session, *argv: bytes) -> Reply:
     row = _row_with_keys(server, argv)
     return [[argv[at], _key_flags(spec, _USES)] for at, spec in _key_positions(row, argv)]
-
-
-@session_command("COMMAND|HELP", "Returns helpful text about the different subcommands.")
-def command_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "COMMAND",
-        "(no subcommand)",
-        "    Return details about all commands.",
-        "COUNT",
-        "    Return the total number of commands in this server.",
-        "LIST",
-        "    Return a list of all commands in this server.",
-        "INFO [<command-name> ...]",
-        "    Return details about multiple commands.",
-        "    If no command names are given, documentation details for all",
-        "    commands are returned.",
-        "DOCS [<command-name> ...]",
-        "    Return documentation details about multiple commands.",
-        "    If no command names are given, documentation details for all",
-        "    commands are returned.",
-        "GETKEYS <full-command>",
-        "    Return the keys from a full command.",
-        "GETKEYSANDFLAGS <full-command>",
-        "    Return the keys and the access flags from a full command.",
-    )
 
 
 def _row_with_keys(server: "Server", argv: Sequence[bytes]) -> CommandRow:

@@ -30,7 +30,6 @@ from makoredis.cluster.membership.members import (
     with_shards,
 )
 from makoredis.cluster.reports import group_name
-from makoredis.commands.help import help_reply
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.planner import check_removal, even_leaders, outlook, plan
@@ -410,54 +409,26 @@ def mako_snapshot(server: "Server", session: Session) -> Reply:
     return NO_REPLY
 
 
-@session_command("MAKO|HELP", "Returns helpful text about the different subcommands.")
-def mako_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "MAKO",
-        "STATUS [LOCAL]",
-        "    Return the members, their roles and their replication lag, as the leader (LOCAL: this node) sees it.",
-        "ADD <id> <host:peer-port>",
-        "    Add a node that was started with `join: true`. It gets the data first and votes once it has caught up.",
-        "    For a member: correct its address.",
-        "JOIN OFFER|ROSTER|ADD ...",
-        "    Let a new node join; `makoredis --join HOST:PORT` sends it.",
-        "REMOVE <id>",
-        "    Remove a node, after its replicas have moved to other nodes. ADD calls that off.",
-        "PROMOTE <id>",
-        "    Make an observer a voter.",
-        "PLAN [NEXT]",
-        "    Return the replica moves in progress, and all steps that the planner would take (NEXT: takes now).",
-        "BALANCER ON|OFF",
-        "    Start or stop the automatic balancing and healing of replicas.",
-        "REPLACE <old-id> [<old-id> ...] <new-id>=<host:peer-port> [<new-id>=<host:peer-port> ...]",
-        "    Replace voters by other nodes in one change, once these have caught up.",
-        "TRANSFER <id> [SHARD <number>|ALL]",
-        "    Transfer leadership to a node. With SHARD, the node leads that shard whenever it can.",
-        "SPREAD",
-        "    Spread the shard leaders evenly over the nodes.",
-        "DRAIN [<id>]",
-        "    Move all leadership off a node (default: this one). It leads only if no other node can.",
-        "UNDRAIN [<id>]",
-        "    Let a drained node lead again.",
-        "ADDSHARD <shard>",
-        "    Add a shard without slots. Its number is the next one, which STATUS shows.",
-        "REMOVESHARD <shard>",
-        "    Move the slots of a shard to the others, and then remove it.",
-        "MOVE SLOTS <first-slot> <last-slot> TO <shard>",
-        "    Migrate a range of slots to a shard, without downtime.",
-        "MOVE STOP",
-        "    Stop all slot migrations.",
-        "RANGE <start>|- <end>|+ [LIMIT <count>] [REV] [WITHVALUES] [LITERAL]",
-        "    Return the keys from start up to, but not including, end, in byte order. With LITERAL, - and + are",
-        "    ordinary keys and an empty end is open.",
-        "SLOTS",
-        "    Return the slots of each shard and the slot migrations in progress.",
-        "SNAPSHOT",
-        "    Write a checkpoint of this node now.",
-        "BACKUP BEGIN|READ|END",
-        "    Read a consistent backup of the whole keyspace in chunks, until READ returns an empty string.",
-        "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
-    )
+@session_command("MAKO|BACKUP", "Begins, reads or ends a backup of the whole keyspace at one point in time.")
+def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
+    """Hands a backup out piece by piece, to whoever writes it to a file (`makoctl backup`).
+
+    A backup belongs to the connection that began it and ends with it. The node that is asked reads the shards that it
+    holds from its own disk, so that a follower can spare the leader the work.
+    """
+    word = action.upper()
+    if word == b"END":
+        server.backups.close(session)
+        return OK
+    if word not in (b"BEGIN", b"READ"):
+        raise ClientError("ERR syntax error: MAKO BACKUP BEGIN | READ | END")
+    if session.in_exec:
+        raise ClientError("ERR Command not allowed inside a transaction")
+    if word == b"BEGIN":
+        server.backups.begin(session)
+    else:
+        server.backups.read(session)
+    return NO_REPLY
 
 
 # -- changes

@@ -3,7 +3,6 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.help import help_reply
 from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
 from makoredis.version import MODULES
@@ -39,8 +38,3 @@ def module_loadex(server: "Server", session: Session, path: bytes, *arguments: b
 @session_command("MODULE|UNLOAD", "Unloads a module.")
 def module_unload(server: "Server", session: Session, name: bytes) -> Reply:
     raise ClientError("ERR Error unloading module: no such module with that name")
-
-
-@session_command("MODULE|HELP", "Returns helpful text about the different subcommands.")
-def module_help(server: "Server", session: Session) -> Reply:
-    return help_reply("MODULE", "LIST", "    Return a list of loaded modules.")

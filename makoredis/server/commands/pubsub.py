@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, SubcommandError
 from makoredis.commands.glob import matcher
-from makoredis.commands.help import help_reply
 from makoredis.server.net.session import Session
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL
 from makoredis.server.routes import NO_REPLY, session_command
@@ -122,21 +121,3 @@ def _counts(server: "Server", kind: int, channels: tuple[bytes, ...]) -> Reply:
 @session_command("PUBSUB|NUMPAT", "Returns a count of unique pattern subscriptions.")
 def pubsub_numpat(server: "Server", session: Session) -> Reply:
     return len(server.pubsub.interests.names(PATTERN))
-
-
-@session_command("PUBSUB|HELP", "Returns helpful text about the different subcommands.")
-def pubsub_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "PUBSUB",
-        "CHANNELS [<pattern>]",
-        "    Return the currently active channels matching a <pattern> (default: '*').",
-        "NUMPAT",
-        "    Return number of subscriptions to patterns.",
-        "NUMSUB [<channel> ...]",
-        "    Return the number of subscribers for the specified channels, excluding",
-        "    pattern subscriptions(default: no channels).",
-        "SHARDCHANNELS [<pattern>]",
-        "    Return the currently active shard level channels matching a <pattern> (default: '*').",
-        "SHARDNUMSUB [<shardchannel> ...]",
-        "    Return the number of subscribers for the specified shard level channel(s)",
-    )

@@ -13,7 +13,6 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.membership.driver import successors
 from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
-from makoredis.commands.help import help_reply
 from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.info.cluster import leads_any
@@ -129,29 +128,6 @@ def _transfer(server: "Server", session: Session, transfers: list[list[bytes]]) 
 @session_command("SENTINEL|MYID", "Returns the ID of this node.")
 def sentinel_myid(server: "Server", session: Session) -> Reply:
     return node_name(server, server.node.settings.id)
-
-
-@session_command("SENTINEL|HELP", "Returns helpful text about the different subcommands.")
-def sentinel_help(server: "Server", session: Session) -> Reply:
-    return help_reply(
-        "SENTINEL",
-        "CKQUORUM <master-name>",
-        "    Check whether a majority of nodes is reachable.",
-        "FAILOVER <master-name>",
-        "    Transfer leadership to another node.",
-        "GET-MASTER-ADDR-BY-NAME <master-name>",
-        "    Return the ip and port number of the master with that name.",
-        "MASTER <master-name>",
-        "    Show the state and info of the specified master.",
-        "MASTERS",
-        "    Show a list of monitored masters and their state.",
-        "MYID",
-        "    Return the ID of this node.",
-        "REPLICAS <master-name>",
-        "    Show a list of replicas for this master and their state.",
-        "SENTINELS <master-name>",
-        "    Show a list of the other nodes, which also act as Sentinels.",
-    )
 
 
 def _name(server: "Server") -> bytes:
