@@ -229,6 +229,7 @@ def cluster_nodes(server: "Server", session: Session) -> Reply:
     return Verbatim(b"txt", b"".join(line + b"\n" for line, _, _ in _node_lines(server, session)))
 
 
+@session_command("CLUSTER|SLAVES", "Lists the replica nodes of a master node.")
 @session_command("CLUSTER|REPLICAS", "Lists the replica nodes of a master node.")
 def cluster_replicas(server: "Server", session: Session, master: bytes) -> Reply:
     _need_cluster(server)
@@ -239,11 +240,6 @@ def cluster_replicas(server: "Server", session: Session, master: bytes) -> Reply
     if masters[master] is not None:
         raise ClientError("ERR The specified node is not a master")
     return [line for line, _, of in lines if of == master]
-
-
-@session_command("CLUSTER|SLAVES", "Lists the replica nodes of a master node.")
-def cluster_slaves(server: "Server", session: Session, master: bytes) -> Reply:
-    return cluster_replicas(server, session, master)
 
 
 def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, bytes | None]]:

@@ -50,6 +50,7 @@ def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, 
     return NO_REPLY
 
 
+@session_command("SLAVEOF", "Sets a Redis server as a replica of another, or promotes it to being a master.")
 @session_command("REPLICAOF", "Configures a server as replica of another, or promotes it to a master.")
 def replicaof(server: "Server", session: Session, host: bytes, port: bytes) -> Reply:
     if (host.lower(), port.lower()) == (b"no", b"one"):
@@ -57,11 +58,6 @@ def replicaof(server: "Server", session: Session, host: bytes, port: bytes) -> R
             raise ClientError("ERR REPLICAOF NO ONE does not promote a follower: the replicas elect their leader")
         return OK
     raise ClientError(f"ERR REPLICAOF is not supported: {_HOW}")
-
-
-@session_command("SLAVEOF", "Sets a Redis server as a replica of another, or promotes it to being a master.")
-def slaveof(server: "Server", session: Session, host: bytes, port: bytes) -> Reply:
-    return replicaof(server, session, host, port)
 
 
 @session_command("FAILOVER", "Starts a coordinated failover from a server to one of its replicas.")

@@ -48,6 +48,7 @@ def sentinel_master(server: "Server", session: Session, name: bytes) -> Reply:
     return _master(server, session)
 
 
+@session_command("SENTINEL|SLAVES", "Returns a list of the nodes that do not lead.")
 @session_command("SENTINEL|REPLICAS", "Returns a list of the nodes that do not lead.")
 def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
     _need_name(server, name)
@@ -65,11 +66,6 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
         for node, at in addresses.items()
         if _is_replica(server, node, leader)
     ]
-
-
-@session_command("SENTINEL|SLAVES", "Returns a list of the nodes that do not lead.")
-def sentinel_slaves(server: "Server", session: Session, name: bytes) -> Reply:
-    return sentinel_replicas(server, session, name)
 
 
 @session_command("SENTINEL|SENTINELS", "Returns a list of the other nodes, which also act as Sentinels.")
