@@ -4,6 +4,7 @@ Redis's integers are strict: no white space, no plus sign, no leading zeros, 64 
 """
 
 import math
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from makoredis.base.errors import ClientError
@@ -62,6 +63,23 @@ def ranged(raw: bytes, minimum: int, maximum: int, error: ClientError | None = N
     if not minimum <= value <= maximum:
         raise error or ClientError(f"ERR value is out of range, value must between {minimum} and {maximum}")
     return value
+
+
+def each_option(
+    words: tuple[bytes, ...], counts: dict[bytes, int], error_of: Callable[[bytes], ClientError] | None = None
+) -> Iterator[tuple[bytes, tuple[bytes, ...]]]:
+    """Each option in upper case, with as many values as `counts` says; -1 takes all remaining words.
+
+    Raises: a syntax error, or `error_of(word)`, on reaching an option that is unknown or lacks a value.
+    """
+    at = 0
+    while at < len(words):
+        name = words[at].upper()
+        if name not in counts or at + counts[name] >= len(words):
+            raise SYNTAX_ERROR if error_of is None else error_of(words[at])
+        end = len(words) if counts[name] < 0 else at + 1 + counts[name]
+        yield name, words[at + 1 : end]
+        at = end
 
 
 TIMEOUT_OUT_OF_RANGE: Final = ClientError("ERR timeout is out of range")

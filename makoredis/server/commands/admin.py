@@ -5,7 +5,7 @@ import time
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, SubcommandError, printable
-from makoredis.commands.arguments import SYNTAX_ERROR, double, int64
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, each_option, int64, ranged
 from makoredis.server.info.cluster import role_reply
 from makoredis.server.info.latencies import histogram
 from makoredis.server.info.sections import info_text
@@ -67,14 +67,10 @@ def bgrewriteaof(server: "Server", session: Session) -> Reply:
 
 @session_command("SHUTDOWN", "Synchronously saves the database(s) to disk and shuts down the server.")
 def shutdown(server: "Server", session: Session, *options: bytes) -> Reply:
-    words = [option.upper() for option in options]
-    if any(word not in (b"NOSAVE", b"SAVE", b"NOW", b"FORCE", b"ABORT") for word in words):
-        raise SYNTAX_ERROR
-    if b"ABORT" in words:
-        if len(words) > 1:
-            raise SYNTAX_ERROR
+    words = [word for word, _ in each_option(options, {b"NOSAVE": 0, b"SAVE": 0, b"NOW": 0, b"FORCE": 0, b"ABORT": 0})]
+    if words == [b"ABORT"]:
         raise ClientError("ERR No shutdown in progress.")
-    if b"SAVE" in words and b"NOSAVE" in words:
+    if b"ABORT" in words or (b"SAVE" in words and b"NOSAVE" in words):
         raise SYNTAX_ERROR
     if b"SAVE" in words:
         server.saves.request()
@@ -112,14 +108,10 @@ def lolwut(server: "Server", session: Session, *options: bytes) -> Reply:
 
 @session_command("SLOWLOG|GET", "Returns the slow log's entries.")
 def slowlog_get(server: "Server", session: Session, *count: bytes) -> Reply:
-    limit = 10
     if len(count) > 1:
         raise SubcommandError("SLOWLOG", "GET")
-    if count:
-        error = ClientError("ERR count should be greater than or equal to -1")
-        limit = int64(count[0], error)
-        if limit < -1:
-            raise error
+    error = ClientError("ERR count should be greater than or equal to -1")
+    limit = ranged(count[0], -1, INT64_MAX, error) if count else 10
     entries = list(server.slowlog.entries)
     shown = entries if limit == -1 else entries[:limit]
     return [[entry.id, entry.at, entry.duration_us, entry.argv, entry.address.encode(), entry.name] for entry in shown]
@@ -157,8 +149,7 @@ def latency_reset(server: "Server", session: Session, *events: bytes) -> Reply:
 @session_command("LATENCY|GRAPH", "Returns a latency graph for an event.")
 def latency_graph(server: "Server", session: Session, event: bytes) -> Reply:
     name = event.decode("latin-1")
-    samples = server.latency.history(name)
-    if not samples:
+    if not server.latency.history(name):
         raise ClientError(f"ERR No samples available for event '{printable(event)}'")
     return Verbatim(b"txt", server.latency.graph(name).encode())
 

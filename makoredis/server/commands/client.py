@@ -3,13 +3,12 @@
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import NOT_AN_INTEGER, SYNTAX_ERROR, int64, timeout_in_ms
+from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.acl.control import user_name
 from makoredis.server.commands.connection import checked_name
 from makoredis.server.info.client_info import client_type
 from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
-from resp.numbers import parse_integer
 from resp.replies import OK, Reply, Verbatim
 
 if TYPE_CHECKING:
@@ -91,9 +90,7 @@ def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
     for word, value in zip(options[::2], options[1::2]):
         name = word.upper()
         if name == b"ID":
-            wanted["id"] = int64(value, ClientError("ERR client-id should be greater than 0"))
-            if wanted["id"] <= 0:
-                raise ClientError("ERR client-id should be greater than 0")
+            wanted["id"] = ranged(value, 1, INT64_MAX, ClientError("ERR client-id should be greater than 0"))
         elif name == b"TYPE":
             wanted["type"] = _type(value)
         elif name in (b"ADDR", b"LADDR"):
@@ -161,29 +158,22 @@ def _on_off(raw: bytes) -> bool:
 
 @session_command("CLIENT|REPLY", "Instructs the server whether to reply to commands.")
 def client_reply(server: "Server", session: Session, mode: bytes) -> Reply:
-    word = mode.lower()
-    if word not in (b"on", b"off", b"skip"):
-        raise SYNTAX_ERROR
-    if word == b"skip":
-        if session.reply_mode != "off":
-            session.reply_mode = "skip_next"
-            session.refresh_special()
-        return NO_REPLY
-    session.reply_mode = "" if word == b"on" else "off"
+    if mode.lower() != b"skip":
+        session.reply_mode = "" if _on_off(mode) else "off"
+    elif session.reply_mode != "off":
+        session.reply_mode = "skip_next"
     session.refresh_special()
-    return OK if word == b"on" else NO_REPLY
+    return NO_REPLY if session.reply_mode else OK
 
 
 @session_command("CLIENT|PAUSE", "Suspends commands processing.")
 def client_pause(server: "Server", session: Session, timeout: bytes, *mode: bytes) -> Reply:
     if len(mode) > 1:
         raise SYNTAX_ERROR
-    writes_only = False
-    if mode:
-        if mode[0].upper() not in (b"WRITE", b"ALL"):
-            raise ClientError("ERR CLIENT PAUSE mode must be WRITE or ALL")
-        writes_only = mode[0].upper() == b"WRITE"
-    server.pause.start(server.now_ms + timeout_in_ms(timeout), writes_only=writes_only)
+    what = mode[0].upper() if mode else b"ALL"
+    if what not in (b"WRITE", b"ALL"):
+        raise ClientError("ERR CLIENT PAUSE mode must be WRITE or ALL")
+    server.pause.start(server.now_ms + timeout_in_ms(timeout), writes_only=what == b"WRITE")
     return OK
 
 
@@ -198,10 +188,7 @@ def client_unblock(server: "Server", session: Session, number: bytes, *mode: byt
     how = mode[0].upper() if mode else b"TIMEOUT"
     if len(mode) > 1 or how not in (b"TIMEOUT", b"ERROR"):
         raise ClientError("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
-    id = parse_integer(number)
-    if id is None:
-        raise NOT_AN_INTEGER
-    target = server.by_id.get(id)
+    target = server.by_id.get(int64(number))
     if target is None:
         return 0
     waits, waiting, with_error = server.waits, server.router.waiting, how == b"ERROR"

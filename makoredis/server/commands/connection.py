@@ -3,18 +3,18 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import SYNTAX_ERROR, database_number
+from makoredis.commands.arguments import SYNTAX_ERROR, database_number, each_option, int64
 from makoredis.server.commands.modules import built_in
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
 from makoredis.server.topology import shows_cluster
-from resp.numbers import parse_integer
 from resp.replies import OK, Map, Reply, Simple
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
+_BAD_PROTOCOL = ClientError("ERR Protocol version is not an integer or out of range")
 _BAD_CLIENT_NAME = ClientError("ERR Client names cannot contain spaces, newlines or special characters.")
 
 
@@ -52,29 +52,16 @@ def reset(server: "Server", session: Session) -> Reply:
 
 @session_command("HELLO", "Handshakes with the server.")
 def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
-    protocol = session.protocol
-    at = 0
-    if arguments:
-        wanted = parse_integer(arguments[0])
-        if wanted is None:
-            raise ClientError("ERR Protocol version is not an integer or out of range")
-        if wanted not in (2, 3):
-            raise ClientError("NOPROTO unsupported protocol version")
-        protocol = wanted
-        at = 1
+    protocol = int64(arguments[0], _BAD_PROTOCOL) if arguments else session.protocol
+    if protocol not in (2, 3):
+        raise ClientError("NOPROTO unsupported protocol version")
     name: bytes | None = None
-    credentials: tuple[bytes, bytes] | None = None
-    while at < len(arguments):
-        word = arguments[at].upper()
-        left = len(arguments) - at - 1
-        if word == b"AUTH" and left >= 2:
-            credentials = (arguments[at + 1], arguments[at + 2])
-            at += 3
-        elif word == b"SETNAME" and left >= 1:
-            name = checked_name(arguments[at + 1])
-            at += 2
+    credentials: tuple[bytes, ...] | None = None
+    for option, values in each_option(arguments[1:], {b"AUTH": 2, b"SETNAME": 1}, _bad_hello_option):
+        if option == b"AUTH":
+            credentials = values
         else:
-            raise ClientError(f"ERR Syntax error in HELLO option '{printable(arguments[at])}'")
+            name = checked_name(values[0])
     if credentials is not None:
         server.acl.log_in(session, *credentials)
     if not session.authenticated:
@@ -100,6 +87,10 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
             *([(b"availability_zone", zone)] if zone else []),
         ]
     )
+
+
+def _bad_hello_option(word: bytes) -> ClientError:
+    return ClientError(f"ERR Syntax error in HELLO option '{printable(word)}'")
 
 
 def checked_name(name: bytes) -> bytes:

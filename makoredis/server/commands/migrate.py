@@ -5,7 +5,7 @@ import socket
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import each_option, int64
 from makoredis.server.net.session import Session, Wait
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.transfer.migration import Bell, Migration, Order
@@ -18,6 +18,7 @@ TIMEOUT_MS_DEFAULT = 1000
 """Where the command says 0 or less."""
 MIGRATIONS_MAX = 16
 """At a time; each has a thread and its keys' payloads in memory."""
+_OPTIONS = {b"COPY": 0, b"REPLACE": 0, b"AUTH": 1, b"AUTH2": 2, b"KEYS": -1}
 _NEEDS_EMPTY_KEY = ClientError("ERR When using MIGRATE KEYS option, the key argument must be set to the empty string")
 
 
@@ -52,39 +53,26 @@ def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
 
 def _order(words: tuple[bytes, ...]) -> Order:
     """Raises: ClientError with Redis's texts."""
-    host, port, key, db, timeout, *options = words
-    copies = replaces = False
+    host, port, key, db, timeout = words[:5]
+    given = set()
     auth: tuple[bytes, ...] = ()
     keys = [key]
-    at = 0
-    while at < len(options):
-        option = options[at].upper()
-        if option == b"COPY":
-            copies = True
-        elif option == b"REPLACE":
-            replaces = True
-        elif option in (b"AUTH", b"AUTH2"):
-            count = 1 if option == b"AUTH" else 2
-            auth = (b"AUTH", *options[at + 1 : at + 1 + count])
-            if len(auth) <= count:
-                raise SYNTAX_ERROR
-            at += count
+    for option, values in each_option(words[5:], _OPTIONS):
+        given.add(option)
+        if option in (b"AUTH", b"AUTH2"):
+            auth = (b"AUTH", *values)
         elif option == b"KEYS":
             if key:
                 raise _NEEDS_EMPTY_KEY
-            keys = options[at + 1 :]
-            break
-        else:
-            raise SYNTAX_ERROR
-        at += 1
+            keys = list(values)
     timeout_ms, number = int64(timeout), int64(db)
     return Order(
         host.decode("latin-1"),
         int(port) if port.isdigit() and int(port) < 65_536 else 0,
         number,
         (timeout_ms if timeout_ms > 0 else TIMEOUT_MS_DEFAULT) / 1000,
-        copies,
-        replaces,
+        b"COPY" in given,
+        b"REPLACE" in given,
         auth,
         keys,
     )

@@ -28,12 +28,10 @@ def wait(server: "Server", session: Session, replicas: bytes, timeout: bytes) ->
 
 @session_command("WAITAOF", "Blocks until all of the preceding write commands are written to disk.")
 def waitaof(server: "Server", session: Session, local: bytes, replicas: bytes, timeout: bytes) -> Reply:
-    if int64(local) not in (0, 1):
-        raise ClientError("ERR value is out of range, value must between 0 and 1")
-    count = ranged(replicas, 0, INT64_MAX, NOT_POSITIVE)
-    if int64(local) and server.node.durability is Durability.MEMORY:
+    disks, count = ranged(local, 0, 1), ranged(replicas, 0, INT64_MAX, NOT_POSITIVE)
+    if disks and server.node.durability is Durability.MEMORY:
         raise ClientError("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.")
-    return _wait(server, session, count, timeout, disks=int64(local))
+    return _wait(server, session, count, timeout, disks=disks)
 
 
 def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, disks: int | None) -> Reply:
@@ -116,8 +114,7 @@ def replconf(server: "Server", session: Session, *arguments: bytes) -> Reply:
         if word == b"rdb-filter-only":
             _filter_copy(copies, session, value)
         elif word == b"rdb-only":
-            if int64(value) not in (0, 1):
-                raise ClientError("ERR value is out of range, value must between 0 and 1")
+            ranged(value, 0, 1)
         elif word in (b"listening-port", b"ip-address"):
             copies.replicas.add(session.id)
             raise ClientError(f"ERR REPLCONF {word.decode()} is not supported: {_HOW}")

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.commands.arguments import SYNTAX_ERROR, int64
+from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
 from makoredis.server.net.session import Session
 from makoredis.server.notify.caching import Tracking
 from makoredis.server.routes import session_command
@@ -11,6 +11,8 @@ from resp.replies import OK, Map, Reply, SetReply
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
+
+_OPTIONS = {b"REDIRECT": 1, b"PREFIX": 1, b"BCAST": 0, b"OPTIN": 0, b"OPTOUT": 0, b"NOLOOP": 0}
 
 
 @session_command("CLIENT|TRACKING", "Controls server-assisted client-side caching for the connection.")
@@ -33,30 +35,19 @@ def _parse(server: "Server", options: tuple[bytes, ...]) -> tuple[Tracking, list
     """Returns the prefixes as given, besides."""
     wanted = Tracking()
     prefixes: list[bytes] = []
-    at = 0
-    while at < len(options):
-        word, has_more = options[at].upper(), at + 1 < len(options)
-        if word == b"REDIRECT" and has_more:
-            at += 1
+    given = set()
+    for option, values in each_option(options, _OPTIONS):
+        given.add(option)
+        if option == b"REDIRECT":
             if wanted.redirect:
                 raise ClientError("ERR A client can only redirect to a single other client")
-            wanted.redirect = int64(options[at])
+            wanted.redirect = int64(values[0])
             if wanted.redirect not in server.by_id:
                 raise ClientError("ERR The client ID you want redirect to does not exist")
-        elif word == b"BCAST":
-            wanted.is_broadcast = True
-        elif word == b"OPTIN":
-            wanted.opts_in = True
-        elif word == b"OPTOUT":
-            wanted.opts_out = True
-        elif word == b"NOLOOP":
-            wanted.no_loop = True
-        elif word == b"PREFIX" and has_more:
-            at += 1
-            prefixes.append(options[at])
-        else:
-            raise SYNTAX_ERROR
-        at += 1
+        elif option == b"PREFIX":
+            prefixes += values
+    wanted.is_broadcast, wanted.no_loop = b"BCAST" in given, b"NOLOOP" in given
+    wanted.opts_in, wanted.opts_out = b"OPTIN" in given, b"OPTOUT" in given
     return wanted, prefixes
 
 
@@ -84,24 +75,15 @@ def _check(session: Session, wanted: Tracking, prefixes: list[bytes]) -> None:
 
 def _check_prefixes(present: Tracking | None, given: list[bytes]) -> None:
     """A client must not be told twice of the same key."""
+    existing = [] if present is None else sorted(present.prefixes)
     for at, prefix in enumerate(given):
-        for other in sorted(present.prefixes) if present is not None else ():
-            if _overlap(prefix, other):
-                raise _overlapping(prefix, "an existing", other)
-        for other in given[at + 1 :]:
-            if _overlap(prefix, other):
-                raise _overlapping(prefix, "another provided", other)
-
-
-def _overlap(one: bytes, other: bytes) -> bool:
-    return one.startswith(other) or other.startswith(one)
-
-
-def _overlapping(prefix: bytes, which: str, other: bytes) -> ClientError:
-    one, two = printable(prefix), printable(other)
-    return ClientError(
-        f"ERR Prefix '{one}' overlaps with {which} prefix '{two}'. Prefixes for a single client must not overlap."
-    )
+        for which, others in (("an existing", existing), ("another provided", given[at + 1 :])):
+            for other in others:
+                if prefix.startswith(other) or other.startswith(prefix):
+                    raise ClientError(
+                        f"ERR Prefix '{printable(prefix)}' overlaps with {which} prefix '{printable(other)}'. "
+                        "Prefixes for a single client must not overlap."
+                    )
 
 
 @session_command("CLIENT|CACHING", "Instructs the server whether to track the keys in the next request.")
