@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.glob import matches
-from makoredis.commands.table import TABLE, CommandRow, KeySpec, documents
+from makoredis.commands.table import TABLE, CommandRow, KeyPositions, KeySpec, documents
 from makoredis.server.acl.categories import ALL_CATEGORIES, categories_of
 from makoredis.server.net.session import Session
 from makoredis.server.routes import session_command
@@ -41,7 +41,7 @@ def command_docs(server: "Server", session: Session, *names: bytes) -> Reply:
 
 @session_command("COMMAND|LIST", "Returns a list of command names.")
 def command_list(server: "Server", session: Session, *options: bytes) -> Reply:
-    names = [name.lower().encode() for name in _all_names(server)]
+    names = [name.lower().encode() for name in sorted({*server.routes.by_name, *server.routes.containers})]
     if not options:
         return names
     if len(options) != 3 or options[0].upper() != b"FILTERBY":
@@ -59,29 +59,23 @@ def command_list(server: "Server", session: Session, *options: bytes) -> Reply:
 
 @session_command("COMMAND|GETKEYS", "Extracts the key names from an arbitrary command.")
 def command_getkeys(server: "Server", session: Session, *argv: bytes) -> Reply:
-    row = _row_with_keys(server, argv)
-    return [argv[at] for at, _ in _key_positions(row, argv)]
+    return [argv[at] for at, _ in _key_positions(server, argv)]
 
 
 @session_command("COMMAND|GETKEYSANDFLAGS", "Extracts the key names and access flags for an arbitrary command.")
 def command_getkeysandflags(server: "Server", session: Session, *argv: bytes) -> Reply:
-    row = _row_with_keys(server, argv)
-    return [[argv[at], _key_flags(spec, _USES)] for at, spec in _key_positions(row, argv)]
+    return [[argv[at], _key_flags(spec, _USES)] for at, spec in _key_positions(server, argv)]
 
 
-def _row_with_keys(server: "Server", argv: Sequence[bytes]) -> CommandRow:
+def _key_positions(server: "Server", argv: Sequence[bytes]) -> KeyPositions:
     try:
-        route = server.routes.find_any_arity(argv)
+        row = server.routes.find_any_arity(argv).row
     except ClientError:
         raise ClientError("ERR Invalid command specified") from None
-    if all("NOT_KEY" in spec.flags for spec in route.row.key_specs):  # channels stand where keys would
+    if all("NOT_KEY" in spec.flags for spec in row.key_specs):  # channels stand where keys would
         raise ClientError("ERR The command has no key arguments")
-    if not route.row.accepts(len(argv)):
+    if not row.accepts(len(argv)):
         raise ClientError("ERR Invalid number of arguments specified for command")
-    return route.row
-
-
-def _key_positions(row: CommandRow, argv: Sequence[bytes]) -> list[tuple[int, KeySpec]]:
     found = row.key_positions(argv)
     if not found and "no_mandatory_keys" not in row.flags:
         raise ClientError("ERR Invalid arguments specified for command")
@@ -94,10 +88,6 @@ def _table_name(raw: bytes) -> str:
 
 def _top_level(server: "Server") -> list[str]:
     return sorted({name.split("|")[0] for name in server.routes.by_name})
-
-
-def _all_names(server: "Server") -> list[str]:
-    return sorted(set(_top_level(server)) | set(server.routes.by_name))
 
 
 def _exists(server: "Server", name: str) -> bool:
@@ -176,22 +166,22 @@ def _legacy_range(row: CommandRow) -> tuple[int, int, int]:
 
 
 def _key_spec(spec: KeySpec) -> Reply:
-    if spec.is_unknown:
-        begin: Any = Map([(b"type", b"unknown"), (b"spec", Map([]))])
-    elif spec.keyword:
-        begin = Map([(b"type", b"keyword"), (b"spec", Map([(b"keyword", spec.keyword), (b"startfrom", spec.begin)]))])
+    if spec.keyword:
+        begin = _search(b"keyword", keyword=spec.keyword, startfrom=spec.begin)
     else:
-        begin = Map([(b"type", b"index"), (b"spec", Map([(b"index", spec.begin)]))])
+        begin = _search(b"index", index=spec.begin)
     if spec.is_unknown:
-        find: Any = Map([(b"type", b"unknown"), (b"spec", Map([]))])
+        begin = find = _search(b"unknown")
     elif spec.is_counted:
-        body = [(b"keynumidx", spec.count_at), (b"firstkey", spec.first), (b"keystep", spec.step)]
-        find = Map([(b"type", b"keynum"), (b"spec", Map(body))])
+        find = _search(b"keynum", keynumidx=spec.count_at, firstkey=spec.first, keystep=spec.step)
     else:
-        body = [(b"lastkey", spec.last), (b"keystep", spec.step), (b"limit", spec.limit)]
-        find = Map([(b"type", b"range"), (b"spec", Map(body))])
+        find = _search(b"range", lastkey=spec.last, keystep=spec.step, limit=spec.limit)
     rule: list[tuple[Any, Any]] = [(b"flags", _key_flags(spec)), (b"begin_search", begin), (b"find_keys", find)]
     return Map([(b"notes", spec.notes.encode()), *rule] if spec.notes else rule)
+
+
+def _search(kind: bytes, **spec: Reply) -> Map:
+    return Map([(b"type", kind), (b"spec", Map([(name.encode(), value) for name, value in spec.items()]))])
 
 
 def _docs(server: "Server", name: str) -> Reply:
