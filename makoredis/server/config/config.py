@@ -11,6 +11,7 @@ from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
 from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
 from makoredis.server.net.listeners import Places
+from makoredis.server.settings.model import ENCODING_LIMITS
 from resp.parser import RequestLimits
 
 OutputLimits = dict[str, tuple[int, int, int]]
@@ -76,18 +77,8 @@ class Config:
 
     def _refresh_data(self) -> None:
         table, data = self.table, self.data
-        data.hash_max_listpack_entries = table.integer("hash-max-listpack-entries")
-        data.hash_max_listpack_value = table.integer("hash-max-listpack-value")
-        data.list_max_listpack_size = table.integer("list-max-listpack-size")
-        data.set_max_intset_entries = table.integer("set-max-intset-entries")
-        data.set_max_listpack_entries = table.integer("set-max-listpack-entries")
-        data.set_max_listpack_value = table.integer("set-max-listpack-value")
-        data.zset_max_listpack_entries = table.integer("zset-max-listpack-entries")
-        data.zset_max_listpack_value = table.integer("zset-max-listpack-value")
-        data.hll_sparse_max_bytes = table.integer("hll-sparse-max-bytes")
-        data.stream_node_max_bytes = table.integer("stream-node-max-bytes")
-        data.stream_node_max_entries = table.integer("stream-node-max-entries")
-        data.proto_max_bulk_len = table.integer("proto-max-bulk-len")
+        for name in (*ENCODING_LIMITS, "proto-max-bulk-len"):
+            setattr(data, name.replace("-", "_"), table.integer(name))
         data.filters = FilterConfig(
             bf_error_rate=float(table["bf-error-rate"]),
             bf_initial_size=table.integer("bf-initial-size"),

@@ -74,15 +74,10 @@ def rewrite(file: str, table: ParameterTable) -> None:
         with suppress(KeyError, BadValue):  # edited since the start: it stays for the next start to refuse
             in_file.set_at_start(name, value)
     for name, parameter in PARAMETERS.items():
-        if table[name] != in_file[name] and _may_change(name) and name not in OWN_KEYS:
+        if table[name] != in_file[name] and parameter.access in ("mutable", "protected") and name not in OWN_KEYS:
             changed[name] = table[name]
             if table[name] == parameter.default:
                 del changed[name]
     kept = _PARAMETERS.sub("", text)
     block = yaml.safe_dump({"parameters": changed}, sort_keys=True) if changed else ""
     replace_file(path, (kept.rstrip("\n") + "\n" + (MARK + block if block else "")).encode())
-
-
-def _may_change(name: str) -> bool:
-    parameter = PARAMETERS.get(ALIASES.get(name, name))
-    return parameter is not None and parameter.access in ("mutable", "protected")

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from importlib.resources import files
 
+import msgspec
+
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.glob import matches
 from makoredis.commands.time_series.options import parse_compactions
 from resp.numbers import format_double, parse_double, parse_integer
@@ -25,22 +26,21 @@ class BadValue(Exception):
     """A value that a parameter cannot take; the message is Redis's."""
 
 
-@record
-class Parameter:
+class Parameter(msgspec.Struct, frozen=True):
     """One parameter. `kind`: one of `_NORMALISE`."""
 
     name: str
     kind: str
     default: str
-    low: int
-    high: int
-    choices: tuple[str, ...]
-    access: str
+    low: int = 0
+    high: int = 2**63 - 1
+    choices: tuple[str, ...] = ()
+    access: str = "mutable"
     """mutable, immutable (only at start), fixed (only at start too, but not in Redis: programs may set back what they
     got) or protected (only with enable-protected-configs)."""
-    is_hidden: bool
+    is_hidden: bool = msgspec.field(default=False, name="hidden")
     """Not shown for a pattern, only when its name is said: what programs that set back all they got don't expect."""
-    is_unused: bool
+    is_unused: bool = msgspec.field(default=False, name="unused")
     """Setting it has no effect."""
 
     def normalise(self, value: str) -> str:
@@ -189,29 +189,9 @@ def memory_bytes(value: str) -> int | None:
     return int(match[1]) * MEMORY_UNITS[match[2]]
 
 
-def _load() -> tuple[dict[str, Parameter], dict[str, str]]:
-    parameters: dict[str, Parameter] = {}
-    aliases: dict[str, str] = {}
-    rows = json.loads(files("makoredis.server.config").joinpath("parameters.json").read_text(encoding="utf-8"))
-    for row in rows:
-        if "alias_of" in row:
-            aliases[row["name"]] = row["alias_of"]
-            continue
-        parameters[row["name"]] = Parameter(
-            row["name"],
-            row["kind"],
-            row["default"],
-            row.get("low", 0),
-            row.get("high", 2**63 - 1),
-            tuple(row.get("choices", ())),
-            row.get("access", "mutable"),
-            row.get("hidden", False),
-            row.get("unused", False),
-        )
-    return parameters, aliases
-
-
-PARAMETERS, ALIASES = _load()
+_ROWS = json.loads(files("makoredis.server.config").joinpath("parameters.json").read_text(encoding="utf-8"))
+PARAMETERS = {row["name"]: msgspec.convert(row, Parameter) for row in _ROWS if "alias_of" not in row}
+ALIASES: dict[str, str] = {row["name"]: row["alias_of"] for row in _ROWS if "alias_of" in row}
 
 Hook = Callable[[str], str | None]
 """Puts a new value into effect. May return the value to be shown instead. Raises: BadValue."""
@@ -271,12 +251,8 @@ class ParameterTable:
 
     def _apply(self, changes: dict[str, tuple[str, str]]) -> None:
         before = {name: self.values[name] for name in changes}
-        steps: list[tuple[str, Callable[[], None]]] = []
-        joint: dict[Callable[[], None], str] = {}
-        for name, (given, value) in changes.items():
-            steps.append((given, partial(self._put, name, value)))
-            if name in self.joint_hooks:
-                joint[self.joint_hooks[name]] = given
+        joint = {self.joint_hooks[name]: given for name, (given, _) in changes.items() if name in self.joint_hooks}
+        steps = [(given, partial(self._put, name, value)) for name, (given, value) in changes.items()]
         for given, step in [*steps, *((given, hook) for hook, given in joint.items())]:
             try:
                 step()
