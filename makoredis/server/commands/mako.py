@@ -33,7 +33,7 @@ from makoredis.cluster.reports import group_name
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.planner import check_removal, even_leaders, outlook, plan
-from makoredis.server.info.cluster import is_link_up, warnings
+from makoredis.server.info.cluster import reaches, warnings
 from makoredis.server.info.placement import PlacementView
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.net.session import Session
@@ -49,8 +49,9 @@ if TYPE_CHECKING:
 def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
         raise ClientError("ERR syntax error")
-    if not options and session is not server.scripting.nobody and is_link_up(server):
-        server.router.jobs.administer(session, server.node.main_group().shard, [b"MAKO", b"STATUS"], is_change=False)
+    main = server.node.main_group()
+    if not options and session is not server.scripting.nobody and reaches(server, main.leader):
+        server.router.jobs.administer(session, main.shard, [b"MAKO", b"STATUS"], is_change=False)
         return NO_REPLY
     return local_status(server)
 

@@ -15,7 +15,6 @@ from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
 from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
-from makoredis.server.info.cluster import leads_any
 from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.topology import alive_nodes, shown_leader, shown_shard, shows_cluster
@@ -178,4 +177,4 @@ def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[st
 
 
 def _is_replica(server: "Server", node: NodeId, leader: NodeId | None) -> bool:
-    return node != leader and not leads_any(server, node) and node not in server.node.settings.witnesses
+    return node not in (leader, shown_shard(server.node, node)[1], *server.node.settings.witnesses)

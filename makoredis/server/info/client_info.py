@@ -72,27 +72,20 @@ class ClientInfo:
 
     def _flags(self, session: Session) -> str:
         """Redis's letters for what state a connection is in."""
-        letters = ""
-        if session.is_monitor:
-            letters += "O"
-        if session.subscription_count():
-            letters += "P"
-        if session.multi is not None or session.in_exec:
-            letters += "x"
-        if session.id in self.router.waiting.waiters:
-            letters += "b"
-        if session.tracking is not None:
-            letters += "t" + "R" * session.tracking.is_broken + "B" * session.tracking.is_broadcast
-        if session.watch_marks and self.router.transactions.has_dirty_watch(session):
-            letters += "d"
-        if session.close_after_reply:
-            letters += "c"
-        if session.sock is not None and session.sock.family == socket.AF_UNIX:
-            letters += "U"
-        if session.reads_here:
-            letters += "r"
-        if session.no_evict:
-            letters += "e"
-        if session.no_touch:
-            letters += "T"
-        return letters or "N"
+        tracking = session.tracking
+        flags = {
+            "O": session.is_monitor,
+            "P": session.subscription_count(),
+            "x": session.multi is not None or session.in_exec,
+            "b": session.id in self.router.waiting.waiters,
+            "t": tracking is not None,
+            "R": tracking is not None and tracking.is_broken,
+            "B": tracking is not None and tracking.is_broadcast,
+            "d": session.watch_marks and self.router.transactions.has_dirty_watch(session),
+            "c": session.close_after_reply,
+            "U": session.sock is not None and session.sock.family == socket.AF_UNIX,
+            "r": session.reads_here,
+            "e": session.no_evict,
+            "T": session.no_touch,
+        }
+        return "".join(letter for letter, is_set in flags.items() if is_set) or "N"

@@ -10,15 +10,13 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
-from makoredis.server.info.shards import shards
+from makoredis.server.info.shards import Lines, shards
 from makoredis.server.topology import applied_index, shown_leader, shown_shard, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
-
-Lines = dict[str, object]
 
 _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send_bulk"}
 """What Redis calls the states of a leader's link to a follower."""
@@ -43,12 +41,6 @@ def replication(server: "Server", *, has_tls: bool = False) -> Lines:
     }
 
 
-def leads_any(server: "Server", node: NodeId) -> bool:
-    """Whether a node calls itself a master."""
-    shards = server.node.shards
-    return any(shards.leaders.of(shard)[0] == node for shard in shards.slots.shards)
-
-
 def warnings(server: "Server") -> list[str]:
     """What an operator should change, for the log at the start and for MAKO STATUS."""
     settings = server.node.settings
@@ -70,7 +62,7 @@ def is_slave(server: "Server") -> bool:
 def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
     """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds."""
     peers, transport = _shown_peers(server, shard), server.node.transport
-    lines: Lines = {"role": "master", "connected_slaves": _live(peers)}
+    lines: Lines = {"role": "master", "connected_slaves": sum(peer.is_live for peer in peers.values())}
     for number, (node, peer) in enumerate(sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0]))):
         host, port = _address(server, node, has_tls)
         state = _LINK_STATES[peer.state] if peer.is_live else "disconnected"
@@ -91,7 +83,7 @@ def _follower(server: "Server", offset: int, leader: NodeId | None, has_tls: boo
         "role": "slave",
         "master_host": host,
         "master_port": port,
-        "master_link_status": "up" if _reaches(server, leader) else "down",
+        "master_link_status": "up" if reaches(server, leader) else "down",
         "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
         "master_sync_in_progress": int(node.keepers.is_installing()),
         "slave_read_repl_offset": offset,
@@ -218,7 +210,7 @@ def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     offset = applied_index(server.node, shard)
     if is_slave(server):
         host, port = _address(server, leader, has_tls)
-        state = b"connected" if _reaches(server, leader) else b"connect"
+        state = b"connected" if reaches(server, leader) else b"connect"
         if server.node.keepers.is_installing():
             state = b"sync"
         return [b"slave", host.encode(), port, state, offset]
@@ -230,21 +222,13 @@ def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
     return [b"master", offset, slaves]
 
 
-def _live(peers: dict[NodeId, PeerStatus]) -> int:
-    return sum(peer.is_live for peer in peers.values())
-
-
 def _address(server: "Server", node: NodeId | None, has_tls: bool) -> tuple[str, int]:
     """Where a node listens for clients; unknown: `?` and 0, which are no address."""
     return ("?", 0) if node is None else server.node.client_addresses(has_tls=has_tls).get(node, ("?", 0))
 
 
-def is_link_up(server: "Server") -> bool:
+def reaches(server: "Server", leader: NodeId | None) -> bool:
     """Whether the leader can be asked."""
-    return _reaches(server, server.node.main_group().leader)
-
-
-def _reaches(server: "Server", leader: NodeId | None) -> bool:
     return leader is not None and server.node.is_connected(leader)
 
 

@@ -18,12 +18,11 @@ class LatencyMonitor:
         self._highest: dict[str, int] = {}
 
     def note(self, event: str, milliseconds: int) -> None:
-        """Records something that has held up all clients, if it reaches the threshold."""
-        if milliseconds >= self.threshold_ms > 0:
-            self.add(event, int(self._clock.now), milliseconds)
-
-    def add(self, event: str, at: int, milliseconds: int) -> None:
-        """Takes note of a spike. Several in one second count as their highest."""
+        """Records something that has held up all clients, if it reaches the threshold. Several spikes in one second
+        count as their highest."""
+        if not milliseconds >= self.threshold_ms > 0:
+            return
+        at = int(self._clock.now)
         samples = self._events.setdefault(event, deque(maxlen=SAMPLES_PER_EVENT))
         if samples and samples[-1][0] == at:
             samples[-1] = (at, max(samples[-1][1], milliseconds))
@@ -40,13 +39,10 @@ class LatencyMonitor:
 
     def reset(self, events: list[str]) -> int:
         """Forgets these events, or all. Returns how many there were."""
-        names = events or list(self._events)
-        count = 0
+        names = self._events.keys() & (events or self._events)
         for name in names:
-            if self._events.pop(name, None) is not None:
-                self._highest.pop(name, None)
-                count += 1
-        return count
+            del self._events[name], self._highest[name]
+        return len(names)
 
     def graph(self, event: str) -> str:
         """One bar per spike, scaled to eight lines."""
@@ -70,10 +66,5 @@ class LatencyMonitor:
                 "Dave, no latency spike was observed during the lifetime of this Redis instance, not in the slightest "
                 "bit. I honestly think you ought to sit down calmly, take a stress pill, and think things over.\n"
             )
-        lines = [
-            f"{name}: {len(self._events[name])} latency spikes (worst {worst} ms)." for name, worst in self._worst()
-        ]
-        return "\n".join(lines) + "\n"
-
-    def _worst(self) -> list[tuple[str, int]]:
-        return sorted(self._highest.items(), key=lambda pair: -pair[1])
+        worst = sorted(self._highest.items(), key=lambda pair: -pair[1])
+        return "".join(f"{name}: {len(self._events[name])} latency spikes (worst {ms} ms).\n" for name, ms in worst)

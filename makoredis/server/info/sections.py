@@ -14,14 +14,13 @@ from typing import TYPE_CHECKING
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.latencies import percentile
+from makoredis.server.info.shards import Lines as Lines
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
 from makoredis.server.topology import shows_cluster
 from makoredis.version import MODULES, VERSION, build_kind
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
-
-Lines = dict[str, object]
 
 
 def human_bytes(size: float) -> str:
@@ -375,7 +374,13 @@ _SECTIONS: dict[str, tuple[str, Callable[["Server"], Lines]]] = {
     "cluster": ("Cluster", _cluster),
     "keyspace": ("Keyspace", _keyspace),
 }
-_NOT_BY_DEFAULT = ("commandstats", "latencystats", "search")
+_GROUPS = {
+    "everything": _SECTIONS.keys(),
+    "all": _SECTIONS.keys() - {"search"},
+    "default": _SECTIONS.keys() - {"commandstats", "latencystats", "search"},
+    "modules": {"modules", "search"},
+    "search_indexes": {"search"},
+}
 
 
 def section(server: "Server", name: str) -> Lines:
@@ -385,20 +390,7 @@ def section(server: "Server", name: str) -> Lines:
 
 def info_text(server: "Server", names: list[str], *, has_tls: bool = False) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
-    wanted: set[str] = set()
-    for name in names or ["default"]:
-        if name == "everything":
-            wanted.update(_SECTIONS)
-        elif name == "all":
-            wanted.update(section for section in _SECTIONS if section != "search")
-        elif name == "default":
-            wanted.update(section for section in _SECTIONS if section not in _NOT_BY_DEFAULT)
-        elif name == "modules":
-            wanted.update(("modules", "search"))
-        elif name == "search_indexes":
-            wanted.add("search")
-        else:
-            wanted.add(name)
+    wanted = {section for name in names or ["default"] for section in _GROUPS.get(name, [name])}
     parts = []
     for section, (title, lines) in _SECTIONS.items():
         if section in wanted:

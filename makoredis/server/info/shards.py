@@ -130,16 +130,7 @@ def _shard_status(server: "Server", shard: ShardId, lag_us: int | None) -> Map:
 
 
 def _replica_status(node: NodeId, member: "MemberStatus") -> Map:
-    return Map(
-        [
-            (b"node", node),
-            (b"role", member.role),
-            (b"state", member.state),
-            (b"live", member.live),
-            (b"match_index", member.match_index),
-            (b"lag", member.lag),
-        ]
-    )
+    return Map([(b"node", node), *((name.encode(), value) for name, value in member._asdict().items())])
 
 
 class MemberStatus(NamedTuple):

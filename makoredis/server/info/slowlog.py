@@ -44,9 +44,7 @@ class SlowLog:
 
 def shorten(argv: list[bytes]) -> list[bytes]:
     """A request as the slow log keeps it: at most 32 arguments of 128 bytes, with a note of what is missing."""
-    shown = argv
-    if len(argv) > ARGUMENTS_MAX:
-        shown = argv[: ARGUMENTS_MAX - 1]
+    shown = argv[: ARGUMENTS_MAX - 1] if len(argv) > ARGUMENTS_MAX else argv
     result = [
         argument
         if len(argument) <= ARGUMENT_BYTES_MAX
