@@ -30,6 +30,7 @@ from makoredis.cluster.membership.members import (
     with_shards,
 )
 from makoredis.cluster.reports import group_name
+from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.planner import check_removal, even_leaders, outlook, plan
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
 @session_command("MAKO|STATUS", "Returns the members of the cluster, their roles and their replication lag.")
 def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"LOCAL"):
-        raise ClientError("ERR syntax error")
+        raise SYNTAX_ERROR
     main = server.node.main_group()
     if not options and session is not server.scripting.nobody and reaches(server, main.leader):
         server.router.jobs.administer(session, main.shard, [b"MAKO", b"STATUS"], is_change=False)
@@ -138,16 +139,15 @@ def _node_status(
 
 @session_command("MAKO|ADD", "Adds a node to the cluster, or corrects the address of a member.")
 def mako_add(server: "Server", session: Session, id: bytes, address: bytes) -> Reply:
-    new = {_node_id(id): _address(address)}
+    node, at = _node_id(id), _address(address)
 
     def target_of(current: Configuration) -> Configuration:
-        for node, at in new.items():
-            _check_move(server, current, node, at)
+        _check_move(server, current, node, at)
         placement = placement_of(current)
-        if not new.keys().isdisjoint(placement.leaving):  # the removal is called off
-            staying = changed(placement, leaving=[node for node in placement.leaving if node not in new])
+        if node in placement.leaving:  # the removal is called off
+            staying = changed(placement, leaving=[each for each in placement.leaving if each != node])
             current = with_placement(current, staying)
-        return added(current, new)
+        return added(current, {node: at})
 
     return _change(server, session, [b"MAKO", b"ADD", id, address], target_of)
 
@@ -177,10 +177,8 @@ def mako_remove(server: "Server", session: Session, id: bytes) -> Reply:
 
 
 def _without(server: "Server", current: Configuration, node: NodeId) -> Configuration:
-    if node not in current.members():
-        return current
     placement = placement_of(current)
-    if node in placement.leaving:
+    if node not in current.members() or node in placement.leaving:
         return current
     if placement.replication_factor and node not in current.witnesses:
         check_removal(server.node.balancer.cluster(current), node)
@@ -275,7 +273,7 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[ShardId]:
     """`SHARD <number> | ALL`. Raises: ClientError."""
     shards = server.node.shards.slots.set.replicated()
     if len(words) != 2 or words[0].upper() != b"SHARD":
-        raise ClientError("ERR syntax error")
+        raise SYNTAX_ERROR
     if words[1].upper() == b"ALL":
         return shards
     if not words[1].isdigit() or int(words[1]) not in shards:
@@ -300,7 +298,7 @@ def mako_spread(server: "Server", session: Session) -> Reply:
 @session_command("MAKO|PLAN", "Returns the replica moves in progress and the steps that the planner would take.")
 def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
     if options and (len(options) > 1 or options[0].upper() != b"NEXT"):
-        raise ClientError("ERR syntax error")
+        raise SYNTAX_ERROR
     _need_cluster(server)
     if session is not server.scripting.nobody:
         server.router.jobs.administer(session, METADATA, [b"MAKO", b"PLAN", *options], is_change=False)
@@ -488,7 +486,7 @@ def _address(raw: bytes) -> Address:
 
 def _this_or(server: "Server", ids: Sequence[bytes]) -> NodeId:
     if len(ids) > 1:
-        raise ClientError("ERR syntax error")
+        raise SYNTAX_ERROR
     return _node_id(ids[0]) if ids else server.node.settings.id
 
 
