@@ -11,8 +11,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.latencies import Latencies, upper_us
-from makoredis.server.info.sections import Lines, section
-from makoredis.server.info.shards import watermark_lags_us
+from makoredis.server.info.sections import section
+from makoredis.server.info.shards import Lines, watermark_lags_us
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server

@@ -9,9 +9,15 @@ from makoredis.base.tls import Tls, TlsSettings
 from makoredis.commands.time_series.options import POLICIES, parse_compactions
 from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
-from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
+from makoredis.server.config.parameters import (
+    ALIASES,
+    ENCODING_LIMITS,
+    PARAMETERS,
+    BadValue,
+    ParameterTable,
+    memory_bytes,
+)
 from makoredis.server.net.listeners import Places
-from makoredis.server.settings.model import ENCODING_LIMITS
 from resp.parser import RequestLimits
 
 OutputLimits = dict[str, tuple[int, int, int]]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.latencies import percentile
-from makoredis.server.info.shards import Lines as Lines
+from makoredis.server.info.shards import Lines
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
 from makoredis.server.topology import shows_cluster
 from makoredis.version import MODULES, VERSION, build_kind
