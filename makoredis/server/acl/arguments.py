@@ -35,13 +35,7 @@ def _bitfield_keys(argv: Sequence[bytes]) -> Iterator[tuple[int, int]]:
 
 def _sort_keys(argv: Sequence[bytes]) -> Iterator[tuple[int, int]]:
     yield 1, READ
-    at, destination = 2, 0
-    while at < len(argv) - 1:
-        word = argv[at].upper()
-        if word == b"STORE":
-            destination = at + 1
-        at += {b"LIMIT": 3, b"GET": 2, b"BY": 2, b"STORE": 2}.get(word, 1)
-    if destination:
+    if destination := dict(_sort_options(argv)).get(b"STORE"):
         yield destination, WRITE
 
 
@@ -62,7 +56,6 @@ def _migrate_keys(argv: Sequence[bytes]) -> Iterator[tuple[int, int]]:
 _SPECIAL = {
     "BITFIELD": _bitfield_keys,
     "SORT": _sort_keys,
-    "SORT_RO": lambda argv: iter([(1, READ)]),
     "MIGRATE": _migrate_keys,
 }
 
@@ -86,9 +79,15 @@ def channels_of(row: CommandRow, argv: Sequence[bytes]) -> tuple[range, bool]:
 
 def sort_options_by_other_keys(argv: Sequence[bytes]) -> Iterator[str]:
     """The options of SORT that read keys which the request doesn't name: BY with a pattern, GET."""
+    for word, at in _sort_options(argv):
+        if word == b"GET" or (word == b"BY" and b"*" in argv[at]):
+            yield word.decode()
+
+
+def _sort_options(argv: Sequence[bytes]) -> Iterator[tuple[bytes, int]]:
+    """Each option in upper case, with the position of its value."""
     at = 2
     while at < len(argv) - 1:
         word = argv[at].upper()
-        if word == b"GET" or (word == b"BY" and b"*" in argv[at + 1]):
-            yield word.decode()
+        yield word, at + 1
         at += {b"LIMIT": 3, b"GET": 2, b"BY": 2, b"STORE": 2}.get(word, 1)

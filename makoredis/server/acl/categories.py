@@ -21,15 +21,10 @@ def categories_of(row: CommandRow) -> frozenset[str]:
     if "search" in found:  # that module names all of them, and few
         return frozenset(found)
     flags = row.flags
-    if "write" in flags:
-        found.add("write")
+    found |= flags & {"write", "admin", "pubsub", "blocking"}
     if "readonly" in flags and "scripting" not in found:
         found.add("read")
     if "admin" in flags:
-        found.update(("admin", "dangerous"))
-    if "pubsub" in flags:
-        found.add("pubsub")
-    if "blocking" in flags:
-        found.add("blocking")
+        found.add("dangerous")
     found.add("fast" if "fast" in flags else "slow")
     return frozenset(found)

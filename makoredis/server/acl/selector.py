@@ -6,7 +6,6 @@ category only the last one.
 """
 
 import re
-from collections.abc import Iterator
 
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.commands.table import TABLE, CommandRow
@@ -98,17 +97,11 @@ class Selector:
     def apply(self, rule: bytes) -> None:
         """Applies one rule. Raises: BadRule."""
         word = rule.lower()
-        if word in (b"allkeys", b"~*"):
-            self.allows_all_keys = True
+        if word in (b"allkeys", b"~*", b"resetkeys"):
+            self.allows_all_keys = word != b"resetkeys"
             self.keys.clear()
-        elif word == b"resetkeys":
-            self.allows_all_keys = False
-            self.keys.clear()
-        elif word in (b"allchannels", b"&*"):
-            self.allows_all_channels = True
-            self.channels.clear()
-        elif word == b"resetchannels":
-            self.allows_all_channels = False
+        elif word in (b"allchannels", b"&*", b"resetchannels"):
+            self.allows_all_channels = word != b"resetchannels"
             self.channels.clear()
         elif word in (b"allcommands", b"+@all", b"nocommands", b"-@all"):
             self.commands = ALL if word in (b"allcommands", b"+@all") else 0
@@ -233,9 +226,9 @@ class Selector:
 
     def describe(self) -> bytes:
         """All rules on one line."""
-        keys = self.describe_keys()
-        channels = b"&*" if self.allows_all_channels else b" ".join((b"resetchannels", *self._channel_words()))
-        return b" ".join(filter(None, (keys, channels, self.describe_commands())))
+        reset = b"" if self.allows_all_channels else b"resetchannels"
+        parts = (self.describe_keys(), reset, self.describe_channels(), self.describe_commands())
+        return b" ".join(filter(None, parts))
 
     def describe_keys(self) -> bytes:
         if self.allows_all_keys:
@@ -243,11 +236,7 @@ class Selector:
         return b" ".join(_PREFIXES[access] + pattern for pattern, (access, _) in self.keys.items())
 
     def describe_channels(self) -> bytes:
-        return b"&*" if self.allows_all_channels else b" ".join(self._channel_words())
-
-    def _channel_words(self) -> Iterator[bytes]:
-        for channel in self.channels:
-            yield b"&" + channel
+        return b"&*" if self.allows_all_channels else b" ".join(b"&" + channel for channel in self.channels)
 
     def describe_commands(self) -> bytes:
         """Rules that lead to the same bits, beginning with all or none."""

@@ -100,10 +100,7 @@ class User:
         elif word == b"clearselectors":
             del self.selectors[1:]
         elif word == b"reset":
-            self.is_enabled = self.needs_no_password = False
-            self.passwords.clear()
-            self.sanitizes = True
-            self.selectors = [Selector(allows_all_channels=allows_all_channels)]
+            self.take_over(User(self.name, allows_all_channels=allows_all_channels))
         else:
             self.selectors[0].apply(rule)
         self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
@@ -216,14 +213,8 @@ def join_selectors(words: list[bytes]) -> list[bytes]:
     joined: list[bytes] = []
     opened: list[bytes] = []
     for word in words:
-        if opened:
-            opened.append(word)
-        elif word.startswith(b"(") and not word.endswith(b")"):
-            opened = [word]
-        else:
-            joined.append(word)
-            continue
-        if len(opened) > 1 and word.endswith(b")"):
+        opened.append(word)
+        if not opened[0].startswith(b"(") or word.endswith(b")"):
             joined.append(b" ".join(opened))
             opened = []
     if opened:
