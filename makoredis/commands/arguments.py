@@ -12,6 +12,8 @@ from resp.numbers import parse_double, parse_integer, strtod
 
 INT64_MIN: Final = -(2**63)
 INT64_MAX: Final = 2**63 - 1
+DIGITS_MAX: Final = 100
+"""`int` raises ValueError for thousands of digits."""
 
 SYNTAX_ERROR: Final = ClientError("ERR syntax error")
 NOT_AN_INTEGER: Final = ClientError("ERR value is not an integer or out of range")
@@ -30,6 +32,11 @@ def int64(raw: bytes | bytearray, error: ClientError = NOT_AN_INTEGER) -> int:
     if value is None:
         raise error
     return value
+
+
+def unsigned(raw: bytes | str) -> int:
+    """Decimal digits without a sign, leading zeros allowed; -1 for anything else, or for more than `DIGITS_MAX`."""
+    return int(raw) if raw.isascii() and raw.isdigit() and len(raw) <= DIGITS_MAX else -1
 
 
 def double(raw: bytes, error: ClientError = NOT_A_FLOAT) -> float:

@@ -30,7 +30,7 @@ from makoredis.cluster.membership.members import (
     with_shards,
 )
 from makoredis.cluster.reports import group_name
-from makoredis.commands.arguments import SYNTAX_ERROR
+from makoredis.commands.arguments import SYNTAX_ERROR, unsigned
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
 from makoredis.placement.planner import check_removal, even_leaders, outlook, plan
@@ -276,7 +276,7 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[ShardId]:
         raise SYNTAX_ERROR
     if words[1].upper() == b"ALL":
         return shards
-    if not words[1].isdigit() or int(words[1]) not in shards:
+    if unsigned(words[1]) not in shards:
         raise ClientError(f"ERR there is no shard '{printable(words[1][:64])}'")
     return [ShardId(int(words[1]))]
 
@@ -472,7 +472,7 @@ def _need_cluster(server: "Server") -> None:
 
 
 def _node_id(raw: bytes) -> NodeId:
-    if not raw.isdigit() or not 1 <= int(raw) <= NODE_ID_MAX:
+    if not 1 <= unsigned(raw) <= NODE_ID_MAX:
         raise ClientError(f"ERR '{printable(raw[:64])}' is not the id of a node: 1 to {NODE_ID_MAX}")
     return NodeId(int(raw))
 

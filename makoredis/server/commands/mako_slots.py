@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT
+from makoredis.commands.arguments import unsigned
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.net.session import Session
@@ -111,14 +112,14 @@ def _router(server: "Server") -> "Router":
 
 
 def _slot(raw: bytes) -> int:
-    if not raw.isdigit() or not 0 <= int(raw) < SLOT_COUNT:
+    if not 0 <= unsigned(raw) < SLOT_COUNT:
         raise ClientError(f"ERR '{printable(raw[:64])}' is not a slot: 0 to {SLOT_COUNT - 1}")
     return int(raw)
 
 
 def _shard(router: "Router", raw: bytes) -> int:
     known = router.slots.set
-    if not raw.isdigit() or int(raw) not in known.shards:
+    if unsigned(raw) not in known.shards:
         shards = f"1 to {known.last}" if len(known.shards) == known.last else ", ".join(map(str, known.shards))
         raise ClientError(f"ERR '{printable(raw[:64])}' is not a shard: {shards}")
     if int(raw) == known.draining:

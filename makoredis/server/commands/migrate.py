@@ -5,7 +5,7 @@ import socket
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import each_option, int64
+from makoredis.commands.arguments import each_option, int64, unsigned
 from makoredis.server.net.session import Session, Wait
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.transfer.migration import Bell, Migration, Order
@@ -68,7 +68,7 @@ def _order(words: tuple[bytes, ...]) -> Order:
     timeout_ms, number = int64(timeout), int64(db)
     return Order(
         host.decode("latin-1"),
-        int(port) if port.isdigit() and int(port) < 65_536 else 0,
+        int(port) if 0 <= unsigned(port) < 65_536 else 0,
         number,
         (timeout_ms if timeout_ms > 0 else TIMEOUT_MS_DEFAULT) / 1000,
         b"COPY" in given,

@@ -6,6 +6,7 @@ from pathlib import Path
 from makoredis.base import console
 from makoredis.base.console import Console
 from makoredis.base.tls import Tls, TlsSettings
+from makoredis.commands.arguments import unsigned
 from makoredis.commands.time_series.options import POLICIES, parse_compactions
 from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
@@ -191,7 +192,7 @@ def parse_output_limits(value: str, present: OutputLimits) -> OutputLimits:
         if kind is None:
             raise BadValue("Invalid client class specified in buffer limit configuration.")
         hard, soft = memory_bytes(words[at + 1]), memory_bytes(words[at + 2])
-        if hard is None or soft is None or not words[at + 3].isdigit():
+        if hard is None or soft is None or unsigned(words[at + 3]) < 0:
             raise BadValue("Error in hard, soft or soft_seconds setting in buffer limit configuration.")
         limits[kind] = (hard, soft, int(words[at + 3]))
     return limits

@@ -14,6 +14,7 @@ from importlib.resources import files
 import msgspec
 
 from makoredis.base.errors import ClientError
+from makoredis.commands.arguments import unsigned
 from makoredis.commands.glob import matches
 from makoredis.commands.time_series.options import parse_compactions
 from resp.numbers import format_double, parse_double, parse_integer
@@ -63,7 +64,7 @@ def _yes_no(parameter: Parameter, value: str) -> str:
 
 
 def _integer(parameter: Parameter, value: str) -> str:
-    number = parse_integer(value.encode())
+    number = parse_integer(value.encode(errors="replace"))
     if number is None:
         raise BadValue("argument couldn't be parsed into an integer")
     return _in_range(parameter, number)
@@ -77,7 +78,7 @@ def _in_range(parameter: Parameter, number: int) -> str:
 
 def _module_integer(parameter: Parameter, value: str) -> str:
     """As the modules in Redis 8 refuse a number."""
-    number = parse_integer(value.encode())
+    number = parse_integer(value.encode(errors="replace"))
     if number is None:
         raise BadValue(f"Invalid value for `{parameter.name}`")
     if not parameter.low <= number <= parameter.high:
@@ -87,7 +88,7 @@ def _module_integer(parameter: Parameter, value: str) -> str:
 
 
 def _module_fraction(parameter: Parameter, value: str) -> str:
-    number = parse_double(value.encode())
+    number = parse_double(value.encode(errors="replace"))
     if number is None:
         raise BadValue(f"Invalid value for `{parameter.name}`")
     if not 0 < number < 1:
@@ -103,7 +104,7 @@ def _memory(parameter: Parameter, value: str) -> str:
 
 
 def _memory_or_percent(parameter: Parameter, value: str) -> str:
-    if value.endswith("%") and value[:-1].isdigit():
+    if value.endswith("%") and unsigned(value[:-1]) >= 0:
         if int(value[:-1]) > 100:
             raise BadValue("percentage argument must be less or equal to 100")
         return value
@@ -138,7 +139,7 @@ def _shutdown_flags(parameter: Parameter, value: str) -> str:
 
 def _amount(parameter: Parameter, value: str) -> str:
     """Not negative, perhaps with a fraction."""
-    number = parse_double(value.encode())
+    number = parse_double(value.encode(errors="replace"))
     if number is None or number < 0:
         raise BadValue("argument must be a number that is not negative")
     return format_double(number).decode()
@@ -158,8 +159,7 @@ def _file_name(parameter: Parameter, value: str) -> str:
 
 def _save_points(parameter: Parameter, value: str) -> str:
     words = value.split()
-    are_numbers = all(word.isascii() and word.isdigit() for word in words)
-    if len(words) % 2 or not are_numbers or any(int(word) < 1 for word in words[::2]):
+    if len(words) % 2 or any(unsigned(word) < 0 for word in words) or any(int(word) < 1 for word in words[::2]):
         raise BadValue("Invalid save parameters")
     return " ".join(words)
 
@@ -189,7 +189,7 @@ _NORMALISE: dict[str, Callable[[Parameter, str], str]] = {
 def memory_bytes(value: str) -> int | None:
     """`100mb` → bytes; None if it is no such thing."""
     match = _MEMORY.match(value.lower())
-    if match is None or match[2] not in MEMORY_UNITS:
+    if match is None or unsigned(match[1]) < 0 or match[2] not in MEMORY_UNITS:
         return None
     return int(match[1]) * MEMORY_UNITS[match[2]]
 
