@@ -153,7 +153,7 @@ class AccessControl:
             return
         for session in list(self.clients.by_id.values()):
             if session.user is user and not _may_listen(changed, session):
-                self.clients.close(session, "its user lost a channel")
+                self.clients.close(session, "its user lost access to a subscribed channel")
 
     # -- files
 

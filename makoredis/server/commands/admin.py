@@ -266,8 +266,6 @@ def debug(server: "Server", session: Session, word: bytes, *arguments: bytes) ->
         return OK
     if name == b"ERROR" and len(arguments) == 1:
         raise ClientError(printable(arguments[0]))
-    if name == b"JMAP":
-        raise ClientError("ERR DEBUG JMAP is not supported: there is no heap of that kind here")
     if name in (b"SET-ACTIVE-EXPIRE", b"QUICKLIST-PACKED-THRESHOLD") and len(arguments) == 1:
         if name == b"SET-ACTIVE-EXPIRE":
             server.expiry.is_on = arguments[0] != b"0"

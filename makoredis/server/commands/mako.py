@@ -159,7 +159,7 @@ def _check_move(server: "Server", current: Configuration, node: NodeId, address:
     answers = node in _answering(server)
     if answers and known is not None and address not in (known, server.node.listens_at(node)):
         raise ClientError(
-            f"ERR node {node} is a member and answers at {address_text(*known)}; stop it before its address is changed"
+            f"ERR node {node} is a member and is running at {address_text(*known)}; stop it before changing its address"
         )
 
 
@@ -345,7 +345,7 @@ def mako_addshard(server: "Server", session: Session, word: bytes) -> Reply:
         if known.accepts_slots(shard):
             return known
         if shard != known.last + 1:
-            raise ClientError(f"ERR the next shard is number {known.last + 1}; numbers are not used twice")
+            raise ClientError(f"ERR the next shard is number {known.last + 1}; shard numbers are not reused")
         return grown(known, shard, current)
 
     return _change_shards(server, session, [b"MAKO", b"ADDSHARD", word], target_of)
@@ -460,12 +460,12 @@ def _try(action: Callable[[], object]) -> None:
     except (ChangeRefused, Busy) as error:
         raise ClientError(f"TRYAGAIN {error}") from None
     except NotLeader:
-        raise ClientError("TRYAGAIN the leadership has just changed") from None
+        raise ClientError("TRYAGAIN the leader has changed") from None
 
 
 def _need_cluster(server: "Server") -> None:
     if not server.node.is_replicated:
-        raise ClientError("ERR this node is alone: start it with a configuration file that names more than one node")
+        raise ClientError("ERR this is a standalone node; add a node with `makoredis --join HOST:PORT` first")
 
 
 # -- arguments

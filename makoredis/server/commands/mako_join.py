@@ -116,7 +116,7 @@ def _open_peer_port(server: "Server", session: Session) -> None:
         node.connect(server.reactor)
     except OSError as error:  # taken since `as_member` has tried it
         raise ClientError(f"ERR cannot listen for other nodes: {error.strerror}; restart the member") from None
-    console.log("info", f"a node joins: listening for other nodes on {address_text(*settings.addresses[settings.id])}")
+    console.log("info", f"a node is joining; listening for peers on {address_text(*settings.addresses[settings.id])}")
 
 
 def _roster(node: Node, configuration: Configuration) -> Roster:

@@ -105,7 +105,7 @@ def _router(server: "Server") -> "Router":
     configured, known = server.node.settings.shards, router.slots.set.last
     if configured > known:
         raise ClientError(
-            f"TRYAGAIN this node's file says {configured} shards, and the cluster has {known} so far; "
+            f"TRYAGAIN this node's configuration file has {configured} shards, but the cluster has {known}; "
             "restart all nodes with that file"
         )
     return router

@@ -18,7 +18,7 @@ from resp.replies import OK, Reply
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
-_HOW = "replicas are named in the configuration file and agree on one log"
+_HOW = "makoredis replicates by consensus; add a node with `makoredis --join HOST:PORT`"
 
 
 @session_command("WAIT", "Blocks until the asynchronous replication of all preceding write commands is completed.")
@@ -60,7 +60,7 @@ def replicaof(server: "Server", session: Session, host: bytes, port: bytes) -> R
 
 @session_command("FAILOVER", "Starts a coordinated failover from a server to one of its replicas.")
 def failover(server: "Server", session: Session, *options: bytes) -> Reply:
-    raise ClientError(f"ERR FAILOVER is not supported: {_HOW}, and elect their leader")
+    raise ClientError("ERR FAILOVER is not supported: the replicas elect their leader; move it with MAKO TRANSFER")
 
 
 @session_command("PSYNC", "An internal command used in replication.")

@@ -61,7 +61,7 @@ def _value(server: "Server", name: bytes) -> bytes:
 
 
 def _explained(server: "Server", name: bytes) -> Map:
-    text = f"CONFIG SET has it as {_NAMES[name]}".encode()
+    text = f"Same as the CONFIG parameter {_NAMES[name]}".encode()
     return Map([(Simple(b"Description"), Simple(text)), (Simple(b"Value"), _value(server, name))])
 
 

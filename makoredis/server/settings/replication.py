@@ -113,7 +113,7 @@ class SharedSettings:
         self.ask()
         if not self._node.is_replicated:  # the file makes it durable
             if self.local.failure:
-                raise ClientError(f"MISCONF the change is in force, but not on disk yet: {self.local.failure}")
+                raise ClientError(f"MISCONF the change is applied, but could not be saved: {self.local.failure}")
             return reply
         if session.in_exec:
             self._in_exec.add(session.id)
