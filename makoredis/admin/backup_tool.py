@@ -32,8 +32,7 @@ from makoredis.cluster.state.backup import BackupHead
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump
-from makoredis.server.config.parameters import ENCODING_LIMITS
-from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
+from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
 from resp.replies import Error
 
 RETRY_SECONDS = 0.2

@@ -10,14 +10,7 @@ from makoredis.commands.arguments import unsigned
 from makoredis.commands.time_series.options import POLICIES, parse_compactions
 from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
-from makoredis.server.config.parameters import (
-    ALIASES,
-    ENCODING_LIMITS,
-    PARAMETERS,
-    BadValue,
-    ParameterTable,
-    memory_bytes,
-)
+from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
 from makoredis.server.net.listeners import Places
 from resp.parser import RequestLimits
 
@@ -84,8 +77,18 @@ class Config:
 
     def _refresh_data(self) -> None:
         table, data = self.table, self.data
-        for name in (*ENCODING_LIMITS, "proto-max-bulk-len"):
-            setattr(data, name.replace("-", "_"), table.integer(name))
+        data.hash_max_listpack_entries = table.integer("hash-max-listpack-entries")
+        data.hash_max_listpack_value = table.integer("hash-max-listpack-value")
+        data.list_max_listpack_size = table.integer("list-max-listpack-size")
+        data.set_max_intset_entries = table.integer("set-max-intset-entries")
+        data.set_max_listpack_entries = table.integer("set-max-listpack-entries")
+        data.set_max_listpack_value = table.integer("set-max-listpack-value")
+        data.zset_max_listpack_entries = table.integer("zset-max-listpack-entries")
+        data.zset_max_listpack_value = table.integer("zset-max-listpack-value")
+        data.hll_sparse_max_bytes = table.integer("hll-sparse-max-bytes")
+        data.stream_node_max_bytes = table.integer("stream-node-max-bytes")
+        data.stream_node_max_entries = table.integer("stream-node-max-entries")
+        data.proto_max_bulk_len = table.integer("proto-max-bulk-len")
         data.filters = FilterConfig(
             bf_error_rate=float(table["bf-error-rate"]),
             bf_initial_size=table.integer("bf-initial-size"),

@@ -19,11 +19,6 @@ from makoredis.commands.glob import matches
 from makoredis.commands.time_series.options import parse_compactions
 from resp.numbers import format_double, parse_double, parse_integer
 
-ENCODING_LIMITS = (
-    *("hash-max-listpack-entries", "hash-max-listpack-value", "list-max-listpack-size", "hll-sparse-max-bytes"),
-    *("set-max-intset-entries", "set-max-listpack-entries", "set-max-listpack-value"),
-    *("zset-max-listpack-entries", "zset-max-listpack-value", "stream-node-max-bytes", "stream-node-max-entries"),
-)
 MEMORY_UNITS = {"": 1, "b": 1, "k": 1000, "kb": 1024, "m": 1000**2, "mb": 1024**2, "g": 1000**3, "gb": 1024**3}
 _MEMORY = re.compile(r"(\d+)([a-z]*)\Z")
 
@@ -257,6 +252,7 @@ class ParameterTable:
     def _apply(self, changes: dict[str, tuple[str, str]]) -> None:
         before = {name: self.values[name] for name in changes}
         joint = {self.joint_hooks[name]: given for name, (given, _) in changes.items() if name in self.joint_hooks}
+        steps: list[tuple[str, Callable[[], None]]]
         steps = [(given, partial(self._put, name, value)) for name, (given, value) in changes.items()]
         for given, step in [*steps, *((given, hook) for hook, given in joint.items())]:
             try:

@@ -8,8 +8,12 @@ from hashlib import sha256
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.server.acl.selector import BadRule
 from makoredis.server.acl.user import DEFAULT, User, password_rules, user_from
-from makoredis.server.config.parameters import ENCODING_LIMITS
 
+ENCODING_LIMITS = (
+    *("hash-max-listpack-entries", "hash-max-listpack-value", "list-max-listpack-size", "hll-sparse-max-bytes"),
+    *("set-max-intset-entries", "set-max-listpack-entries", "set-max-listpack-value"),
+    *("zset-max-listpack-entries", "zset-max-listpack-value", "stream-node-max-bytes", "stream-node-max-entries"),
+)
 SHARED_PARAMETERS = frozenset((
     *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy"),
     *("notify-keyspace-events", "min-replicas-to-write", *ENCODING_LIMITS),
