@@ -78,6 +78,16 @@ def _first_groups(settings: NodeSettings) -> dict[ShardId, Configuration]:
     return {shard: each for shard, each in first.items() if shard == METADATA or settings.id in each.members()}
 
 
+def configure(replica: ShardReplica, settings: NodeSettings, durability: Durability) -> None:
+    """Has a replica follow the node's settings, at its start and when a standalone node becomes a member."""
+    replica.is_volatile = durability is Durability.MEMORY
+    replica.is_synchronous = settings.is_synchronous and replica.shard != METADATA
+    replica.reads_by_quorum = not settings.lease_reads
+    replica.clock_offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
+    if durability is Durability.SYNC:
+        replica.gathering.seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
+
+
 class GroupLoader:
     """Loads what one node has of its groups."""
 
@@ -95,6 +105,7 @@ class GroupLoader:
     ) -> None:
         self.store = store
         self.disk = disk
+        self.durability = durability
         self.settings = settings
         self.send = send
         self.shards = shards
@@ -103,10 +114,6 @@ class GroupLoader:
         self.program = program
         self.rng: Random = SystemRandom()
         """Seeds the groups' generators."""
-        self.is_volatile = durability is Durability.MEMORY
-        self.gather_seconds = 0.0
-        if durability is Durability.SYNC:
-            self.gather_seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 
     def start(self, shard: ShardId, progress: Progress, members: Configuration | None = None) -> ShardCheckpointer:
         """Starts one group's replica, which takes its place in the node's snapshot, and what keeps its log short.
@@ -130,15 +137,11 @@ class GroupLoader:
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
         core, log, entries = self._core(shard, table, preferred)
-        offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
-        replica = ShardReplica(shard, core, log, self.disk, self.send, snapshot, self.program, shards.rng, offset_us)
+        replica = ShardReplica(shard, core, log, self.disk, self.send, snapshot, self.program, shards.rng, 0)
+        configure(replica, settings, self.durability)
         replica.note_configuration(metadata.configuration)
         if shard != METADATA:
             replica.fast = FastReplica(replica, shards.fast_path, engine)
-        replica.is_volatile = self.is_volatile
-        replica.is_synchronous = settings.is_synchronous and shard != METADATA
-        replica.reads_by_quorum = not settings.lease_reads
-        replica.gathering.seconds = self.gather_seconds
         replica.note_log(entries, table.checkpoint.index)
         replica.applied_index = table.checkpoint.index
         checkpointer = ShardCheckpointer(replica, self.store, table)
