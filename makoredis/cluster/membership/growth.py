@@ -2,10 +2,9 @@
 
 from dataclasses import fields, replace
 
-from makoredis.cluster.group.loader import GATHER_SECONDS
+from makoredis.cluster.group.loader import configure
 from makoredis.cluster.node import Node
 from makoredis.cluster.settings import NodeSettings
-from makoredis.storage.disk import Durability
 
 
 def grow(node: Node, settings: NodeSettings) -> None:
@@ -27,7 +26,4 @@ def grow(node: Node, settings: NodeSettings) -> None:
             lease_reads=settings.lease_reads,
             quiesce_ticks=settings.quiesce_ticks,
         )
-        group.reads_by_quorum = not settings.lease_reads
-        group.clock_offset_us = settings.max_clock_offset_ms * 1000
-        if node.durability is Durability.SYNC:
-            group.gathering.seconds = GATHER_SECONDS
+        configure(group, settings, node.durability)
