@@ -206,7 +206,8 @@ class Node:
 
         def followed() -> None:
             nonlocal next_report
-            self.shards.snapshot.advance()
+            while self.shards.snapshot.advance():  # what is left over takes memory, and is applied with inverses
+                continue
             if time.monotonic() > next_report:
                 next_report = time.monotonic() + PROGRESS_SECONDS
                 applied = sum(group.applied_index for group in groups)

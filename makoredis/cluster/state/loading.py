@@ -8,7 +8,7 @@ from makoredis.data import parts
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
-from makoredis.storage.engine import Ops, Reader
+from makoredis.storage.engine import Engine, Ops, Reader
 from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, Row, StateTable
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
 from makoredis.txn.state.journal import Journals
@@ -104,7 +104,7 @@ def load_replica(
     return loader.replica(knowledge)
 
 
-def leftovers(reader: Reader, table: StateTable) -> Iterator[Ops]:
+def leftovers(engine: Engine, table: StateTable) -> Iterator[Ops]:
     """Deletes what interrupted checkpoints have left on the disk. To be written before anything else is."""
-    yield from table.unfinished_ops(reader)
-    yield from table.garbage_ops(reader)
+    yield from table.unfinished_ops(engine)
+    yield from table.garbage_ops(engine)
