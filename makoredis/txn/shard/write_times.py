@@ -30,8 +30,6 @@ RUNS_MAX = 128
 """Runs of keys that were handed over lately."""
 RUNS_KEEP_US = 10_000_000
 """For how long they are known; then all that is as old counts as written then."""
-CHANGED_MAX = 500_000
-"""Keys that are remembered as changed. Beyond it all count as changed."""
 WATCHED_MAX = 10_000
 WATCHED_KEY_BYTES_MAX = 512
 _NONE: Final[dict[bytes, int]] = {}
@@ -214,8 +212,6 @@ class WriteTimes:
             self._forget_runs(ts)
         if _count(self._young) > WRITES_MAX or 2 * self._young_bytes > self.bytes_max:
             self._age()
-            if self.changed_count() > CHANGED_MAX:
-                self._changed = None
 
     def _forget_runs(self, ts: int) -> None:
         runs = self._runs
@@ -248,12 +244,8 @@ class WriteTimes:
 
     # -- what a checkpoint has to write
 
-    def changed_count(self) -> int:
-        """Keys that are remembered as changed."""
-        return 0 if self._changed is None else _count(self._changed)
-
     def changed_keys(self) -> list[dict[bytes, None]]:
-        """The same keys, for each database; not to be changed."""
+        """The keys that are remembered as changed, for each database; not to be changed."""
         return [] if self._changed is None else list(self._changed.values())
 
     def take_changed(self) -> Iterable[tuple[int, bytes]] | None:

@@ -14,6 +14,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.group.log_size import LogSize
 from makoredis.cluster.state import checkpointer as shard_checkpointer
+from makoredis.cluster.state.budget import CHANGED_KEY_BYTES, Budget
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers, load_replica
 from makoredis.consensus.types import Configuration
@@ -22,7 +23,6 @@ from makoredis.storage.layout import shard_range
 from makoredis.storage.state import TOMBSTONE, StateTable
 from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs, decode_payload
-from makoredis.txn.shard import write_times
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint
@@ -360,14 +360,13 @@ def test_tombstones_go_when_replay_cannot_meet_them() -> None:
     world.twin()
 
 
-def test_more_changed_keys_than_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(write_times, "CHANGED_MAX", 20)
-    monkeypatch.setattr(write_times, "WRITES_MAX", 10)
+def test_more_changed_keys_than_are_remembered() -> None:
     world = filled()
     generation = world.table.checkpoint.generation
     world.do(*(f"SET key{number} v" for number in range(40)))
     world.do(*(f"SET key{number} w" for number in range(40)))
-    assert world.local.written.changed_count() == 0
+    world.checkpointer.set_budget(Budget(changed_bytes=20 * CHANGED_KEY_BYTES))
+    assert not world.local.written.changed_keys()
     world.release()
     world.checkpoint()
     assert world.table.checkpoint.generation > generation
