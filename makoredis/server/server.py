@@ -231,7 +231,8 @@ class Server:
         if is_tick:
             self.tick()
         else:
-            self.node.keepers.install()
+            self.node.keepers.step(is_quiet=not self.reactor.has_input)
+        self.reactor.has_input = False
         if self.node.transport is not None:
             self.node.transport.send_due()
         if is_tick or self.indexing.has_more:
@@ -241,6 +242,7 @@ class Server:
         self.reactor.run_resumed()
         self.end_turn()
         self.reactor.flush()
+        self.clock.advance()  # pauses count from the end of a step
 
     def tick(self) -> None:
         """Ten times a second, less often while nothing happens."""
@@ -284,7 +286,7 @@ class Server:
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),
             self.indexing.next_deadline_ms(),
-            self.clock.now_ms + INSTALL_PAUSE_MS if self.node.keepers.is_installing() else None,
+            self.clock.now_ms + INSTALL_PAUSE_MS if self.node.keepers.has_steps() else None,
         ]
         return min((each for each in deadlines if each is not None), default=None)
 

@@ -159,6 +159,9 @@ class ShardCheckpointer:
         """Asks for a checkpoint as soon as possible."""
         self.is_requested = True
 
+    def is_capturing(self) -> bool:
+        return self._capture is not None and not self._capture.is_done
+
     def is_clean(self) -> bool:
         """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
         return self.cleaner.is_clean() and not self.disposal.has_work()

@@ -1,7 +1,7 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
 from makoredis.base.ids import ShardId
-from makoredis.cluster.state.budget import ALONE_LOG_BYTES, Budget, budget_for
+from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
@@ -77,17 +77,21 @@ class Keepers:
     def checkpointers(self) -> list[ShardCheckpointer]:
         return [each.checkpointer for each in self.of.values()]
 
-    def all_snapshots(self) -> list[Snapshots]:
-        return list(self.of.values())
-
     def is_installing(self) -> bool:
         """Whether a snapshot from a leader is being installed."""
-        return any(snapshots.receiver.is_installing for snapshots in self.all_snapshots())
+        return any(snapshots.receiver.is_installing for snapshots in self.of.values())
 
-    def install(self) -> None:
-        """Goes on with these between two ticks."""
+    def has_steps(self) -> bool:
+        """Whether there is work for `step`."""
+        return self.is_installing() or any(each.is_capturing() for each in self.checkpointers())
+
+    def step(self, *, is_quiet: bool) -> None:
+        """Goes on between two ticks with installing, and with one checkpoint if no client or peer needs the time."""
         for snapshots in self.of.values():
             snapshots.receiver.tick()
+            if is_quiet and snapshots.checkpointer.is_capturing():
+                snapshots.checkpointer.tick(UNLIMITED)
+                is_quiet = False
 
     def log_bytes(self) -> int:
         """How much log a start has to replay."""
@@ -113,5 +117,5 @@ class Keepers:
         return self._finished_at
 
     def close(self) -> None:
-        for snapshots in self.all_snapshots():
+        for snapshots in self.of.values():
             snapshots.close()

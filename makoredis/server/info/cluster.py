@@ -137,7 +137,7 @@ def mako(server: "Server") -> Lines:
     executed, undone = node.shards.version(), sum(replica.undone_count for replica in replicas)
     led = [replica.participant for replica in replicas if replica.participant is not None]
     pending = sum(participant.pending.request_count for participant in led)
-    snapshots = node.keepers.all_snapshots()
+    snapshots = node.keepers.of.values()
     receivers, senders = [each.receiver for each in snapshots], [each.sender for each in snapshots]
     transport = node.transport
     store_bytes, journal_bytes = node.store.disk_bytes()

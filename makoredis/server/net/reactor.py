@@ -101,6 +101,8 @@ class Reactor:
         self.flush_queue: list[Session] = []
         self.visit_seconds: float = VISIT_SECONDS
         """0: every wait goes through trio."""
+        self.has_input = False
+        """Whether a client or a peer has sent anything since the timer's last turn."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self.doors = Doors(self, config, stats, dispatcher.acl)
         self._work: Iterator[Work] = iter(())
@@ -176,6 +178,7 @@ class Reactor:
         is_congested = self.node.is_congested()
         work = self._gathered
         for fd, event in events:
+            self.has_input = self.has_input or fd != self.node.disk_fd
             session = sessions.get(fd)
             if session is None:
                 self._other_event(fd, event)

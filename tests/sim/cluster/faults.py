@@ -229,7 +229,7 @@ class World(Network):
     def _count_work(self, process: Process) -> None:
         keepers = process.node.keepers
         self.events["checkpoints"] += keepers.count()
-        self.events["snapshots"] += sum(each.receiver.installed_count for each in keepers.all_snapshots())
+        self.events["snapshots"] += sum(each.receiver.installed_count for each in keepers.of.values())
 
     # -- faults
 
