@@ -1,17 +1,17 @@
 """`makobench size`: the memory, the stalls and the restart of one node with much data, beside redis-server."""
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, contextmanager
 from itertools import islice
 from random import Random
 from time import monotonic, sleep
 from typing import Any
 
+import hiredis
 from redis import ResponseError
 
 from makobench.console import BenchError, Progress, log
-from makobench.machine import hardware, resident_bytes
+from makobench.machine import cpu_seconds, hardware, resident_bytes
 from makobench.report import table
 from makobench.servers import Deployment, restarted, start_makoredis, start_redis, topology_of
 
@@ -22,34 +22,26 @@ FIELDS = ("name", "email", "city", "country", "plan", "created", "visits", "scor
 BATCH = 500
 """Commands per pipeline, or elements per command, while the data is loaded."""
 ROUND = 10
-"""Rounds of writes in each pipeline of the load under which stalls are measured."""
+"""Rounds of commands in each pipeline of the loads under which costs and stalls are measured."""
+READ_SHARE = 10
+"""The reads last for one part in so many of the time of the writes."""
 RESTART_SECONDS = 3600.0
 
 Words = tuple[str | bytes | int, ...]
-
-
-@dataclass
-class Figures:
-    """Of one server."""
-
-    string_bytes: float = 0.0
-    hash_bytes: float = 0.0
-    member_bytes: float = 0.0
-    entry_bytes: float = 0.0
-    stall_ms: float = 0.0
-    rename_ms: float = 0.0
-    restart_seconds: float = 0.0
-    resident_mb: float = 0.0
-
+Figures = dict[str, float]
+"""Of one server, by the names in `ROWS`."""
 
 ROWS = {
     "string_bytes": f"bytes per string of {VALUE_BYTES}",
     "hash_bytes": f"bytes per hash of {len(FIELDS)} short fields",
     "member_bytes": "bytes per member of the sorted set",
     "entry_bytes": "bytes per stream entry",
+    "read_us": "CPU time per read, µs",
+    "write_us": "CPU time per write, checkpoints included, µs",
     "stall_ms": "longest stall under load while the large collections change, ms",
     "rename_ms": "RENAME of the sorted set, ms",
     "restart_seconds": "restart after kill -9, s",
+    "restart_us": "restart per key, µs",
     "resident_mb": "resident after that restart, MB",
 }
 
@@ -69,7 +61,7 @@ class Size:
         theirs = self._measure(start_redis())
         rows = []
         for name, title in ROWS.items():
-            one, other = getattr(mine, name), getattr(theirs, name)
+            one, other = mine[name], theirs[name]
             rows.append((title, _number(one), _number(other), f"{one / other:.1f}" if other > 0 else ""))
         data = (
             f"{self.strings:,} strings, {self.hashes:,} hashes, a sorted set of {self.members:,} "
@@ -78,7 +70,14 @@ class Size:
         return f"{data}\n{hardware()}\n\n{table(('', 'makoredis', 'redis-server', 'ratio'), rows)}"
 
     def _measure(self, server: AbstractContextManager[Deployment]) -> Figures:
-        figures, rng = Figures(), Random(1)
+        figures: Figures = {}
+        rng, begun = Random(1), monotonic()
+
+        def note(name: str, figure: float) -> None:
+            """A large run takes long, so each figure is logged as soon as it is known."""
+            figures[name] = figure
+            log(f"  after {monotonic() - begun:.0f} s: {ROWS[name]}: {_number(figure)}")
+
         with server as deployment:
             log(f"{deployment.name}:")
             pid = deployment.nodes[0].process.pid
@@ -86,37 +85,61 @@ class Size:
 
                 def cost(step: str, commands: Iterator[Words], depth: int, count: int) -> float:
                     before = resident_bytes(pid)
-                    _send(client, step, commands, depth)
-                    _save(client)
+                    _fill(client, step, commands, depth, count)
+                    _save(client, step)
                     return (resident_bytes(pid) - before) / count
 
-                figures.string_bytes = cost("strings", _strings(self.strings, rng), 1, self.strings)
-                figures.hash_bytes = cost("hashes", _hashes(self.hashes), BATCH, self.hashes)
-                figures.member_bytes = cost("sorted set", _members(self.members, rng), 1, self.members)
-                figures.entry_bytes = cost("stream", map(_entry, range(self.entries)), BATCH, self.entries)
-                figures.stall_ms = 1000 * self._longest_stall(client, rng)
-                figures.rename_ms = 1000 * _seconds_of(lambda: client.rename("{scores}", "{scores}:final"))
+                note("string_bytes", cost("strings", _strings(self.strings, rng), 1, self.strings))
+                note("hash_bytes", cost("hashes", _hashes(self.hashes), BATCH, self.hashes))
+                note("member_bytes", cost("sorted set", _members(self.members, rng), 1, self.members))
+                note("entry_bytes", cost("stream", map(_entry, range(self.entries)), BATCH, self.entries))
+                note("read_us", 1e6 * self._read(client, pid, rng))
+                write_seconds, stall_seconds = self._write(client, pid, rng)
+                note("write_us", 1e6 * write_seconds)
+                note("stall_ms", 1000 * stall_seconds)
+                note("rename_ms", 1000 * _seconds_of(lambda: client.rename("{scores}", "{scores}:final")))
                 before = _summary(client)
             started = monotonic()
             with restarted(deployment, RESTART_SECONDS) as node, deployment.target.client() as client:
-                figures.restart_seconds = monotonic() - started
-                figures.resident_mb = resident_bytes(node.process.pid) / 1e6
+                note("restart_seconds", monotonic() - started)
+                note("restart_us", 1e6 * figures["restart_seconds"] / (self.strings + self.hashes))
+                note("resident_mb", resident_bytes(node.process.pid) / 1e6)
                 if _summary(client) != before:
                     raise BenchError(f"{deployment.name} has other data after the restart")
         return figures
 
-    def _longest_stall(self, client: Any, rng: Random) -> float:
-        """The longest round trip of one client's small pipelines. A checkpoint, or a rewrite of the append-only file,
-        begins after a third of the time, and the load lasts until that is done."""
-        started, longest, is_requested = monotonic(), 0.0, False
-        while True:
-            pipeline = client.pipeline(transaction=False)
+    def _read(self, client: Any, pid: int, rng: Random) -> float:
+        """The server's CPU seconds per command of one client's small pipelines."""
+        until, used, count = monotonic() + self.seconds / READ_SHARE, cpu_seconds(pid), 0
+        while not count or monotonic() < until:
+            commands: list[Words] = []
             for _ in range(ROUND):
-                pipeline.zadd("{scores}", {_member(rng.randrange(self.members)): rng.randrange(10**9)})
-                pipeline.execute_command(*_entry(rng.randrange(self.entries)))
-                pipeline.xtrim("events", maxlen=self.entries)
-                pipeline.set(_key(rng.randrange(self.strings)), _value(rng))
-            longest = max(longest, _seconds_of(pipeline.execute))
+                commands += [
+                    ("GET", _key(rng.randrange(self.strings))),
+                    ("HGET", f"user:{rng.randrange(self.hashes)}", rng.choice(FIELDS)),
+                    ("ZSCORE", "{scores}", _member(rng.randrange(self.members))),
+                ]
+            _round_trip(client, commands)
+            count += len(commands)
+        return (cpu_seconds(pid) - used) / count
+
+    def _write(self, client: Any, pid: int, rng: Random) -> tuple[float, float]:
+        """The same for writes, and the longest round trip. A checkpoint, or a rewrite of the append-only file, begins
+        after a third of the time, and the load lasts until that is done."""
+        started, longest, is_requested = monotonic(), 0.0, False
+        progress, used, count = Progress("writes"), cpu_seconds(pid), 0
+        while True:
+            commands: list[Words] = []
+            for _ in range(ROUND):
+                commands += [
+                    ("ZADD", "{scores}", rng.randrange(10**9), _member(rng.randrange(self.members))),
+                    _entry(rng.randrange(self.entries)),
+                    ("XTRIM", "events", "MAXLEN", "~", self.entries),
+                    ("SET", _key(rng.randrange(self.strings)), _value(rng)),
+                ]
+            longest = max(longest, _round_trip(client, commands))
+            count += len(commands)
+            progress.show(f"{count:,} commands, longest stall {1000 * longest:,.0f} ms")
             elapsed = monotonic() - started
             if not is_requested and elapsed > self.seconds / 3:
                 is_requested = True
@@ -126,7 +149,7 @@ class Size:
                 is_saving = _is_saving(client)
                 longest = max(longest, monotonic() - asked)
                 if not is_saving:
-                    return longest
+                    return (cpu_seconds(pid) - used) / count, longest
 
 
 def _number(figure: float) -> str:
@@ -154,33 +177,63 @@ def _member(number: int) -> str:
 def _strings(count: int, rng: Random) -> Iterator[Words]:
     for start in range(0, count, BATCH):
         numbers = range(start, min(start + BATCH, count))
-        yield "MSET", *(word for number in numbers for word in (_key(number), _value(rng)))
+        yield "MSET", *[word for number in numbers for word in (_key(number), _value(rng))]
 
 
 def _hashes(count: int) -> Iterator[Words]:
     for number in range(count):
-        yield "HSET", f"user:{number}", *(word for field in FIELDS for word in (field, f"{field}-{number}"))
+        yield "HSET", f"user:{number}", *[word for field in FIELDS for word in (field, f"{field}-{number}")]
 
 
 def _members(count: int, rng: Random) -> Iterator[Words]:
     for start in range(0, count, BATCH):
         numbers = range(start, min(start + BATCH, count))
-        yield "ZADD", "{scores}", *(word for number in numbers for word in (rng.randrange(10**9), _member(number)))
+        yield "ZADD", "{scores}", *[word for number in numbers for word in (rng.getrandbits(30), _member(number))]
 
 
 def _entry(number: int) -> Words:
     return "XADD", "events", "*", "user", f"user:{number}", "action", "page-view", "path", f"/products/{number}/reviews"
 
 
-def _send(client: Any, step: str, commands: Iterator[Words], depth: int) -> None:
-    progress, count = Progress(step), 0
-    while batch := list(islice(commands, depth)):
-        pipeline = client.pipeline(transaction=False)
-        for words in batch:
-            pipeline.execute_command(*words)
-        pipeline.execute()
-        count += len(batch)
-        progress.show(f"{count:,} commands")
+@contextmanager
+def _connection(client: Any) -> Iterator[Any]:
+    """For encoded commands: redis-py's pipelines take more CPU time than the servers do."""
+    connection = client.connection_pool.get_connection()
+    try:
+        yield connection
+    finally:
+        client.connection_pool.release(connection)
+
+
+def _encoded(commands: list[Words]) -> list[bytes]:
+    return [b"".join(map(hiredis.pack_command, commands))]  # type: ignore[arg-type]
+
+
+def _receive(connection: Any, count: int) -> None:
+    """Raises: ResponseError."""
+    for _ in range(count):
+        connection.read_response()
+
+
+def _round_trip(client: Any, commands: list[Words]) -> float:
+    """The seconds that a pipeline takes."""
+    with _connection(client) as connection:
+        data, started = _encoded(commands), monotonic()
+        connection.send_packed_command(data)
+        _receive(connection, len(commands))
+        return monotonic() - started
+
+
+def _fill(client: Any, step: str, commands: Iterator[Words], depth: int, count: int) -> None:
+    """Sends pipelines of `BATCH` elements each, and makes the next one while the server works."""
+    progress, sent, unanswered = Progress(step), 0, 0
+    with _connection(client) as connection:
+        while batch := list(islice(commands, depth)):
+            connection.send_packed_command(_encoded(batch))
+            _receive(connection, unanswered)
+            sent, unanswered = min(sent + BATCH, count), len(batch)
+            progress.show(f"{sent:,} of {count:,}")
+        _receive(connection, unanswered)
 
 
 def _is_saving(client: Any) -> bool:
@@ -197,10 +250,12 @@ def _request_save(client: Any) -> None:
             raise
 
 
-def _save(client: Any) -> None:
+def _save(client: Any, step: str) -> None:
     """Waits until the server has nothing more to write, so that its buffers do not count as data."""
     _request_save(client)
+    progress, started = Progress(step), monotonic()
     while _is_saving(client):
+        progress.show(f"saving for {monotonic() - started:.0f} s")
         sleep(0.1)
 
 
