@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from makoredis.admin import first_start
+from makoredis.admin import collector, first_start
 from makoredis.admin.loading import Loading
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
@@ -35,7 +35,7 @@ from makoredis.cluster.node import Node, open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.info.cluster import warnings
-from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.meter import MemoryMeter, release_free_pages
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners, Places
 from makoredis.server.server import Server
@@ -146,13 +146,14 @@ def _start(
     def loaded(node: Node) -> None:
         if before_clients is not None:
             before_clients(node)
-        _tame_collector()
+        gc.freeze()  # what was loaded stays
+        release_free_pages()
 
     # A second process is refused before it can replace the first one's Unix socket.
     DataDirectory(Path(config.directory)).close()
     if address_file := os.environ.get(ADDRESS_FILE):
         tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
-    _tame_collector()  # loading makes no cycles either, and each full collection would go over all that is loaded
+    collector.tame()
     server, web = start(config, settings, loaded)
     if address_file:
         host, port, has_tls = server.listeners.bound_address()
@@ -270,14 +271,6 @@ def _first(group: BaseExceptionGroup[Fatal]) -> Fatal:
         error = error.exceptions[0]
     assert isinstance(error, Fatal)
     return error
-
-
-def _tame_collector() -> None:
-    """What was loaded stays: it need not be looked through again. Requests make no cycles, so that young collections
-    may be rare (every 0.1 s at full load instead of every millisecond)."""
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(100_000, 50, 100)
 
 
 def _nothing() -> None:
