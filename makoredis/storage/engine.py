@@ -8,7 +8,9 @@ What LevelDB and plyvel need to be trusted (each point is held by a test):
   `paranoid_checks=True` turns that into an error. What it still takes for a torn tail is found by `SyncedMark`.
 * Without `verify_checksums=True` a flipped bit in a table file is returned as data, or loses rows.
 * plyvel's iterator ends without an error when damage leaves LevelDB's iterator with nothing behind it: a scan that
-  hit a bad last block looks complete. `scan` therefore asks once more, at its end, for what follows the last row.
+  hit a bad last block looks complete. A `scan` that finds no row behind its range therefore asks once more.
+* One step of an iterator goes over all deleted rows up to the next live one, also beyond the end of its range: a second
+  for five million. `key_batches` is for ranges where that is to be expected.
 * After one failed write every later write on the same handle fails, also when there is space again. `DiskFull` says
   so; the handle has to be closed and opened anew.
 * A synced write does not cover the previous log file or a new file's directory entry; `wal.py` syncs those.
@@ -22,9 +24,10 @@ import errno
 import os
 import re
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import pairwise
+from itertools import islice, pairwise
 from pathlib import Path
 from typing import Protocol, cast
 
@@ -47,12 +50,15 @@ in use. A larger buffer lets truncation catch up with entries before they become
 outweigh that.
 """
 BLOCK_CACHE_BYTES = 16 << 20
-OPEN_FILES_MAX = 256
+OPEN_FILES_MAX = 74
+"""The least that LevelDB takes. Open tables are mapped and count as resident, and requests never read them."""
 BLOOM_BITS_PER_KEY = 10
 OP_OVERHEAD_BYTES = 16
 """What an operation counts for in limits beside its key and value."""
 COMPACTION_STEP_BYTES = 64 << 20
 """One step of `compact` covers about this much of the tables. It bounds how long `close` waits."""
+SEARCH_WAIT_SECONDS = 0.005
+"""How long `key_batches` blocks at a time."""
 _BOUND_BYTES = 32
 """The steps of a compaction are bounded by keys of this length."""
 _LAST_KEY = b"\xff" * _BOUND_BYTES
@@ -89,6 +95,9 @@ class Engine(Reader, Protocol):
     Different threads may read, write, sync and compact at once, but only one writes at a time.
     Every method raises StorageError (a `Damaged` or `DiskFull` where it is one).
     """
+
+    def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
+        """The keys of a range that may change meanwhile, so many at a time. An empty batch: it is still searching."""
 
     def batch(self, ops: Iterable[Op]) -> Batch:
         """Makes changes ready for `write`."""
@@ -307,16 +316,45 @@ class LevelDbEngine:
         with self._errors:
             return self._db.get(key, verify_checksums=True)
 
-    def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
-        row: tuple[bytes, bytes] | None = None
+    def scan(self, start: bytes, stop: bytes) -> Generator[tuple[bytes, bytes], None, None]:
+        last_key = start
         with self._errors, self._pins.held():
-            rows = self._db.iterator(start=start, stop=stop, verify_checksums=True, fill_cache=False)
+            rows = self._db.iterator(start=start, verify_checksums=True, fill_cache=False)
             try:
                 for row in rows:
+                    last_key = row[0]
+                    if last_key >= stop:
+                        return
                     yield row
             finally:
                 rows.close()
-            self._check_end(start if row is None else row[0])
+            self._check_end(last_key)
+
+    def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
+        while True:
+            found: Future[list[bytes]] = Future()
+            threading.Thread(target=self._search, args=(start, stop, count, found), name="search", daemon=True).start()
+            while not wait([found], SEARCH_WAIT_SECONDS).done:
+                yield []
+            keys = found.result()
+            if keys:
+                yield keys
+            if len(keys) < count:
+                return
+            start = keys[-1] + b"\0"
+
+    def _search(self, start: bytes, stop: bytes, count: int, found: Future[list[bytes]]) -> None:
+        """Finds the first keys of a range, in a thread of its own."""
+        try:
+            with self._kept_open() as is_open:
+                if not is_open:
+                    raise StorageError(f"{self.place}: it was closed, probably after an earlier failure")
+                rows = self.scan(start, stop)
+                keys = [key for key, _ in islice(rows, count)]
+                rows.close()
+            found.set_result(keys)
+        except Exception as error:  # noqa: BLE001 -- the thread ends here; `key_batches` raises it
+            found.set_exception(error)
 
     def _check_end(self, last_key: bytes) -> None:
         """Raises if a scan ended at `last_key` because of damage and not because nothing more was there."""

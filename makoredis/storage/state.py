@@ -28,7 +28,7 @@ from zlib import crc32
 from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
-from makoredis.storage.engine import OP_OVERHEAD_BYTES, Ops, Reader
+from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
 
@@ -46,10 +46,13 @@ TOMBSTONE = 0
 FIRST_PART = 2
 NEXT_PART = 3
 """Tags of the parts of a sequence. The last part has the key's index and expiry. Other tags are the data layer's."""
+_PART_TAGS = (FIRST_PART, NEXT_PART)
 _FIRST_SEQUENCE = 1 << 63
 """Above every index."""
 
 _ROW = struct.Struct(">IQqBI")
+_CHECKED = struct.Struct(">QqBI")
+"""The same behind the checksum."""
 _NO_EXPIRY = -1
 _CHECKSUM_BYTES = 4
 _KEY = struct.Struct(">cIIHH")
@@ -126,15 +129,16 @@ class StateTable:
         start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
         place = reader.place
         unpack_row, unpack_place = _ROW.unpack_from, _PLACE_IN_KEY.unpack_from
+        header_bytes, prefix_bytes = _ROW.size, _KEY.size
         for key, value in reader.scan(start, prefix_end(start)):
-            if len(value) < _ROW.size:
+            if len(value) < header_bytes:
                 raise Damaged(f"{place}, {describe_key(key)}", f"only {len(value)} bytes long")
             checksum, index, expiry_ms, type_tag, piece_count = unpack_row(value)
             if crc32(value[_CHECKSUM_BYTES:], crc32(key)) != checksum:
                 raise Damaged(f"{place}, {describe_key(key)}", "checksum mismatch")
             db, slot = unpack_place(key)
-            user_key = key[_KEY.size :]
-            body = value[_ROW.size :]
+            user_key = key[prefix_bytes:]
+            body = value[header_bytes:]
             if type_tag == FIRST_PART:
                 (sequence,) = _INDEX.unpack(body)
                 self._large[db, slot, user_key] = (sequence, piece_count)
@@ -194,20 +198,20 @@ class StateTable:
         self._large, self._tombstones = writer.large, writer.tombstones
         self._is_loaded = True
 
-    def garbage_ops(self, reader: Reader) -> Iterator[Ops]:
-        """Deletes replaced and given-up generations, in bounded pieces.
+    def garbage_ops(self, engine: Engine) -> Iterator[Ops]:
+        """Deletes replaced and given-up generations, in bounded pieces, some of which may be empty.
 
         May be used up slowly. It ends when another replacement begins; what is left is for the next call.
         """
         last = self._last_generation
         kept = sorted({self.checkpoint.generation, last})
-        for table in (b"s", b"p", b"g"):
+        for table in (b"g", b"p", b"s"):  # a search at the end of one table would go over what is deleted in the next
             start, stop = shard_range(table, self.shard)
             for generation in kept:
                 prefix = _rows_prefix(table, self.shard, generation)
-                yield from self._until_replaced(last, _delete_rows(reader, start, prefix))
+                yield from self._until_replaced(last, _delete_rows(engine, start, prefix))
                 start = prefix_end(prefix)
-            yield from self._until_replaced(last, _delete_rows(reader, start, stop))
+            yield from self._until_replaced(last, _delete_rows(engine, start, stop))
 
     def _until_replaced(self, last: int, pieces: Iterator[Ops]) -> Iterator[Ops]:
         """Passes on deletions as long as no generation was handed out that they might hit."""
@@ -217,12 +221,14 @@ class StateTable:
                 return
             yield ops
 
-    def unfinished_ops(self, reader: Reader) -> Iterator[Ops]:
+    def unfinished_ops(self, engine: Engine) -> Iterator[Ops]:
         """Deletes the pieces of large values that were never finished. For a start, before anything is written."""
         start = _rows_prefix(b"g", self.shard, self.checkpoint.generation)
-        for note, first in reader.scan(start, prefix_end(start)):
-            first_piece = b"p" + note[1:] + (unseal(note, first, reader.place) if first else bytes(_PIECE_NUMBER_BYTES))
-            yield from _delete_rows(reader, first_piece, prefix_end(b"p" + note[1:]), key_bytes=len(first_piece))
+        for note, first in engine.scan(start, prefix_end(start)):
+            first_piece = b"p" + note[1:] + (unseal(note, first, engine.place) if first else bytes(_PIECE_NUMBER_BYTES))
+            for ops in _delete_rows(engine, first_piece, prefix_end(b"p" + note[1:])):
+                # Pieces of another length belong to a longer user key that happens to begin alike.
+                yield [op for op in ops if len(op[0]) == len(first_piece)]
             yield [(note, None)]
 
 
@@ -253,7 +259,7 @@ class CheckpointWriter:
     def put(self, row: Row) -> None:
         """Writes a row over the one that is there; a `NEXT_PART` extends it."""
         db, slot, user_key, index, expiry_ms, type_tag, value = row
-        if len(value) > PIECE_BYTES_MAX or type_tag in (FIRST_PART, NEXT_PART):
+        if len(value) > PIECE_BYTES_MAX or type_tag in _PART_TAGS:
             for _ in self.put_together([[row]]):
                 continue
             return
@@ -263,9 +269,9 @@ class CheckpointWriter:
             self.tombstones[key_id] = index
         elif self.tombstones:
             self.tombstones.pop(key_id, None)
-        self._add_row(key, _ROW.pack(0, index, _NO_EXPIRY if expiry_ms is None else expiry_ms, type_tag, 0), value)
-        if self.large:
-            self._delete_pieces(key, self.large.pop(key_id, None))
+        self._add_row(key, index, expiry_ms, type_tag, 0, value)
+        if self.large and key_id in self.large:
+            self._delete_pieces(key, self.large.pop(key_id))
         self._close_if_full()
 
     def put_in_steps(self, row: Row) -> Iterable[None]:
@@ -283,7 +289,7 @@ class CheckpointWriter:
             row = next(rest, None)
             if row is None:
                 continue
-            if row[5] in (FIRST_PART, NEXT_PART):
+            if row[5] in _PART_TAGS:
                 yield from self._put_parts(row, rest)
             elif len(row[-1]) > PIECE_BYTES_MAX:
                 yield from self._put_long(row)
@@ -304,8 +310,7 @@ class CheckpointWriter:
             return  # the same entry's effect on the same key: it is the same value
         starts = range(0, len(value), PIECE_BYTES_MAX)
         yield from self._put_pieces(key, index, 0, (value[at : at + PIECE_BYTES_MAX] for at in starts))
-        header = _ROW.pack(0, index, _NO_EXPIRY if expiry_ms is None else expiry_ms, type_tag, len(starts))
-        self._add_row(key, header, _LENGTH.pack(len(value)))
+        self._add_row(key, index, expiry_ms, type_tag, len(starts), _LENGTH.pack(len(value)))
         self._switch(_note_key(key, index), None)
         self.large[key_id] = (index, len(starts))
         self._delete_pieces(key, older)
@@ -324,8 +329,7 @@ class CheckpointWriter:
         for _ in self._put_pieces(key, sequence, count, chain([part], (row[-1] for row in rest))):
             count += 1
             yield
-        header = _ROW.pack(0, index, _NO_EXPIRY if expiry_ms is None else expiry_ms, FIRST_PART, count)
-        self._add_row(key, header, _INDEX.pack(sequence))
+        self._add_row(key, index, expiry_ms, FIRST_PART, count, _INDEX.pack(sequence))
         self._switch(_note_key(key, sequence), None)
         self.large[key_id] = (sequence, count)
         self._delete_pieces(key, older)
@@ -384,10 +388,14 @@ class CheckpointWriter:
             self._add(_KEY.pack(b"s", self._table.shard, self._generation, db, slot) + key, None)
             self._close_if_full()
 
-    def _add_row(self, key: bytes, header: bytes, body: bytes) -> None:
-        """`header` has room for the checksum, which is filled in."""
-        rest = header[_CHECKSUM_BYTES:] + body
-        self._switch(key, crc32(rest, crc32(key)).to_bytes(_CHECKSUM_BYTES, "big") + rest)
+    def _add_row(self, key: bytes, index: int, expiry_ms: int | None, tag: int, piece_count: int, body: bytes) -> None:
+        rest = _CHECKED.pack(index, _NO_EXPIRY if expiry_ms is None else expiry_ms, tag, piece_count) + body
+        value = crc32(rest, crc32(key)).to_bytes(_CHECKSUM_BYTES, "big") + rest
+        if self._held is None:  # `_switch`, without two calls for each key
+            self._ops.append((key, value))
+            self._size += OP_OVERHEAD_BYTES + len(key) + len(value)
+        else:
+            self._held.append((key, value))
 
     def _switch(self, key: bytes, value: bytes | None) -> None:
         """Adds what changes the value of a key on the disk."""
@@ -431,18 +439,7 @@ def _pieces(reader: Reader, row_key: bytes, index: int, count: int) -> Iterator[
         yield unseal(key, piece, reader.place)
 
 
-def _delete_rows(reader: Reader, start: bytes, stop: bytes, *, key_bytes: int | None = None) -> Iterator[Ops]:
-    """Deletes a range in bounded batches; if `key_bytes` is given, only the keys of that length.
-
-    In a range of pieces those of another length belong to a longer user key that happens to begin alike.
-    """
-    ops: Ops = []
-    for key, _ in reader.scan(start, stop):
-        if key_bytes is not None and len(key) != key_bytes:
-            continue
-        ops.append((key, None))
-        if len(ops) == DELETE_ROWS:
-            yield ops
-            ops = []
-    if ops:
-        yield ops
+def _delete_rows(engine: Engine, start: bytes, stop: bytes) -> Iterator[Ops]:
+    """Deletes a range in bounded batches."""
+    for keys in engine.key_batches(start, stop, DELETE_ROWS):
+        yield [(key, None) for key in keys]

@@ -17,7 +17,7 @@ from makoredis.data.effects import FlushDatabase, SwapDatabases
 from makoredis.data.encoding import encode_apart
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slots import slot_of
-from makoredis.storage.engine import Ops, Reader
+from makoredis.storage.engine import Engine, Ops, Reader
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import TOMBSTONE, CheckpointWriter, StateTable
 from makoredis.upgrade.format2 import Replay, StateBlob, decode_blob, decode_payload
@@ -31,7 +31,7 @@ class Incomplete(Fatal):
     """The replica installed a fuzzy snapshot, and was stopped before it had the entries that the snapshot includes."""
 
 
-def exact_checkpoint_ops(reader: Reader, config: DataConfig) -> Iterator[Ops]:
+def exact_checkpoint_ops(reader: Engine, config: DataConfig) -> Iterator[Ops]:
     """Batches to be written in order. They leave no row ahead of the checkpoint and no entry at or below it.
 
     Raises: Incomplete before anything is written, Damaged.
