@@ -76,10 +76,15 @@ _NO_KEYS = _NoKeys()
 _BLANK: list[Slot] = [_NO_KEYS] * SLOT_COUNT
 _HEAP_SLACK: Final = 64
 """Outdated deadlines that the heap may hold, beyond as many as there are live ones, before it is rebuilt."""
+REBUILD_AT_ONCE_MAX = 50_000
+"""A heap for more deadlines than this, which take 25 ms, is rebuilt in steps."""
+_REBUILD_STEP: Final = 4
+"""Entries that each new deadline then looks at."""
 
 _DATABASE_SLOTS: Final = (
     "_deadlines",
     "_is_blank",
+    "_old_deadlines",
     "_size",
     "_touched_before",
     "_touched_before_since_ms",
@@ -128,6 +133,8 @@ class Database:
         self._touched_before_since_ms = 0
         self._is_blank = True
         self._deadlines: list[tuple[int, bytes]] = []
+        self._old_deadlines: list[tuple[int, bytes]] = []
+        """The former heap, while its entries move to the present one."""
 
     def exchange(self, other: "Database") -> None:
         """Exchanges all content with another database; the ids stay, and what is noted of uses. Costs the same for any
@@ -222,18 +229,37 @@ class Database:
         if deadline_ms == 0:
             return self.expires.pop(key, 0)
         old = self.expires.get(key, 0)
+        if old == deadline_ms:
+            return old
         self.expires[key] = deadline_ms
         heappush(self._deadlines, (deadline_ms, key))
-        if len(self._deadlines) > 2 * len(self.expires) + _HEAP_SLACK:
-            self._rebuild_deadlines()
+        if self._old_deadlines:
+            self._move_deadlines()
+        elif len(self._deadlines) > 2 * len(self.expires) + _HEAP_SLACK:
+            if len(self.expires) > REBUILD_AT_ONCE_MAX:
+                self._old_deadlines, self._deadlines = self._deadlines, []
+            else:
+                self._rebuild_deadlines()
         return old
+
+    def _move_deadlines(self) -> None:
+        """One step of a rebuild. A heap stays one when it loses its last entries."""
+        old = self._old_deadlines
+        for _ in range(min(len(old), _REBUILD_STEP)):
+            entry = old.pop()
+            if self.expires.get(entry[1]) == entry[0]:
+                heappush(self._deadlines, entry)
+
+    def _earliest_heap(self) -> list[tuple[int, bytes]]:
+        """The heap that begins with the earliest entry; empty if both are."""
+        heap, old = self._deadlines, self._old_deadlines
+        return old if old and (not heap or old[0] < heap[0]) else heap
 
     def take_due(self, now_ms: int, count_max: int) -> list[bytes]:
         """Up to `count_max` keys whose deadline has passed, earliest first. They stay in the database; a key is
         handed out once per deadline."""
         due: list[bytes] = []
-        heap = self._deadlines
-        while heap and heap[0][0] <= now_ms and len(due) < count_max:
+        while (heap := self._earliest_heap()) and heap[0][0] <= now_ms and len(due) < count_max:
             deadline, key = heappop(heap)
             if self.expires.get(key) == deadline:
                 due.append(key)
@@ -241,7 +267,8 @@ class Database:
 
     def next_deadline(self) -> int | None:
         """No key expires before this; None when nothing is scheduled."""
-        return self._deadlines[0][0] if self._deadlines else None
+        heap = self._earliest_heap()
+        return heap[0][0] if heap else None
 
     def next_due(self) -> int | None:
         """Neither a key nor a field of a hash expires before this; None when nothing is scheduled."""
@@ -254,15 +281,17 @@ class Database:
 
     def due_keys(self, now_ms: int) -> list[bytes]:
         """The keys past their deadline, or that of a field, which stay scheduled."""
-        heap, expires = self._deadlines, self.expires
-        due, places = [], [0] if expires else []
-        while places:  # below an entry of the heap there are only later ones
-            place = places.pop()
-            if place < len(heap) and heap[place][0] <= now_ms:
-                deadline, key = heap[place]
-                if expires.get(key) == deadline:
-                    due.append(key)
-                places += (2 * place + 1, 2 * place + 2)
+        expires = self.expires
+        due = []
+        for heap in [self._deadlines, self._old_deadlines] if expires else []:
+            places = [0]
+            while places:  # below an entry of the heap there are only later ones
+                place = places.pop()
+                if place < len(heap) and heap[place][0] <= now_ms:
+                    deadline, key = heap[place]
+                    if expires.get(key) == deadline:
+                        due.append(key)
+                    places += (2 * place + 1, 2 * place + 2)
         of_fields = self.hash_deadlines
         return due + of_fields.due(now_ms, len(of_fields.by_name)) if of_fields.by_name else due
 
@@ -317,7 +346,7 @@ class Database:
         """Frees what the tables still hold for deleted keys."""
         self.forget_oldest_uses(now_ms)
         shrink(self.expires)
-        if len(self._deadlines) > 2 * len(self.expires) + _HEAP_SLACK:
+        if self._heap_length() > 2 * len(self.expires) + _HEAP_SLACK:
             self._rebuild_deadlines()
         for name in [name for name in self.hash_deadlines.by_name if self.get(name) is None]:
             self.hash_deadlines.put(name, 0)
@@ -393,11 +422,12 @@ class Database:
         expires = self.expires
         if len(expires) <= count:
             return list(expires)
-        if len(self._deadlines) > _HEAP_FILL_MIN * len(expires):
+        if self._heap_length() > _HEAP_FILL_MIN * len(expires):
             self._rebuild_deadlines()
-        heap, found = self._deadlines, []
-        for _ in range(_VOLATILE_TRIES * count if heap else 0):
-            deadline, key = heap[rng.randrange(len(heap))]
+        heap, length, found = self._deadlines, self._heap_length(), []
+        for _ in range(_VOLATILE_TRIES * count if length else 0):
+            place = rng.randrange(length)
+            deadline, key = heap[place] if place < len(heap) else self._old_deadlines[place - len(heap)]
             if expires.get(key) == deadline:
                 found.append(key)
                 if len(found) == count:
@@ -406,14 +436,19 @@ class Database:
 
     def earliest_deadline(self) -> tuple[int, bytes] | None:
         """The earliest deadline and its key; None if there is none."""
-        heap, expires = self._deadlines, self.expires
-        while heap and expires.get(heap[0][1]) != heap[0][0]:
+        expires = self.expires
+        while (heap := self._earliest_heap()) and expires.get(heap[0][1]) != heap[0][0]:
             heappop(heap)
         if not heap and expires:
             self._rebuild_deadlines()  # they were handed out by `take_due`
-        return self._deadlines[0] if self._deadlines else None
+            heap = self._deadlines
+        return heap[0] if heap else None
+
+    def _heap_length(self) -> int:
+        return len(self._deadlines) + len(self._old_deadlines)
 
     def _rebuild_deadlines(self) -> None:
+        self._old_deadlines = []
         self._deadlines = [(deadline, key) for key, deadline in self.expires.items()]
         heapify(self._deadlines)
 
