@@ -38,7 +38,7 @@ class Limits:
     """Above this, entries that are applied, on disk and acknowledged by every live follower leave memory."""
     log_bytes_max: int = 256 * 1024 * 1024
     """Above this, also those that a slow follower misses (it gets a snapshot). If that doesn't help: Busy."""
-    committed_bytes_max: int = 16 * 1024 * 1024
+    committed_bytes_max: int = 2 * 1024 * 1024
     """Entries to apply per Ready; the rest comes with the next one."""
     reads_max: int = 4096
     """Reads waiting for a quorum round; then Busy."""
