@@ -1,4 +1,4 @@
-"""`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N]`: many runs.
+"""`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N] [--jobs N]`: many runs.
 
 Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those whose
 every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
@@ -9,9 +9,14 @@ Consensus alone has `tests.sim.consensus.run`.
 """
 
 import argparse
+import os
 import sys
 import time
 import traceback
+from collections.abc import Iterable, Iterator
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_completed, wait
+from itertools import takewhile
+from typing import NamedTuple
 
 from tests.sim.cluster import chaos, crowd, faults, foretold, listening, placed, resizing
 from tests.sim.cluster.system import System
@@ -33,58 +38,109 @@ SERVERS = {
 KINDS = ("model", "cluster", *SERVERS)
 
 
-def run(seed: int, kind: str, shards: int | None = None) -> tuple[list[str], float, str]:
-    """One run: what is wrong, simulated seconds, and what it was like."""
-    if kind in SERVERS:
-        return run_servers(SERVERS[kind](seed, shards))
+class Outcome(NamedTuple):
+    """Of one run."""
+
+    seed: int
+    kind: str
+    problems: list[str]
+    story: str
+    """The deployment and what happened to it."""
+    simulated_seconds: float
+    cpu_seconds: float
+
+
+def run(seed: int, kind: str, shards: int | None = None) -> Outcome:
+    """An exception is a problem of this run, so the other seeds still run."""
+    began = time.process_time()
+    try:
+        problems, story, now_us = (_run_servers if kind in SERVERS else _run_protocol)(seed, kind, shards)
+    except Exception:  # noqa: BLE001 - see above
+        problems, story, now_us = [traceback.format_exc(limit=-4)], "", 0
+    finally:
+        System.shut_down()
+    return Outcome(seed, kind, problems, story, now_us / 1e6, time.process_time() - began)
+
+
+def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
     focus = {} if shards is None else {"shards": shards}
     simulation = Simulation(seed, is_cluster=kind == "cluster", focus=focus)
     problems = simulation.run()
-    return problems, simulation.world.now_us / 1e6, f"{simulation.options}\n  {simulation.world.statistics}"
+    return problems, f"{simulation.options}\n  {simulation.world.statistics}", simulation.world.now_us
 
 
-def run_servers(world: faults.World) -> tuple[list[str], float, str]:
-    problems = []
+def _run_servers(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
+    world, problems = SERVERS[kind](seed, shards), []
     try:
         world.run()
     except AssertionError as error:
         problems = [str(error)]
-    except Exception:  # noqa: BLE001 - a node has crashed by itself; the other seeds still run
+    except Exception:  # noqa: BLE001 - a node has crashed by itself, and the story helps to find out why
         problems = [traceback.format_exc(limit=-4)]
-    finally:
-        System.shut_down()
-    return problems, world.clock.now / 1e6, world.story()
+    return problems, world.story(), world.clock.now
 
 
-def main() -> int:
+def run_all(runs: Iterable[tuple[int, str]], shards: int | None, jobs: int) -> Iterator[Outcome]:
+    """Yields outcomes as they come. A seed and kind is taken from `runs` only when a process is free for it."""
+    if jobs == 1:
+        yield from (run(seed, kind, shards) for seed, kind in runs)
+        return
+    with ProcessPoolExecutor(jobs) as pool:
+        running: set[Future[Outcome]] = set()
+        for seed, kind in runs:
+            running.add(pool.submit(run, seed, kind, shards))
+            if len(running) == jobs:
+                done, running = wait(running, return_when=FIRST_COMPLETED)
+                yield from (future.result() for future in done)
+        yield from (future.result() for future in as_completed(running))
+
+
+def summary(name: str, outcomes: list[Outcome]) -> str:
+    failed = sum(bool(each.problems) for each in outcomes)
+    hours = sum(each.simulated_seconds for each in outcomes) / 3600
+    cpu = sum(each.cpu_seconds for each in outcomes)
+    return f"{name}: {len(outcomes)} runs, {failed} failed, {hours:.2f} simulated hours in {cpu:.0f} s of CPU time"
+
+
+def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, help="one run, told in more detail")
     parser.add_argument("--seeds", type=int, default=1000, help="how many runs of each kind")
     parser.add_argument("--first", type=int, default=0)
-    parser.add_argument("--minutes", type=float, default=1e9, help="stop after this")
-    parser.add_argument("--kind", choices=KINDS)
+    parser.add_argument("--minutes", type=float, default=1e9, help="start no run after this")
+    parser.add_argument("--kind", choices=KINDS, action="append", help="only this kind; may be repeated")
     parser.add_argument("--shards", type=int, help="so many, instead of one to four as the seed says")
-    arguments = parser.parse_args()
-    kinds = (arguments.kind,) if arguments.kind else KINDS
+    parser.add_argument("--jobs", type=int, help="how many processes; by default one per core, or one with --seed")
+    arguments = parser.parse_args(words)
+    if arguments.jobs is None:
+        arguments.jobs = len(os.sched_getaffinity(0)) if arguments.seed is None else 1
+    if arguments.jobs < 1:
+        parser.error("--jobs must be at least 1")
+    return arguments
+
+
+def main(words: list[str]) -> int:
+    arguments = parse_arguments(words)
+    kinds = arguments.kind or KINDS
     first, count = (arguments.first, arguments.seeds) if arguments.seed is None else (arguments.seed, 1)
     ends_at = time.monotonic() + 60 * arguments.minutes
-    seeds, seconds, failures = 0, 0.0, 0
-    for seed in range(first, first + count):
-        if time.monotonic() > ends_at:
-            break
-        for kind in kinds:
-            problems, simulated, story = run(seed, kind, arguments.shards)
-            seeds, seconds, failures = seeds + 1, seconds + simulated, failures + bool(problems)
-            if problems or arguments.seed is not None:
-                print(f"{kind} {seed}: {problems[:3] or 'nothing wrong'}\n  {story}", flush=True)
-            if problems:
-                more = f" --shards {arguments.shards}" if arguments.shards else ""
-                print(f"  repeat with: make sim SEED={seed} ARGS='--kind {kind}{more}'", flush=True)
-            if seeds % 100 == 0:
-                print(f"{seeds} runs, up to seed {seed}; {failures} failed", flush=True)
-    print(f"{seeds} runs, {seconds / 3600:.2f} simulated hours, {failures} failed")
-    return 1 if failures else 0
+    runs = ((seed, kind) for seed in range(first, first + count) for kind in kinds)
+    outcomes: list[Outcome] = []
+    for outcome in run_all(takewhile(lambda _: time.monotonic() < ends_at, runs), arguments.shards, arguments.jobs):
+        seed, kind, problems, story, *_ = outcome
+        outcomes.append(outcome)
+        if problems or arguments.seed is not None:
+            print(f"{kind} {seed}: {problems[:3] or 'nothing wrong'}\n  {story}", flush=True)
+        if problems:
+            more = f" --shards {arguments.shards}" if arguments.shards else ""
+            print(f"  repeat with: make sim SEED={seed} ARGS='--kind {kind}{more}'", flush=True)
+        if len(outcomes) % 100 == 0:
+            print(summary(f"up to seed {seed}", outcomes), flush=True)
+    for kind in kinds:
+        print(summary(kind, [each for each in outcomes if each.kind == kind]))
+    print(summary("all", outcomes))
+    return int(any(each.problems for each in outcomes))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(sys.argv[1:]))

@@ -13,5 +13,5 @@ FOUND = {
 
 @pytest.mark.parametrize(("kind", "seed"), FOUND.values(), ids=FOUND)
 def test_the_seed_passes(kind: str, seed: int) -> None:
-    problems, _, story = run(seed, kind)
-    assert not problems, story
+    outcome = run(seed, kind)
+    assert not outcome.problems, outcome.story
