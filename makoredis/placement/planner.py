@@ -74,6 +74,11 @@ def check_removal(cluster: Cluster, node: int) -> None:
                 raise ClientError(f"ERR node {node} has the last copy of {name}, and is down; start it first")
             if shard not in cluster.groups:
                 raise ClientError(f"TRYAGAIN {name} has no leader, so its replica on node {node} cannot move")
+            if new := sorted(cluster.unlabelled.difference(leaving)):
+                raise ClientError(
+                    f"TRYAGAIN the replica of {name} on node {node} cannot move yet: node {new[0]} was added and has "
+                    "not reported; start or remove it"
+                )
             unable = ", ".join(map(str, sorted((cluster.down | cluster.full) - {node})))
             raise ClientError(
                 f"ERR the replica of {name} on node {node} cannot move: these nodes are down or full: {unable}; "

@@ -42,6 +42,7 @@ class Round:
         """The groups that may get a move, in order."""
         staying = [node for node in placement.labels if node not in self._leaving]
         self._observers = {node for node in staying if placement.labels[node].is_observer}
+        self._unlabelled_count = len(cluster.unlabelled - self._leaving)
         self._machine_count = domains.machine_count({*staying} - self._observers)
         self._able = [node for node in staying if node not in cluster.down and node not in cluster.full]
         self._promoted: set[int] = set()
@@ -84,7 +85,8 @@ class Round:
             nodes = self._wanted[shard]
             bad = sorted(lost.intersection(nodes), key=self._live_last)
             good = [node for node in nodes if node not in bad]
-            count = min(voter_count(shard, self.cluster.placement.replication_factor), self._machine_count)
+            machines = self._machine_count + self._unlabelled_count
+            count = min(voter_count(shard, self.cluster.placement.replication_factor), machines)
             if not bad and not is_balancing:
                 continue
             if len(good) < count or not good:

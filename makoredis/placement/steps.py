@@ -41,6 +41,8 @@ class Cluster:
     pinned: dict[int, int] = field(default_factory=dict)
     """By shard, the leader that an operator has named."""
     preference: Preference = field(default_factory=Preference)
+    unlabelled: frozenset[int] = frozenset()
+    """New members that have yet to report. They get no replica, but each counts as a machine that stays."""
 
     def wanted(self, shard: int) -> list[int]:
         """The nodes that are to be a group's voters."""
