@@ -9,6 +9,7 @@ from makoredis.base.errors import ClientError, SubcommandError
 from makoredis.commands.glob import matcher
 from makoredis.server.net.session import Session
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL
+from makoredis.server.notify.pubsub import subscriptions
 from makoredis.server.routes import NO_REPLY, session_command
 from resp.encode import encode
 from resp.replies import Push, Raw, Reply
@@ -19,20 +20,12 @@ if TYPE_CHECKING:
 
 @session_command("SUBSCRIBE", "Listens for messages published to channels.")
 def subscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    lines = []
-    for channel in channels:
-        server.pubsub.subscribe(session, channel)
-        lines.append((b"subscribe", channel, session.channel_count()))
-    return _confirm(session, lines)
+    return _subscribe(server, session, CHANNEL, channels)
 
 
 @session_command("PSUBSCRIBE", "Listens for messages published to channels that match one or more patterns.")
 def psubscribe(server: "Server", session: Session, *patterns: bytes) -> Reply:
-    lines = []
-    for pattern in patterns:
-        server.pubsub.subscribe_pattern(session, pattern)
-        lines.append((b"psubscribe", pattern, session.channel_count()))
-    return _confirm(session, lines)
+    return _subscribe(server, session, PATTERN, patterns)
 
 
 @session_command("SSUBSCRIBE", "Listens for messages published to shard channels.")
@@ -40,38 +33,44 @@ def ssubscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
     """Unlike SUBSCRIBE it is refused within EXEC, where each command has one reply."""
     if session.in_exec:
         raise ClientError("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
-    lines = []
-    for channel in channels:
-        server.pubsub.subscribe(session, channel, is_sharded=True)
-        lines.append((b"ssubscribe", channel, len(session.shard_channels)))
-    return _confirm(session, lines)
+    return _subscribe(server, session, SHARD_CHANNEL, channels)
 
 
 @session_command("UNSUBSCRIBE", "Stops listening to messages posted to channels.")
 def unsubscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    lines: list[tuple[Any, ...]] = []
-    for channel in channels or tuple(session.channels):
-        server.pubsub.unsubscribe(session, channel)
-        lines.append((b"unsubscribe", channel, session.channel_count()))
-    return _confirm(session, lines or [(b"unsubscribe", None, session.channel_count())])
+    return _unsubscribe(server, session, CHANNEL, channels)
 
 
 @session_command("PUNSUBSCRIBE", "Stops listening to messages published to channels that match one or more patterns.")
 def punsubscribe(server: "Server", session: Session, *patterns: bytes) -> Reply:
-    lines: list[tuple[Any, ...]] = []
-    for pattern in patterns or tuple(session.patterns):
-        server.pubsub.unsubscribe_pattern(session, pattern)
-        lines.append((b"punsubscribe", pattern, session.channel_count()))
-    return _confirm(session, lines or [(b"punsubscribe", None, session.channel_count())])
+    return _unsubscribe(server, session, PATTERN, patterns)
 
 
 @session_command("SUNSUBSCRIBE", "Stops listening to messages posted to shard channels.")
 def sunsubscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    lines: list[tuple[Any, ...]] = []
-    for channel in channels or tuple(session.shard_channels):
-        server.pubsub.unsubscribe(session, channel, is_sharded=True)
-        lines.append((b"sunsubscribe", channel, len(session.shard_channels)))
-    return _confirm(session, lines or [(b"sunsubscribe", None, len(session.shard_channels))])
+    return _unsubscribe(server, session, SHARD_CHANNEL, channels)
+
+
+def _subscribe(server: "Server", session: Session, kind: int, names: tuple[bytes, ...]) -> Reply:
+    lines = []
+    for name in names:
+        server.pubsub.subscribe(session, kind, name)
+        lines.append(_line(session, kind, b"subscribe", name))
+    return _confirm(session, lines)
+
+
+def _unsubscribe(server: "Server", session: Session, kind: int, names: tuple[bytes, ...]) -> Reply:
+    lines = []
+    for name in names or tuple(subscriptions(session, kind)):
+        server.pubsub.unsubscribe(session, kind, name)
+        lines.append(_line(session, kind, b"unsubscribe", name))
+    return _confirm(session, lines or [_line(session, kind, b"unsubscribe", None)])
+
+
+def _line(session: Session, kind: int, verb: bytes, name: bytes | None) -> tuple[Any, ...]:
+    if kind == SHARD_CHANNEL:
+        return b"s" + verb, name, len(session.shard_channels)
+    return b"p" + verb if kind == PATTERN else verb, name, session.channel_count()
 
 
 def _confirm(session: Session, lines: list[tuple[Any, ...]]) -> Reply:

@@ -11,9 +11,8 @@ Another node notes the classes of notifications that this node wants, beyond tho
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import Listeners
@@ -25,14 +24,15 @@ from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
 
-if TYPE_CHECKING:
-    from makoredis.server.notify.pubsub import PubSub
-
 _LITERAL_START = re.compile(rb"[^*?[\\]*")
 _KEYSPACE_PREFIX = b"__key"
 
 CHANNEL, PATTERN, SHARD_CHANNEL, EVENTS = range(4)
 
+Subscribers = dict[int, Session]
+"""By session id, in order of subscription."""
+Tables = Sequence[dict[bytes, Subscribers]]
+"""This node's subscribers, by kind and name."""
 Interest = tuple[int, bytes]
 """One of the kinds above, and a name."""
 OWN_EVENTS: Interest = (EVENTS, b"")
@@ -43,9 +43,9 @@ class Interests:
     """The other nodes' subscribers, and what they have to be told of this one's."""
 
     def __init__(
-        self, pubsub: "PubSub", node: Node, config: Config, clients: ClientTable, conditions: Conditions
+        self, tables: Tables, node: Node, config: Config, clients: ClientTable, conditions: Conditions
     ) -> None:
-        self.pubsub = pubsub
+        self._tables = tables
         self.node = node
         self.config = config
         self.clients = clients
@@ -73,8 +73,7 @@ class Interests:
 
     def names(self, kind: int) -> list[bytes]:
         """All channels or patterns that somebody listens to."""
-        pubsub = self.pubsub
-        names: dict[bytes, None] = dict.fromkeys((pubsub.channels, pubsub.patterns, pubsub.shard_channels)[kind])
+        names: dict[bytes, None] = dict.fromkeys(self._tables[kind])
         for known in self._spoken_for():
             names.update(dict.fromkeys(name for each, name in known if each == kind))
         return list(names)
@@ -100,24 +99,12 @@ class Interests:
 
     def peer_connected(self, node: NodeId) -> None:
         """A connection is new: tells everything."""
-        pubsub, transport = self.pubsub, self.node.transport
-        own = [
-            *((CHANNEL, name) for name in pubsub.channels),
-            *((PATTERN, name) for name in pubsub.patterns),
-            *((SHARD_CHANNEL, name) for name in pubsub.shard_channels),
-            OWN_EVENTS,
-        ]
-        if transport is not None:
-            transport.send(node, Listeners(True, [(*each, self._own(each)) for each in own]))
+        own = [(kind, name) for kind, table in enumerate(self._tables) for name in table]
+        self.node.outbox.send(node, Listeners(True, [(*each, self._own(each)) for each in (*own, OWN_EVENTS)]))
 
     def _own(self, interest: Interest) -> int:
         kind, name = interest
-        if kind == EVENTS:
-            return self.config.notify_events
-        pubsub = self.pubsub
-        if kind == PATTERN:
-            return len(pubsub.patterns[name].subscribers) if name in pubsub.patterns else 0
-        return len((pubsub.channels if kind == CHANNEL else pubsub.shard_channels).get(name, ()))
+        return self.config.notify_events if kind == EVENTS else len(self._tables[kind].get(name, ()))
 
     # -- being told
 
@@ -134,14 +121,12 @@ class Interests:
         self._configured[sender] = known.get(OWN_EVENTS, 0)
         if message.is_all:  # a connection is new
             self._check_notes([sender])
-        self._find_patterns()
-        self._find_events()
+        self._derive()
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is known of a node any more."""
         if self._elsewhere.pop(node, None):
-            self._find_patterns()
-            self._find_events()
+            self._derive()
 
     def check_leaders(self) -> None:
         """A node that has become unreachable may still lead, and one that is unreachable may have been elected."""
@@ -163,16 +148,15 @@ class Interests:
                 reason = f"node {peer} was away and has a different notify-keyspace-events"
                 self.clients.close_listeners(reason, _gets_notifications)
 
-    def _find_events(self) -> None:
+    def _derive(self) -> None:
+        """The patterns and the classes of notifications that the other nodes' clients want."""
+        patterns = {name for known in self._elsewhere.values() for kind, name in known if kind == PATTERN}
+        self._matchers = {name: self._matchers.get(name) or matcher(name) for name in patterns}
         wanted = 0
         for known in self._elsewhere.values():
             wanted |= known.get(OWN_EVENTS, 0)
         self.config.notify_others(wanted)
         self.conditions.refresh()
-
-    def _find_patterns(self) -> None:
-        patterns = {name for known in self._elsewhere.values() for kind, name in known if kind == PATTERN}
-        self._matchers = {name: self._matchers.get(name) or matcher(name) for name in patterns}
 
 
 def _gets_notifications(session: Session) -> bool:

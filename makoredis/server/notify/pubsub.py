@@ -4,7 +4,7 @@ PUBLISH and keyspace notifications are part of their transaction: nobody hears o
 them in the same order.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from makoredis.cluster.net.feed_messages import Notices
 from makoredis.cluster.node import Node
@@ -14,23 +14,11 @@ from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
-from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests
+from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests, Subscribers
 from resp.encode import encode
 
-Subscribers = dict[int, Session]
-"""By session id, in order of subscription."""
 Message = tuple[bytes, bytes, bool]
 """Channel, text, whether it goes to a shard channel."""
-
-
-class Pattern:
-    """A pattern that somebody listens to."""
-
-    __slots__ = ("matches", "subscribers")
-
-    def __init__(self, pattern: bytes) -> None:
-        self.matches: Matcher = matcher(pattern)
-        self.subscribers: Subscribers = {}
 
 
 class PubSub:
@@ -39,55 +27,41 @@ class PubSub:
     def __init__(self, node: Node, config: Config, clients: ClientTable, conditions: Conditions) -> None:
         self.config = config
         self.channels: dict[bytes, Subscribers] = {}
-        self.patterns: dict[bytes, Pattern] = {}
+        self.patterns: dict[bytes, Subscribers] = {}
         self.shard_channels: dict[bytes, Subscribers] = {}
-        self.interests = Interests(self, node, config, clients, conditions)
+        self._tables = (self.channels, self.patterns, self.shard_channels)
+        """By kind: `CHANNEL`, `PATTERN`, `SHARD_CHANNEL`."""
+        self._matchers: dict[bytes, Matcher] = {}
+        """Of `patterns`, in the same order."""
+        self.interests = Interests(self._tables, node, config, clients, conditions)
 
     # -- subscribing
 
-    def subscribe(self, session: Session, channel: bytes, is_sharded: bool = False) -> None:
-        """Adds a session to a channel; again is the same as once."""
-        (session.shard_channels if is_sharded else session.channels)[channel] = None
-        self.interests.changed.add((SHARD_CHANNEL if is_sharded else CHANNEL, channel))
-        (self.shard_channels if is_sharded else self.channels).setdefault(channel, {})[session.id] = session
+    def subscribe(self, session: Session, kind: int, name: bytes) -> None:
+        """Adds a session to a channel, or to all whose name matches a pattern; again is the same as once."""
+        if kind == PATTERN and name not in self._matchers:
+            self._matchers[name] = matcher(name)  # first: if it fails, no table has changed
+        subscriptions(session, kind)[name] = None
+        self.interests.changed.add((kind, name))
+        self._tables[kind].setdefault(name, {})[session.id] = session
 
-    def subscribe_pattern(self, session: Session, pattern: bytes) -> None:
-        """Adds a session to all channels whose name matches."""
-        entry = self.patterns.get(pattern)
-        if entry is None:
-            entry = self.patterns[pattern] = Pattern(pattern)  # first: if it fails, no table has changed
-        session.patterns[pattern] = None
-        self.interests.changed.add((PATTERN, pattern))
-        entry.subscribers[session.id] = session
-
-    def unsubscribe(self, session: Session, channel: bytes, is_sharded: bool = False) -> None:
-        """Takes a session off a channel, if it is on it."""
-        own, table = (session.shard_channels, self.shard_channels) if is_sharded else (session.channels, self.channels)
-        if channel in own:
-            self.interests.changed.add((SHARD_CHANNEL if is_sharded else CHANNEL, channel))
-            del own[channel]
-            del table[channel][session.id]
-            if not table[channel]:
-                del table[channel]
-
-    def unsubscribe_pattern(self, session: Session, pattern: bytes) -> None:
-        """Takes a session off a pattern, if it is on it."""
-        if pattern in session.patterns:
-            del session.patterns[pattern]
-            self.interests.changed.add((PATTERN, pattern))
-            entry = self.patterns[pattern]
-            del entry.subscribers[session.id]
-            if not entry.subscribers:
-                del self.patterns[pattern]
+    def unsubscribe(self, session: Session, kind: int, name: bytes) -> None:
+        """Takes a session off a channel or a pattern, if it is on it."""
+        own, table = subscriptions(session, kind), self._tables[kind]
+        if name in own:
+            self.interests.changed.add((kind, name))
+            del own[name]
+            del table[name][session.id]
+            if not table[name]:
+                del table[name]
+                if kind == PATTERN:
+                    del self._matchers[name]
 
     def forget(self, session: Session) -> None:
         """Takes a session off everything."""
-        for channel in list(session.channels):
-            self.unsubscribe(session, channel)
-        for pattern in list(session.patterns):
-            self.unsubscribe_pattern(session, pattern)
-        for channel in list(session.shard_channels):
-            self.unsubscribe(session, channel, is_sharded=True)
+        for kind in (CHANNEL, PATTERN, SHARD_CHANNEL):
+            for name in list(subscriptions(session, kind)):
+                self.unsubscribe(session, kind, name)
 
     # -- publishing
 
@@ -97,40 +71,39 @@ class PubSub:
         if is_sharded:
             return count + len(self.shard_channels.get(channel, ()))
         count += len(self.channels.get(channel, ()))
-        for entry in self.patterns.values():
-            if entry.matches(channel):
-                count += len(entry.subscribers)
+        for pattern, matches in self._matchers.items():
+            if matches(channel):
+                count += len(self.patterns[pattern])
         return count
 
     def announce(self, notices: Notices) -> None:
         """Delivers the messages and notifications of a final transaction."""
         if notices and (self.channels or self.patterns or self.shard_channels):
             for message in _as_messages(notices, self.config.notify_events):
-                self._deliver(message)
+                self._deliver(message, _push)
 
     def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:
         """Something of this node, for those of its own clients that speak TLS, or for the others."""
-        audiences: list[tuple[Subscribers, tuple[bytes, ...]]] = [(self.channels.get(channel, {}), (b"message",))]
-        for pattern, entry in self.patterns.items():
-            if entry.matches(channel):
-                audiences.append((entry.subscribers, (b"pmessage", pattern)))
-        for subscribers, head in audiences:
-            chosen = {id: session for id, session in subscribers.items() if session.has_tls == has_tls}
-            _push(chosen, (*head, channel, text))
 
-    def _deliver(self, message: Message) -> None:
+        def push(subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
+            _push({id: session for id, session in subscribers.items() if session.has_tls == has_tls}, items)
+
+        self._deliver((channel, text, False), push)
+
+    def _deliver(self, message: Message, push: Callable[[Subscribers, tuple[bytes, ...]], None]) -> None:
         channel, text, is_sharded = message
-        if is_sharded:
-            subscribers = self.shard_channels.get(channel)
-            if subscribers is not None:
-                _push(subscribers, (b"smessage", channel, text))
-            return
-        subscribers = self.channels.get(channel)
+        subscribers = (self.shard_channels if is_sharded else self.channels).get(channel)
         if subscribers is not None:
-            _push(subscribers, (b"message", channel, text))
-        for pattern, entry in self.patterns.items():
-            if entry.matches(channel):
-                _push(entry.subscribers, (b"pmessage", pattern, channel, text))
+            push(subscribers, (b"smessage" if is_sharded else b"message", channel, text))
+        if not is_sharded:
+            for pattern, matches in self._matchers.items():
+                if matches(channel):
+                    push(self.patterns[pattern], (b"pmessage", pattern, channel, text))
+
+
+def subscriptions(session: Session, kind: int) -> dict[bytes, None]:
+    """What a session listens to of one kind."""
+    return (session.channels, session.patterns, session.shard_channels)[kind]
 
 
 def _as_messages(notices: Notices, wanted: int) -> Iterator[Message]:
