@@ -126,6 +126,7 @@ class Balancer:
             drained=frozenset({*notes.drained, *self.connectivity.at_cut_links()}),
             pinned=notes.pinned,
             preference=Preference(settings.leader_region, settings.preferred_leader or 0),
+            unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),
         )
 
 
