@@ -500,7 +500,7 @@ class Reactor:
         for session in list(self.clients.by_id.values()):
             session.last_command = session.last_command[:2]  # its name: values are long
             waits = session.blocked is not None or session.subscription_count() or session.is_monitor
-            if timeout and not waits and self.clock.now - session.last_active > timeout:
+            if timeout and not (waits or session.is_internal) and self.clock.now - session.last_active > timeout:
                 self.close(session, "idle")
             elif session.unsent_bytes:
                 self.check_output_limit(session)

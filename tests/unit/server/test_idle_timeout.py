@@ -1,0 +1,18 @@
+"""`timeout` is for clients. The sessions of MIGRATE, SYNC and a worker's supervisor may be silent for longer."""
+
+import socket
+
+from makoredis.server.server import Server
+from tests.unit.server.test_reactor import connect
+
+
+def test_the_servers_own_sessions_are_not_closed_as_idle(server: Server) -> None:
+    server.config.set_many([("timeout", "1")])
+    _, client = connect(server)
+    ours, theirs = socket.socketpair()
+    with theirs:
+        server.reactor.adopt(ours, 0)
+        (own,) = (each for each in server.by_id.values() if each is not client)
+        client.last_active = own.last_active = server.clock.now - 2
+        server.reactor.check_clients()
+        assert client.closed_reason == "idle" and own.closed_reason is None
