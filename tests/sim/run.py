@@ -18,7 +18,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_
 from itertools import takewhile
 from typing import NamedTuple
 
-from tests.sim.cluster import chaos, crowd, faults, foretold, listening, placed, resizing
+from tests.sim.cluster import chaos, crowd, foretold, listening, placed, resizing
 from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
