@@ -209,7 +209,7 @@ def test_checkpoint_by_command(trio_of_nodes: Cluster) -> None:
         (("REPLACE", "1", "2"), "REPLACE needs at least one id to remove"),
         (("REPLACE", "7", "8=h:1"), "node 7 is not a voter"),
         (("REPLACE", "1", "2=h:1"), "node 2 is already a voter"),
-        (("ADD", "1", "127.0.0.1:1"), "stop it before its address is changed"),
+        (("ADD", "1", "127.0.0.1:1"), "stop it before changing its address"),
         (("TRANSFER", "9"), "node 9 is not a member"),
         (("DRAIN", "9"), "node 9 is not a member"),
         (("NONSENSE",), "unknown subcommand 'NONSENSE'. Try MAKO HELP."),
