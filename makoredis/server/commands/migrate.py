@@ -37,7 +37,7 @@ def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
         server.reactor.unwatch(bell.fd)
         bell.close()
         server.migrations -= 1
-        if session.blocked is Wait.TRANSFER:
+        if session.blocked is Wait.MIGRATE:
             session.unblock()
         if session.closed_reason is None:
             session.answer_late(migration.reply)
@@ -46,7 +46,7 @@ def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
     server.migrations += 1
     server.reactor.adopt(ours, session.database)
     server.reactor.watch(bell.fd, select.EPOLLIN, done)
-    session.block(Wait.TRANSFER)
+    session.block(Wait.MIGRATE)
     migration.start()
     return NO_REPLY
 

@@ -98,7 +98,7 @@ def sync(server: "Server", session: Session) -> Reply:
     copies.under_way += 1
     server.reactor.adopt(ours, 0)
     server.reactor.watch(bell.fd, select.EPOLLIN, on_pieces)
-    session.block(Wait.TRANSFER)
+    session.block(Wait.FULL_COPY)
     copy.start()
     return NO_REPLY
 

@@ -49,8 +49,12 @@ class Wait(Enum):
     LONG_VALUE = auto()
     """A value is sent to the followers first (`long_requests`)."""
     SAVE = auto()
-    TRANSFER = auto()
-    """MIGRATE, or a full copy."""
+    MIGRATE = auto()
+    FULL_COPY = auto()
+
+
+_ENDS_WITH_INPUT: Final = (Wait.KEYS, Wait.REPLICAS, Wait.PAUSE, Wait.FULL_COPY)
+"""As in Redis, a client that shuts down its side in one of these is closed."""
 
 
 class Session:
@@ -226,7 +230,7 @@ class Session:
         """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
         if self.blocked is None:
             return bool(self.backlog)
-        return self.blocked in (Wait.REPLY, Wait.BARRIER, Wait.LONG_VALUE, Wait.SETTINGS, Wait.DEFINITIONS)
+        return self.blocked not in _ENDS_WITH_INPUT
 
     def leave_transaction(self) -> None:
         """Leaves MULTI and forgets watched keys."""
