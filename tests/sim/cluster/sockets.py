@@ -29,7 +29,7 @@ class Epoll:
         self.files = process.files
         self.process = process
         self.masks: dict[int, int] = {}
-        self.candidates: dict[int, None] = {}
+        self.candidates: dict[int, object] = {}
         """Descriptors that may be ready."""
         self.has_polled = False
         process.epoll = self
@@ -48,10 +48,12 @@ class Epoll:
         self.masks.pop(fd, None)
 
     def ready(self) -> list[tuple[int, int]]:
-        masks, files = self.masks, self.files
-        found = [(fd, event) for fd in self.candidates if fd in masks and (event := files[fd].events() & masks[fd])]
-        self.candidates = dict.fromkeys(fd for fd, _ in found)
-        return found
+        masks, files, found = self.masks, self.files, {}
+        for fd in self.candidates:
+            if fd in masks and (event := files[fd].events() & masks[fd]):
+                found[fd] = event
+        self.candidates = found
+        return [*found.items()]
 
     def poll(self, seconds: float) -> list[tuple[int, int]]:
         if self.has_polled:

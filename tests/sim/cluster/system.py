@@ -6,6 +6,7 @@ substitutes act for `System.current`, the node whose code runs. One simulation e
 """
 
 import atexit
+import gc
 import os
 import random
 import select
@@ -28,6 +29,10 @@ from makoredis.storage.space import DiskSpace
 from tests.sim.cluster.disk import MemoryEngine, SimulatedDisk
 from tests.sim.cluster.sockets import Epoll, Idle, PeerSocket
 
+GC_THRESHOLDS = (50_000, 5, 5)
+"""A real server also collects seldom. With Python's defaults, the collector takes up to a fifth of a run."""
+_REAL_GC_THRESHOLDS = gc.get_threshold()
+
 
 class System:
     """What is installed, and for whom."""
@@ -41,6 +46,7 @@ class System:
     @classmethod
     def install(cls) -> None:
         """Replaces the globals, also of modules that were imported since the last call."""
+        gc.set_threshold(*GC_THRESHOLDS)
         for name in sys.modules.keys() - cls._scanned:
             cls._scanned.add(name)
             if name.startswith("makoredis."):
@@ -60,13 +66,15 @@ class System:
             for names, key, real, _ in cls._places:
                 names[key] = real
             cls.current = None
+            gc.set_threshold(*_REAL_GC_THRESHOLDS)
 
 
 class _Module:
     """A module with some names replaced."""
 
     def __init__(self, real: Any, **names: Any) -> None:
-        vars(self).update(names, _real=real)
+        constants = {name: value for name, value in vars(real).items() if name.isupper()}  # `__getattr__` is slow
+        vars(self).update(constants | names, _real=real)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._real, name)
