@@ -2,8 +2,10 @@
 
 import pytest
 
+from makoredis.cluster.membership.members import placement_of
 from makoredis.placement.model import Labels
 from tests.sim.cluster.test_balancer import Placed
+from tests.sim.cluster.world import MS, World, replies
 from tests.sim.run import run
 
 FOUND = {
@@ -13,6 +15,7 @@ FOUND = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("kind", "seed"), FOUND.values(), ids=FOUND)
 def test_the_seed_passes(kind: str, seed: int) -> None:
     outcome = run(seed, kind)
@@ -29,3 +32,45 @@ def test_no_replica_is_dropped_while_a_new_member_has_yet_to_report() -> None:
     world.settle()
     assert world.mako("REMOVE 3") == "OK"
     world.wait(lambda: world.voters(0) == world.voters(1) == [1, 2, 4])
+
+
+@pytest.mark.parametrize("waiting", ["PING", "FUNCTION LIST", "SAVE"])
+def test_a_restarted_node_finishes_the_commands_of_a_client_that_has_shut_down_its_side(waiting: str) -> None:
+    world = World()
+    process = world.follower()
+    process.crash()
+    process.start()
+    client = world.send(process.id, "INCR n", waiting, "INCR n")
+    client.say()
+    world.until(lambda: client.session.closed_reason)
+    assert replies(client)[::2] == [1, 2]
+
+
+def test_a_new_metadata_leader_founds_no_shard_on_a_dead_node() -> None:
+    world = Placed(4, 1)
+    dead = world.stranger()
+    world.kill(dead)
+    successor = next(each for each in world.up() if each is not world.leader(0))
+    world.run(1000)
+    world.transfer(successor, 1)
+    world.until(successor.group(0).is_settled)
+    assert world.ask(successor.id, "MAKO ADDSHARD 2") == "OK"
+    assert dead.id not in placement_of(world.configuration()).replicas[2]
+
+
+def test_a_snapshot_counts_the_keys_of_a_closing_shard() -> None:
+    """Node 3 hears at once that shard 2 is closing, and late that its keys are in shard 1."""
+    world = World(shards=2, spreads_leaders=True)
+    world.until(lambda: world.node(1).group(1).is_settled() and world.node(2).group(2).is_settled())
+    if not world.node(2).group(0).is_leader:
+        world.transfer(world.node(2), 0)
+    assert world.ask(1, "MSET a 1 b 2 c 3") == "OK"
+    client = world.send(3, "READONLY")
+    world.run(300)
+    world.slow[1, 3] = 300 * MS
+    world.send(2, "MAKO REMOVESHARD 2")
+    for _ in range(50):
+        client.say([b"DBSIZE"])
+        world.run(20)
+    assert world.node(3).node.shards.slots.shards == (1,)
+    assert {*replies(client)[1:]} == {3}
