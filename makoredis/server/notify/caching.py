@@ -1,62 +1,43 @@
 """The CLIENT TRACKING state of one session. The table of all tracked keys is in `tracking`."""
 
+from dataclasses import dataclass, field
 
+
+@dataclass(slots=True, eq=False)
 class Tracking:
     """One client's wishes. `redirect`: the client that is told instead; 0 = itself."""
 
-    __slots__ = (
-        "is_alone",
-        "is_broadcast",
-        "is_broken",
-        "is_cached",
-        "is_caching",
-        "may_change",
-        "meanwhile",
-        "no_loop",
-        "opts_in",
-        "opts_out",
-        "prefixes",
-        "provisional",
-        "reading",
-        "redirect",
-        "reread",
-        "reread_ts",
-        "script_reads",
-        "stale",
-    )
-
-    def __init__(self) -> None:
-        self.redirect = 0
-        self.is_broadcast = False
-        self.opts_in = False
-        self.opts_out = False
-        self.no_loop = False
-        self.is_caching = False
-        """CLIENT CACHING was said: in OPTIN mode the next command's keys are tracked, in OPTOUT mode they are not."""
-        self.is_broken = False
-        """The client to be told instead is gone."""
-        self.prefixes: dict[bytes, None] = {}
-        self.reading: dict[bytes, None] = {}
-        """Keys of the request that is being asked."""
-        self.meanwhile: dict[bytes, int] = {}
-        """Those of them of which a change was announced since, with its timestamp: whether the answer shows it is not
-        known yet."""
-        self.may_change = False
-        """Whether that request may change something, and the client wants to hear of that."""
-        self.stale: set[bytes] = set()
-        """Those of its keys that the client may hold from before, or that are read ahead of being changed."""
-        self.reread: set[bytes] = set()
-        """Those that are read behind all changes of the same request: they stay remembered."""
-        self.reread_ts = 0
-        """Of which request `reread` are; 0 while it is being asked."""
-        self.provisional: list[bytes] = []
-        """Those of the script or blocking command that is being run there that were not remembered before."""
-        self.script_reads: set[bytes] = set()
-        """Those that commands of the request's scripts have read."""
-        self.is_alone = False
-        """Whether the request is one command."""
-        self.is_cached = False
-        """Whether the client may cache the request at all."""
+    redirect: int = 0
+    is_broadcast: bool = False
+    opts_in: bool = False
+    opts_out: bool = False
+    no_loop: bool = False
+    is_caching: bool = False
+    """CLIENT CACHING was said: in OPTIN mode the next command's keys are tracked, in OPTOUT mode they are not."""
+    is_broken: bool = False
+    """The client to be told instead is gone."""
+    prefixes: dict[bytes, None] = field(default_factory=dict)
+    reading: dict[bytes, None] = field(default_factory=dict)
+    """Keys of the request that is being asked."""
+    meanwhile: dict[bytes, int] = field(default_factory=dict)
+    """Those of them of which a change was announced since, with its timestamp: whether the answer shows it is not
+    known yet."""
+    may_change: bool = False
+    """Whether that request may change something, and the client wants to hear of that."""
+    stale: set[bytes] = field(default_factory=set)
+    """Those of its keys that the client may hold from before, or that are read ahead of being changed."""
+    reread: set[bytes] = field(default_factory=set)
+    """Those that are read behind all changes of the same request: they stay remembered."""
+    reread_ts: int = 0
+    """Of which request `reread` are; 0 while it is being asked."""
+    provisional: list[bytes] = field(default_factory=list)
+    """Those of the script or blocking command that is being run there that were not remembered before."""
+    script_reads: set[bytes] = field(default_factory=set)
+    """Those that commands of the request's scripts have read."""
+    is_alone: bool = False
+    """Whether the request is one command."""
+    is_cached: bool = False
+    """Whether the client may cache the request at all."""
 
     def caches(self) -> bool:
         """Whether the client may keep what the present request reads."""

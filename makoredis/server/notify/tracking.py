@@ -12,6 +12,7 @@ first and the last of them are remembered: a change between the two is told, and
 
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 
 from makoredis.cluster.net.feed_messages import Change
 from makoredis.cluster.node import Node
@@ -34,14 +35,12 @@ Readers = dict[int, tuple[int, int]]
 """By session, the numbers of the last transactions before its first and its last read of a key."""
 
 
+@dataclass(slots=True)
 class Prefix:
     """A prefix that somebody wants to hear of, and the keys changed in this turn with the client that did it last."""
 
-    __slots__ = ("changed", "sessions")
-
-    def __init__(self) -> None:
-        self.sessions: dict[int, Session] = {}
-        self.changed: dict[bytes, int] = {}
+    sessions: dict[int, Session] = field(default_factory=dict)
+    changed: dict[bytes, int] = field(default_factory=dict)
 
 
 class TrackingTable:
@@ -68,10 +67,7 @@ class TrackingTable:
                 wanted.prefixes.setdefault(prefix)
             wanted.is_caching = session.tracking.is_caching
         for prefix in wanted.prefixes:
-            entry = self.prefixes.get(prefix)
-            if entry is None:
-                entry = self.prefixes[prefix] = Prefix()
-            entry.sessions[session.id] = session
+            self.prefixes.setdefault(prefix, Prefix()).sessions[session.id] = session
         session.tracking = wanted
         self.sessions[session.id] = session
         session.refresh_special()
@@ -94,13 +90,6 @@ class TrackingTable:
             self.item_count = 0
 
     # -- what is read
-
-    def _note_reader(self, key: bytes, id: int, version: int) -> None:
-        readers = self.keys.get(key)
-        if readers is None:
-            readers = self.keys[key] = {}
-        self.item_count += id not in readers
-        readers[id] = (readers[id][0] if id in readers else version, version)
 
     def asks(
         self, session: Session, commands: Sequence[tuple[Route, Sequence[bytes]]], *, is_retry: bool = False
@@ -135,10 +124,13 @@ class TrackingTable:
         tracking.reread.add(key)
         if key not in tracking.reading:
             tracking.reading[key] = None
-            if session.id in self.keys.get(key, ()):
+            readers = self.keys.setdefault(key, {})
+            if session.id in readers:
                 tracking.stale.add(key)
+            else:
+                self.item_count += 1
             # Until it is known as of when the answer is; a change that is announced before goes behind it.
-            self._note_reader(key, session.id, 0)
+            readers[session.id] = (readers.get(session.id, (0, 0))[0], 0)
 
     def answered(self, session: Session, ts: int) -> None:
         """What the session asked for is as of this timestamp."""
@@ -316,18 +308,14 @@ class TrackingTable:
     def _send(self, session: Session, keys: list[bytes] | None) -> None:
         """Tells a client, or the one that it has named, which keys to forget; None = all."""
         tracking = _wishes(session)
-        if not tracking.redirect:
-            if session.protocol >= 3:
-                session.push(_invalidate(keys))
-            return
-        target = self.clients.by_id.get(tracking.redirect)
+        target = self.clients.by_id.get(tracking.redirect) if tracking.redirect else session
         if target is None:
             tracking.is_broken = True
             if session.protocol >= 3:
                 session.push(encode(Push((b"tracking-redir-broken", tracking.redirect)), 3))
         elif target.protocol >= 3:
-            target.push(_invalidate(keys))
-        elif target.subscription_count():
+            target.push(encode(Push((b"invalidate", keys)), 3))
+        elif tracking.redirect and target.subscription_count():
             target.push(encode((b"message", CHANNEL, keys), 2))
 
 
@@ -336,7 +324,3 @@ def _wishes(session: Session) -> Tracking:
     tracking = session.tracking
     assert tracking is not None
     return tracking
-
-
-def _invalidate(keys: list[bytes] | None) -> bytes:
-    return encode(Push((b"invalidate", keys)), 3)
