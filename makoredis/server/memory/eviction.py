@@ -73,7 +73,6 @@ class Eviction:
     """Watches one node's memory.
 
     Attributes:
-        is_refusing: memory is used up and nothing may be evicted, so that writes that need memory are refused.
         evicted_count, exceeded_seconds: statistics.
     """
 
@@ -101,7 +100,6 @@ class Eviction:
         router.on_connected.append(self.pressure.peer_connected)
         self.limit = 0
         """Bytes; 0: none."""
-        self.is_refusing = False
         self.evicted_count = 0
         self.exceeded_seconds = 0.0
         self.exceeded_since = 0.0
@@ -139,7 +137,7 @@ class Eviction:
         self._goes_on = self.limit > 0
         if not self.limit:
             self._within_limit()
-            self._refuse(False)
+            self.pressure.set_full(False)
             return
         if self.limit != limit_before:
             self._usage = Usage(self._read())
@@ -174,7 +172,7 @@ class Eviction:
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
         self.pressure.ask()
-        self._refuse(not self._can_evict() and self._is_measured_above())
+        self.pressure.set_full(not self._can_evict() and self._is_measured_above())
         return self.evicted_count > count_before
 
     def _can_evict(self) -> bool:
@@ -198,11 +196,6 @@ class Eviction:
     def _within_limit(self) -> None:
         self.exceeded_seconds += self.exceeding_seconds()
         self.exceeded_since = 0.0
-
-    def _refuse(self, refuses: bool) -> None:
-        if self.is_refusing is not refuses:
-            self.is_refusing = refuses
-            self.pressure.set_full(refuses)
 
     def _is_measured_above(self) -> bool:
         """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next

@@ -41,10 +41,11 @@ class Pressure:
             self._wanted.clear()
 
     def set_full(self, is_full: bool) -> None:
-        """Whether this node is above its limit and has nothing to evict."""
-        self._conditions.is_out_of_memory = is_full
-        self._look()
-        self._refresh()
+        """Whether this node is above its limit and has nothing to evict, so that it refuses writes that add data."""
+        if self._conditions.is_out_of_memory is not is_full:
+            self._conditions.is_out_of_memory = is_full
+            self._look()
+            self._refresh()
 
     def tick(self) -> None:
         """Replicas come and go, and a node that is down takes no writes anyway."""
