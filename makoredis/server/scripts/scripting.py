@@ -121,11 +121,6 @@ class Scripting(Surroundings):
         space.scripting = self.engine
         return Access(space, node.rng, now_ms=self.clock.now_ms)
 
-    @property
-    def is_busy(self) -> bool:
-        """Whether other clients are being told that a script runs."""
-        return self.conditions.is_busy
-
     def answers_within(self, session: Session) -> bool:
         """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
         return bool(session.in_exec) or self.run_of_now is not None
@@ -172,7 +167,9 @@ class Scripting(Surroundings):
             return
         if not self.conditions.is_busy:
             self._become_busy(elapsed)
-        self._serve_others()
+        session = self.session
+        self.serve_others(session)
+        self.session = session
         if self.stop_event.is_set():
             raise ServerStops
         if self._is_killed:
@@ -185,11 +182,6 @@ class Scripting(Surroundings):
         command = "SCRIPT KILL" if self.kind is RunKind.SCRIPT else "FUNCTION KILL"
         name, duration_ms = self.name.decode("latin-1"), int(elapsed * 1000)
         console.log("warning", f"slow script {name}: still running after {duration_ms} ms; {command} ends it")
-
-    def _serve_others(self) -> None:
-        session = self.session
-        self.serve_others(session)
-        self.session = session
 
     # -- what scripts may do
 
@@ -247,20 +239,16 @@ class Scripting(Surroundings):
             self.tracking.script_calls(self.caller, row, argv)
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
-        if self._held is not None:
-            self._held.append(partial(self._monitor, self.caller, row, number, argv))
-        else:
-            self._monitor(self.caller, row, number, argv)
-
-    def _monitor(self, caller: Session | None, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
-        if caller is not None:
-            self.conditions.monitors.feed(caller, row, argv, script_db=number)
+        if self.caller is not None:
+            self._show(partial(self.conditions.monitors.feed, self.caller, row, argv, script_db=number))
 
     def error_reply(self, error: ClientError) -> Error:
         return self.stats.error_reply(error)
 
     def log(self, level: int, message: bytes) -> None:
-        show = partial(console.log, _LOG_LEVELS[level], message.decode("utf-8", "replace"))
+        self._show(partial(console.log, _LOG_LEVELS[level], message.decode("utf-8", "replace")))
+
+    def _show(self, show: Callable[[], None]) -> None:
         if self._held is not None:
             self._held.append(show)
         else:
