@@ -8,7 +8,7 @@ from typing import Any
 from makoredis.base.addresses import address_text
 from makoredis.base.record import record
 from makoredis.server.transfer import full_copy
-from makoredis.server.transfer.migration import Ends
+from makoredis.server.transfer.client_thread import Ends
 from resp.decode import ReplyError, ReplyParser
 from resp.encode import encode_command
 from resp.replies import BigNumber, Boolean, Double, Error, Map, Reply, SetReply, Simple, Verbatim

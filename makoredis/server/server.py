@@ -54,6 +54,7 @@ from makoredis.server.settings.admission import Admission
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.timer import IDLE_TICK_SECONDS, Timer
 from makoredis.server.transfer.backups import Backups
+from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
 from makoredis.storage.disk import Durability
@@ -76,7 +77,7 @@ class Server:
         self.stop_event = trio.Event()
         self.saves_at_stop = True
         self.checkpoint_waiters: list[Session] = []
-        self.migrations = 0
+        self.migrations: set[ClientThread] = set()
         """Under way."""
         self.copies = FullCopies()
         self._last_session_id = node.settings.last_client_id

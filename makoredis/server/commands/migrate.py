@@ -1,14 +1,12 @@
 """MIGRATE: moves or copies keys to another server (`makoredis.server.transfer.migration`)."""
 
-import select
-import socket
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import each_option, int64, unsigned
 from makoredis.server.net.session import Session, Wait
 from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.transfer.migration import Bell, Migration, Order
+from makoredis.server.transfer.migration import Migration, Order
 from resp.replies import Reply
 
 if TYPE_CHECKING:
@@ -16,6 +14,8 @@ if TYPE_CHECKING:
 
 TIMEOUT_MS_DEFAULT = 1000
 """Where the command says 0 or less."""
+TIMEOUT_MS_MAX = 24 * 86_400_000
+"""A socket cannot wait for 25 days."""
 MIGRATIONS_MAX = 16
 """At a time; each has a thread and its keys' payloads in memory."""
 _OPTIONS = {b"COPY": 0, b"REPLACE": 0, b"AUTH": 1, b"AUTH2": 2, b"KEYS": -1}
@@ -27,27 +27,10 @@ def migrate(server: "Server", session: Session, *words: bytes) -> Reply:
     order = _order(words)
     if session.multi is not None or server.scripting.answers_within(session):
         raise ClientError("ERR MIGRATE cannot be part of a transaction")
-    if server.migrations >= MIGRATIONS_MAX:
+    if len(server.migrations) >= MIGRATIONS_MAX:
         raise ClientError(f"TRYAGAIN {MIGRATIONS_MAX} migrations are in progress")
-    ours, theirs = socket.socketpair()
-    bell = Bell()
-    migration = Migration(order, theirs, bell.ring)
-
-    def done(event: int) -> None:
-        server.reactor.unwatch(bell.fd)
-        bell.close()
-        server.migrations -= 1
-        if session.blocked is Wait.MIGRATE:
-            session.unblock()
-        if session.closed_reason is None:
-            session.answer_late(migration.reply)
-            server.clients.resume(session)
-
-    server.migrations += 1
-    server.reactor.adopt(ours, session.database)
-    server.reactor.watch(bell.fd, select.EPOLLIN, done)
+    Migration(order).start(session, server.reactor, server.migrations)
     session.block(Wait.MIGRATE)
-    migration.start()
     return NO_REPLY
 
 
@@ -70,7 +53,7 @@ def _order(words: tuple[bytes, ...]) -> Order:
         host.decode("latin-1"),
         int(port) if 0 <= unsigned(port) < 65_536 else 0,
         number,
-        (timeout_ms if timeout_ms > 0 else TIMEOUT_MS_DEFAULT) / 1000,
+        (min(timeout_ms, TIMEOUT_MS_MAX) if timeout_ms > 0 else TIMEOUT_MS_DEFAULT) / 1000,
         b"COPY" in given,
         b"REPLACE" in given,
         auth,

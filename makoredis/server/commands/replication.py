@@ -1,7 +1,5 @@
 """WAIT, WAITAOF, and what Redis's own replication would need and makoredis does otherwise."""
 
-import select
-import socket
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
@@ -11,7 +9,6 @@ from makoredis.server.net.session import Session, Wait
 from makoredis.server.request.waits import Waiting
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
-from makoredis.server.transfer.migration import Bell
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Reply
 
@@ -74,32 +71,12 @@ def sync(server: "Server", session: Session) -> Reply:
     copies = server.copies
     if session.id in copies.replicas:
         raise ClientError(f"ERR SYNC is not supported for replicas: {_HOW}")
-    if copies.under_way >= COPIES_MAX:
+    if len(copies.under_way) >= COPIES_MAX:
         raise ClientError(f"TRYAGAIN {COPIES_MAX} copies are in progress")
-    ours, theirs = socket.socketpair()
-    bell = Bell()
-    copy = FullCopy(
-        session,
-        theirs,
-        server.config.directory,
-        server.config.table.values["redis-version"].encode(),
-        session.id in copies.functions_only,
-        bell.ring,
-    )
-
-    def on_pieces(event: int) -> None:
-        bell.stop_ringing()
-        if copy.pass_on():
-            copy.join()
-            server.reactor.unwatch(bell.fd)
-            bell.close()
-            copies.under_way -= 1
-
-    copies.under_way += 1
-    server.reactor.adopt(ours, 0)
-    server.reactor.watch(bell.fd, select.EPOLLIN, on_pieces)
+    version = server.config.table.values["redis-version"].encode()
+    copy = FullCopy(server.config.directory, version, session.id in copies.functions_only)
+    copy.start(session, server.reactor, copies.under_way)
     session.block(Wait.FULL_COPY)
-    copy.start()
     return NO_REPLY
 
 

@@ -1,5 +1,5 @@
 """Keys that leave the cluster.
 
-`saves` writes `dump.rdb`, which `redis_files` keeps track of. `full_copy` is SYNC, and `migration` is MIGRATE.
-`backups` collects the parts of a backup from the nodes.
+`saves` writes `dump.rdb`, which `redis_files` keeps track of. `full_copy` is SYNC, and `migration` is MIGRATE;
+each runs in a `client_thread`. `backups` collects the parts of a backup from the nodes.
 """

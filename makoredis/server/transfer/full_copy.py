@@ -9,14 +9,12 @@ Each key is whole, but two keys may be from different moments. Left out: the str
 nothing can be a replica of this server; whoever says that it wants to be one (REPLCONF listening-port) is refused.
 """
 
-import socket
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import count
 from tempfile import TemporaryFile
-from threading import Thread
 from typing import IO
 
 from makoredis.commands.arguments import DATABASE_OUT_OF_RANGE
@@ -24,7 +22,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.search.rdb.encode import sections
 from makoredis.server.net.session import Session
-from makoredis.server.transfer.migration import LOCAL_SECONDS, NO_ANSWER_HERE, Connection, Ends, checked
+from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, checked
 from resp.replies import Error, Reply
 
 COPIES_MAX = 2
@@ -49,7 +47,7 @@ class FullCopies:
     """What clients have said about the copies that they will ask for."""
 
     def __init__(self) -> None:
-        self.under_way = 0
+        self.under_way: set[ClientThread] = set()
         self.functions_only: set[int] = set()
         """Sessions that want the function libraries, and no keys."""
         self.replicas: set[int] = set()
@@ -61,57 +59,28 @@ class FullCopies:
         self.replicas.discard(session.id)
 
 
-@dataclass(slots=True, eq=False)
-class FullCopy:
-    """One copy being made."""
+@dataclass(eq=False)
+class FullCopy(ClientThread):
+    """One copy being made. Its `reply` is an error instead of the file, or None."""
 
-    session: Session
-    local: socket.socket
-    """The thread's end of the connection to this server."""
     directory: str
     redis_version: bytes
     functions_only: bool
-    on_pieces: Callable[[], None]
-    """Called by the thread when `pieces` has more, and at its end."""
     pieces: deque[bytes] = field(default_factory=deque)
     """To be sent, by the loop."""
-    bytes_read: int = 0
-    """Put into `pieces` by the thread."""
-    bytes_taken: int = 0
-    """Taken out by the loop."""
-    error: Error | None = None
-    """Instead of the file."""
-    is_done: bool = False
-    _thread: Thread | None = None
 
-    def start(self) -> None:
-        """Begins."""
-        self._thread = Thread(target=self._run, name="full copy", daemon=True)
-        self._thread.start()
-
-    def join(self) -> None:
-        """Waits until the thread, which is done, has rung for the last time."""
-        assert self.is_done and self._thread is not None
-        self._thread.join()
-
-    def _run(self) -> None:
+    def work(self, here: Connection) -> Reply:
         try:
             with TemporaryFile(dir=self.directory) as file:
-                self._write(file)
+                self._write(file, here)
                 self._hand_out(file)
-        except Ends as end:
-            self.error = end.reply if isinstance(end.reply, Error) else None
         except OSError as error:
-            self.error = Error(_NO_SPACE.format(error.strerror))
-        finally:
-            self.local.close()
-            self.is_done = True
-            self.on_pieces()
+            return Error(_NO_SPACE.format(error.strerror))
+        return None
 
     # -- reading
 
-    def _write(self, file: IO[bytes]) -> None:
-        here = Connection(self.local, LOCAL_SECONDS, NO_ANSWER_HERE, NO_ANSWER_HERE)
+    def _write(self, file: IO[bytes], here: Connection) -> None:
         try:
             self._write_all(file, here, has_field_deadlines=False)
         except _NeedsNewerFormat:
@@ -161,15 +130,14 @@ class FullCopy:
         file.seek(0)
         self._send(b"$%d\r\n" % length)
         while piece := file.read(PIECE_BYTES):
-            while self.bytes_read - self.bytes_taken + self.session.output_bytes() > UNSENT_BYTES_MAX:
+            while len(self.pieces) * PIECE_BYTES + self.session.output_bytes() > UNSENT_BYTES_MAX:
                 self._check_client()
                 time.sleep(_LOOK_SECONDS)
             self._send(piece)
 
     def _send(self, piece: bytes) -> None:
-        self.bytes_read += len(piece)
         self.pieces.append(piece)
-        self.on_pieces()
+        self.wake_loop()
 
     def _check_client(self) -> None:
         """Raises: Ends when it is gone."""
@@ -178,25 +146,21 @@ class FullCopy:
 
     # -- on the loop
 
-    def pass_on(self) -> bool:
-        """Sends what has come, and returns whether that was all.
+    def pass_on(self, *, is_done: bool) -> None:
+        """Sends what has come.
 
-        Then the connection is closed, since what would follow in Redis does not.
+        At the end the connection is closed, since what would follow in Redis does not.
         """
         session = self.session
-        is_done = self.is_done  # looked at before the last pieces are
         if session.closed_reason is not None:
-            return is_done
+            return
         while self.pieces:
-            piece = self.pieces.popleft()
-            self.bytes_taken += len(piece)
-            session.out.append(piece)
+            session.out.append(self.pieces.popleft())
         if is_done:
             session.close_after_reply = True
-            if self.error is not None:
-                session.send_reply(self.error)
+            if self.reply is not None:
+                session.send_reply(self.reply)
         session.want_flush()
-        return is_done
 
 
 def dumps(ask: Ask, keys: list[bytes]) -> Iterator[tuple[bytes, Reply, Reply]]:

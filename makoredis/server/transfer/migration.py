@@ -15,41 +15,25 @@ the target's confirmation is lost: as with Redis.
 Left out: connections that are kept for the next MIGRATE.
 """
 
-import os
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from threading import Thread
 
 from makoredis.base.record import record
-from resp.decode import ReplyError, ReplyParser
-from resp.encode import encode_command
+from makoredis.server.net.session import Wait
+from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, Words, checked
 from resp.replies import OK, Error, Reply, Simple
 
 ROUNDS_MAX = 10
 """How often it is begun again because a key was written meanwhile."""
-LOCAL_SECONDS = 60.0
-"""For this server to answer; longer than an election."""
-READ_BYTES = 256 * 1024
 ROUND_PAUSE_SECONDS = 0.01
 
 NO_CONNECTION = Error(b"IOERR error or timeout connecting to the client")
 NOT_WRITTEN = Error(b"IOERR error or timeout writing to target instance")
 NOT_READ = Error(b"IOERR error or timeout reading to target instance")
 NO_KEY = Simple(b"NOKEY")
-NO_ANSWER_HERE = Error(b"ERR this server did not answer in time; the keys may be at both servers")
 CHANGED = Error(b"ERR a key changed during every attempt to send it; it stays here, and the target has an older value")
-
-Words = tuple[bytes, ...]
-
-
-class Ends(Exception):
-    """The reply that ends a migration."""
-
-    def __init__(self, reply: Reply) -> None:
-        super().__init__(reply)
-        self.reply = reply
 
 
 @record
@@ -68,36 +52,25 @@ class Order:
     keys: list[bytes]
 
 
-@dataclass(slots=True, eq=False)
-class Migration:
+@dataclass(eq=False)
+class Migration(ClientThread):
     """One MIGRATE."""
 
     order: Order
-    local: socket.socket
-    """The thread's end of the connection to this server."""
-    on_done: Callable[[], None]
-    """Called by the thread at its end."""
-    reply: Reply = None
     _ours: set[bytes] = field(default_factory=set)
     """Keys that the target has from this migration and that are still here."""
     _refusal: Error | None = None
     """The target's first error."""
 
-    def start(self) -> None:
-        """Begins; `reply` is there when `on_done` is called."""
-        Thread(target=self._run, name="migrate", daemon=True).start()
+    def pass_on(self, *, is_done: bool) -> None:
+        session = self.session
+        if session.blocked is Wait.MIGRATE:
+            session.unblock()
+        if session.closed_reason is None:
+            session.answer_late(self.reply)
+            self.reactor.clients.resume(session)
 
-    def _run(self) -> None:
-        try:
-            self.reply = self._migrate()
-        except Ends as end:
-            self.reply = end.reply
-        finally:
-            self.local.close()
-            self.on_done()
-
-    def _migrate(self) -> Reply:
-        here = Connection(self.local, LOCAL_SECONDS, NO_ANSWER_HERE, NO_ANSWER_HERE)
+    def work(self, here: Connection) -> Reply:
         found = self._read(here, self.order.keys)
         if not found:
             return NO_KEY
@@ -114,7 +87,7 @@ class Migration:
         finally:
             there.close()
 
-    def _read(self, here: "Connection", keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int]]:
+    def _read(self, here: Connection, keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int]]:
         """Payload and time to live (0 = for ever) of those keys that exist."""
         asked = list(dict.fromkeys(keys))
         if not asked:
@@ -132,7 +105,7 @@ class Migration:
                 found[key] = (payload, 0 if ttl < 0 else max(ttl, 1))
         return found
 
-    def _send(self, there: "Connection", found: dict[bytes, tuple[bytes, int]]) -> list[bytes]:
+    def _send(self, there: Connection, found: dict[bytes, tuple[bytes, int]]) -> list[bytes]:
         """Returns the keys that the target has taken."""
         order = self.order
         first: list[Words] = []
@@ -156,7 +129,7 @@ class Migration:
         self._ours.update(taken)
         return taken
 
-    def _delete(self, here: "Connection", keys: list[bytes]) -> bool:
+    def _delete(self, here: Connection, keys: list[bytes]) -> bool:
         """Deletes what the target has. False if a key was written since it was read."""
         if not keys:
             checked(here.ask([(b"UNWATCH",)]))
@@ -164,44 +137,11 @@ class Migration:
         *_, outcome = checked(here.ask([(b"MULTI",), (b"DEL", *keys), (b"EXEC",)]))
         return isinstance(outcome, list)
 
-    def _take_back(self, there: "Connection", keys: list[bytes]) -> None:
+    def _take_back(self, there: Connection, keys: list[bytes]) -> None:
         """Deletes at the target what was deleted here meanwhile."""
         if keys:
             self._ours.difference_update(keys)
             there.ask([(b"DEL", *keys)])
-
-
-class Connection:
-    """Requests and replies, one batch after the other."""
-
-    def __init__(self, sock: socket.socket, seconds: float, not_written: Error, not_read: Error) -> None:
-        self._sock = sock
-        self._sock.settimeout(seconds)
-        self._parser = ReplyParser()
-        self._not_written = not_written
-        self._not_read = not_read
-        self.is_ready = False
-        """Whether the target has let this server in."""
-
-    def ask(self, requests: Sequence[Words]) -> list[Reply]:
-        """The replies, errors among them. Raises: Ends when the connection is lost or silent."""
-        try:
-            self._sock.sendall(b"".join(map(encode_command, requests)))
-        except OSError:
-            raise Ends(self._not_written) from None
-        replies: list[Reply] = []
-        try:
-            while len(replies) < len(requests):
-                data = self._sock.recv(READ_BYTES)
-                if not data:
-                    raise Ends(self._not_read)
-                replies += self._parser.parse(data)
-        except (OSError, ReplyError):
-            raise Ends(self._not_read) from None
-        return replies
-
-    def close(self) -> None:
-        self._sock.close()
 
 
 def _connect(order: Order) -> Connection:
@@ -216,30 +156,5 @@ def _connect(order: Order) -> Connection:
     return Connection(sock, order.timeout_seconds, NOT_WRITTEN, NOT_READ)
 
 
-def checked(replies: list[Reply]) -> list[Reply]:
-    """Replies of this server. Raises: Ends with the first error among them."""
-    for reply in replies:
-        if isinstance(reply, Error):
-            raise Ends(reply)
-    return replies
-
-
 def _refused(error: Error) -> Error:
     return Error(b"ERR Target instance replied with error: " + error.text)
-
-
-class Bell:
-    """A descriptor by which a thread wakes the loop."""
-
-    def __init__(self) -> None:
-        self.fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-
-    def ring(self) -> None:
-        os.eventfd_write(self.fd, 1)
-
-    def stop_ringing(self) -> None:
-        """Called by the loop that was woken, before it looks what there is."""
-        os.eventfd_read(self.fd)
-
-    def close(self) -> None:
-        os.close(self.fd)
