@@ -20,7 +20,7 @@ from makoredis.admin.serving import serve
 from makoredis.admin.settings import configure, labels_of
 from makoredis.admin.survivor import carry_on
 from makoredis.admin.worker_setup import WORKERS_MAX
-from makoredis.admin.workers import Workers, prepare_first_worker, recording
+from makoredis.admin.workers import Workers, check_no_save_points, prepare_first_worker, recording, worker_count
 from makoredis.base import console
 from makoredis.base.config import (
     DEFAULT_DIRECTORY,
@@ -89,6 +89,7 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
     _override(options, file, node)
     _locate_data(options, file, node)
     _check_recovery(options)
+    check_no_save_points(configure(options, file, node), options.workers)
     if options.check_config:
         read_seeds(options.join or ())
         placeholder = founder(file, node, node.host, node.peer_port) if options.join or options.workers else None
@@ -99,7 +100,7 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
     directory = Path(configure(options, file, node).directory)
     if options.alone:
         console.log("info", carry_on(file, node, directory))
-    count = options.workers or max(worker_directories(directory), default=1)
+    count = worker_count(directory, options.workers)
     has_workers = count > 1 or bool(worker_directories(directory))
     new = prepare_first_worker(options, file, node) if has_workers and member is None else None
     config, settings = configured(options, file, node, member or new)

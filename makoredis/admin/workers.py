@@ -84,6 +84,20 @@ def _shifted(port: int, number: int) -> int:
     return port and port + PORT_STEP * (number - 1)
 
 
+def worker_count(directory: Path, wanted: int | None) -> int:
+    """Without `--workers`, the number stays as it was."""
+    return wanted or max(worker_directories(directory), default=1)
+
+
+def check_no_save_points(config: Config, wanted: int | None) -> None:
+    """No worker has all keys, so a dump that `save` points promise would never be written. Raises: ConfigError."""
+    if config.redis_directory is not None and config.table["save"] and worker_count(Path(config.directory), wanted) > 1:
+        raise ConfigError(
+            f"--workers: several workers cannot write {config.table['dbfilename']}; pass --workers 1, or "
+            f"--save '' --durability {config.durability} and back up with makoctl backup"
+        )
+
+
 def prepare_first_worker(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -> Member | None:
     """Checks that a node can have workers. Returns the member that a standalone one is to become.
 
@@ -231,12 +245,12 @@ class Workers:
             return settings
         member = read_member(self.directory(number))
         assert member is not None and first.peer_address is not None
-        config.directory, config.redis_directory = str(self.directory(number)), None
+        config.directory = str(self.directory(number))
         table.set_at_start("unixsocket", "")
         table.set_at_start("http-port", str(_shifted(table.integer("http-port"), number)))
         if number > self.count:  # it only gives its shards away
             config.places = replace(config.places, port=plain, tls_port=with_tls)
-            config.cluster_client_ports = (0, 0)
+            config.cluster_client_ports, config.redis_directory = (0, 0), None
         peers = {NodeId(peer): address for peer, address in member.peers.items()}
         return replace(
             settings,
@@ -339,7 +353,7 @@ class Workers:
             self._announce(detach)
 
     def _wire(self) -> Wire | None:
-        """To the first worker, behind any reply that came too late. This also keeps the session from being idle.
+        """To the first worker, behind any reply that came too late.
 
         Raises: Refused.
         """

@@ -187,7 +187,7 @@ def test_workers_start_as_a_daemon_from_a_redis_conf(tmp_path: Path) -> None:
     conf = tmp_path / "redis.conf"
     conf.write_text(f"port {server.port}\ndir {tmp_path}\ndaemonize yes\npidfile {pid_file}\ntimeout 1\n")
     try:
-        command = [*server_command(), str(conf), "--workers", "3"]
+        command = [*server_command(), str(conf), "--workers", "3", "--save", "", "--durability", "sync"]
         done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=WAIT_SECONDS, check=True)
         assert "3 workers" in done.stdout
         wait_for(lambda: _leaders(server) == [1, 2, 3], "each worker leads a shard")

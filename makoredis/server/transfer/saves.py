@@ -150,6 +150,8 @@ class Saves:
     def _has_all_keys(self) -> bool:
         """A dump of only some shards must never replace a complete one."""
         shards = self.node.shards
+        if self.config.places.workers > 1:  # they share the file, and the shards are divided among them
+            return False
         return not self.node.is_replicated or (shards.snapshot.is_whole and all(map(shards.holds, shards.slots.shards)))
 
     def _begin(self) -> None:
