@@ -6,19 +6,11 @@ import pytest
 import redis
 
 from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.test_shards_bounds import limit_everywhere
 
 PATIENT = {"heartbeat_ms": 200, "election_ms": 2000}
 KEYS = 600
 VALUE = "x" * 20_000
-
-
-def limit_everywhere(cluster: Cluster, policy: str, room: int) -> None:
-    for node in cluster.nodes:
-        with node.client() as client:
-            memory = client.info("memory")
-            counted = int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
-            client.config_set("maxmemory-policy", policy)
-            client.config_set("maxmemory", counted + room)
 
 
 def keys_here(node: Node) -> list[bytes]:
@@ -38,22 +30,27 @@ def test_all_replicas_evict_the_same(tmp_path: Path) -> None:
                 client.set(f"key:{number}", VALUE)
         with leader.client() as client:
             client.config_set("maxmemory", 0)
-            evicted = client.info("stats")["evicted_keys"]
-        left = keys_here(leader)
-        assert evicted == KEYS - len(left) > KEYS // 4
+
+            def have_settled() -> bool:
+                """A follower's last request for room may still be on its way, and an eviction may not be final."""
+                left, *others = map(keys_here, cluster.nodes)
+                return others == [left, left] and client.info("stats")["evicted_keys"] == KEYS - len(left)
+
+            wait_for(have_settled, "replicas are equal, and lack exactly the evicted keys")
+            assert client.info("stats")["evicted_keys"] > KEYS // 4
         for follower in followers:
-            wait_for(lambda follower=follower: keys_here(follower) == left, "replicas are equal")
             with follower.client() as client:
                 assert client.info("stats")["evicted_keys"] == 0, "only the leader decides"
 
 
 def test_the_leader_refuses_for_all(tmp_path: Path) -> None:
     with Cluster(tmp_path, **PATIENT).start() as cluster:
-        limit_everywhere(cluster, "noeviction", 3 << 20)
+        limit = limit_everywhere(cluster, "noeviction", 3 << 20)
         with cluster.followers()[0].client() as client:
             with pytest.raises(redis.exceptions.OutOfMemoryError):
                 for number in range(KEYS):
                     client.set(f"key:{number}", VALUE)
+            client.config_set("maxmemory", limit - (2 << 20))  # right at the limit, the next reading may be below it
             with pytest.raises(redis.exceptions.OutOfMemoryError), client.pipeline() as pipeline:
                 pipeline.set("key", "x").set("other", "x").execute()
             assert client.get("key:0") == VALUE.encode()
