@@ -4,6 +4,7 @@ Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole server
 every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
+The kinds `mixed…` have witnesses and observers.
 Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
@@ -18,7 +19,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_
 from itertools import takewhile
 from typing import NamedTuple
 
-from tests.sim.cluster import chaos, crowd, foretold, listening, placed, resizing
+from tests.sim.cluster import chaos, crowd, foretold, listening, mixed, placed, resizing
 from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
@@ -34,6 +35,9 @@ SERVERS = {
     "placed-replicas": placed.Pipelines,
     "placed-foretold": placed.Foretold,
     "placed-listening": placed.Listening,
+    "mixed": mixed.Crowd,
+    "mixed-foretold": mixed.Foretold,
+    "mixed-listening": mixed.Listening,
 }
 KINDS = ("model", "cluster", *SERVERS)
 

@@ -379,7 +379,10 @@ class World(Network):
 
     def _lacks_voters(self) -> bool:
         found = [core.status().configuration for process in self.up() for core in process.node.cores().values()]
-        return any(each.voters != self.members or notes_of(each).goal for each in found)
+        return any(each.voters != self._voters() or notes_of(each).goal for each in found)
+
+    def _voters(self) -> tuple[NodeId, ...]:
+        return self.members
 
     def _left(self) -> list[str]:
         """What is unfinished."""

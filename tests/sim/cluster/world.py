@@ -132,8 +132,9 @@ class Network:
 
     def copies(self) -> list[list[Keyspace]]:
         """Whole copies of the data: each has one replica of every shard, and every replica is in one of them."""
+        storing = [process for process in self.up() if not process.settings.is_witness]
         shards = [
-            [process.node.shards.snapshot.local[shard].space for process in self.holders(shard)]
+            [each.node.shards.snapshot.local[shard].space for each in storing if each.has_group(shard)]
             for shard in self.up()[0].node.shards.slots.shards
         ]
         return [[spaces[at % len(spaces)] for spaces in shards] for at in range(max(map(len, shards)))]
