@@ -130,6 +130,7 @@ OF_BATCHES = {
     "hand-back-unasked": (Requests, "send", _retry_under_a_new_id),
 }
 FIRST_SEEDS = {
+    "inherit-others-locks": 3,
     "run-without-locks": 3,
     "answer-part-early": 2,
     "series-past-locks": 2,
