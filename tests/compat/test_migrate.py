@@ -52,8 +52,8 @@ def ask(client: Any, *words: object) -> Any:
         return f"{type(error).__name__}: {error}"
 
 
-def story(client: Any, target: int, guarded: int, silent: int) -> list[Any]:
-    """What a server answers; the ports are a target's, one's with a password, and one's that never answers."""
+def story(client: Any, target: int, guarded: int, silent: int, closed: int) -> list[Any]:
+    """What a server answers. The ports are a target, one with a password, a silent one and a closed one."""
     fill(client)
     there = redis.Redis(port=target)
     there.flushall()
@@ -84,7 +84,7 @@ def story(client: Any, target: int, guarded: int, silent: int) -> list[Any]:
         migrate("a", "COPY", "AUTH2", "default", "secret", port=guarded),
         migrate("a", "REPLACE", "AUTH", "secret", port=guarded),
         client.set("a", 1),
-        migrate("a", port=1),
+        migrate("a", port=closed),
         migrate("a", port="x"),
         ask(client, "MIGRATE", "no.such.host.invalid", 1, "a", 0, 1000),
         migrate("a", port=silent, timeout=200),
@@ -109,12 +109,14 @@ def test_replies_are_those_of_redis(tmp_path: Path) -> None:
         Cluster(tmp_path / "one", 1).start() as one,
         Cluster(tmp_path / "three", shards=3).start() as three,
         socket.create_server(("127.0.0.1", 0)) as silent,
+        socket.socket() as closed,
     ):
+        closed.bind(("127.0.0.1", 0))
         sources = [redis.Redis(port=source, socket_timeout=60), one[1].client(), three[2].client()]
         stories = []
         for client in sources:
             redis.Redis(port=guarded, password="secret").flushall()
-            stories.append(story(client, target, guarded, silent.getsockname()[1]))
+            stories.append(story(client, target, guarded, silent.getsockname()[1], closed.getsockname()[1]))
         for number, expected in enumerate(stories[0]):
             assert [expected, expected] == [each[number] for each in stories[1:]], f"answer {number}"
 
