@@ -13,6 +13,7 @@ whole shard was changed, it is everything.
 """
 
 from collections.abc import Iterable
+from itertools import chain, repeat
 from typing import Any, Final
 
 from makoredis.data.effects import AssignSlots, Delete, Effect, ExchangeDatabases, FlushDatabase
@@ -251,7 +252,8 @@ class WriteTimes:
     def take_changed(self) -> Iterable[tuple[int, bytes]] | None:
         """The keys that were changed since the last call; None if it may be any. What follows is for the next call."""
         changed, self._changed, self._taken_ts = self._changed, {}, self._latest
-        return None if changed is None else ((db, key) for db, keys in changed.items() for key in keys)
+        # Not a generator expression: mypyc makes a list of it.
+        return None if changed is None else chain(*[zip(repeat(db), keys) for db, keys in changed.items()])
 
     def lose_changed(self) -> None:
         """What was taken last could not be made use of: the next call says that any key may have changed."""
