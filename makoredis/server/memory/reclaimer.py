@@ -158,6 +158,8 @@ class Reclaimer:
         node.keepers.expire_history(self.clock.wall_us)
         if not self._may_use_store():
             return
+        if self._quiet_looks == SETTLING_LOOKS:
+            _start(release_free_pages)  # growing tables and buffers have left a tenth of the heap free
         if 0 < self._quiet_looks <= SETTLING_LOOKS or (not self._quiet_looks and now >= self._measure_due):
             self._measure(now)
         elif not self._quiet_looks and not self._is_requested:
