@@ -82,6 +82,8 @@ def has_learned(state: RaftState) -> bool:
         voter, best = max(better.items(), key=lambda item: (item[1].last_term, item[1].last_index, item[0]))
         if best.previous_index > log.commit_index:
             state.become_follower(state.term, None)  # What it lacks is compacted there: it needs a snapshot first.
+            # The campaign has restarted the voters' timers. They must expire first, even if this node is preferred.
+            state.election_timeout += 2 * state.config.election_ticks
             return False
         if best.told_to < best.last_index:
             request = Prepare(state.term, best.told_to, log.last_index, log.last_term, state.is_transfer_campaign)

@@ -2,9 +2,11 @@
 
 from typing import Any
 
+import pytest
+
 from makoredis.base.ids import Index, NodeId, Term
 from makoredis.consensus.core import ElectionRule, Limits
-from makoredis.consensus.messages import Prepare, PreVoteResponse, Promise, VoteRequest, VoteResponse
+from makoredis.consensus.messages import Heartbeat, Prepare, PreVoteResponse, Promise, VoteRequest, VoteResponse
 from makoredis.consensus.state import BALLOT_NODES
 from makoredis.consensus.types import Entry, EntryKind, Role, encode_configuration
 from tests.unit.consensus.bench import Bench, configuration, entry, with_log
@@ -159,6 +161,19 @@ def test_a_node_whose_lack_is_compacted_elsewhere_does_not_stand() -> None:
     told = Promise(ballot, Index(4), [entry(5, 1), entry(6, 1)], Index(6), Term(BALLOT_NODES + 1))
     bench.step(3, 2, told)
     assert bench.role(3) is Role.FOLLOWER
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_preferred_node_that_cannot_learn_lets_another_one_lead(seed: int) -> None:
+    """Its log is long enough for the pre-vote, but a restart has set its commit index below the others' first entry."""
+    bench = group(seed=seed, preferred=NodeId(3))
+    for node, length in ((1, 6), (2, 6), (3, 5)):
+        with_log(bench, node, [1] * length)
+    for node in (1, 2):
+        bench.step(node, 4, Heartbeat(Term(1), Index(4), 1, Index(6)))
+        bench[node].compact(Index(4))
+    bench.tick_all(4 * bench[3].state.config.election_ticks)
+    assert bench[3].status().commit_index > 6
 
 
 def test_the_quorum_is_counted_by_the_configuration_that_was_learned() -> None:
