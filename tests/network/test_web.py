@@ -90,7 +90,8 @@ def test_what_is_no_good_request(watched: Watched) -> None:
     for sent in (b"PING\r\n", b"\x16\x03\x01\x00\xff", b"GET / HTTP/1.1\r\nHost: a\r\n" + b"X: y\r\n" * 20_000, b""):
         with socket.create_connection(("127.0.0.1", watched.http_port), 20) as sock, suppress(ConnectionError):
             sock.sendall(sent)
-            sock.shutdown(socket.SHUT_WR)
+            with suppress(OSError):  # ENOTCONN if the server has reset the connection already
+                sock.shutdown(socket.SHUT_WR)
             assert sock.recv(100) == b""
     assert watched.get("/ready") == (200, "ready\n")
     assert "internal error" not in watched.server.read_output()
