@@ -170,6 +170,10 @@ class ShardReplica(LogOwner):
         """Whether nobody else can lead."""
         return self.core.lease_valid() and not self.core.is_transferring()
 
+    def is_leaseless(self) -> bool:
+        """Whether waiting for a lease is futile: leases are off, or a failed transfer has ended them for this term."""
+        return self.reads_by_quorum or (self.core.state.is_lease_spoiled and not self.core.is_transferring())
+
     def step(self, sender: NodeId, message: Message) -> None:
         self.serving = None
         if not self.is_silent:

@@ -200,8 +200,11 @@ def unserved_groups(server: "Server") -> list[ShardId]:
 
 
 def _may_serve(core: Raft) -> bool:
-    """Whether a leader still is one; in a quiesced group after a round. To ask does not keep it awake."""
-    return core.quiesced() is not None or core.lease_valid(is_use=False)
+    """Whether a leader still is one; in a quiesced group after a round. To ask does not keep it awake.
+
+    After a failed transfer there is no lease to go by. A leader without a majority steps down soon in any case.
+    """
+    return core.quiesced() is not None or core.state.is_lease_spoiled or core.lease_valid(is_use=False)
 
 
 def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:

@@ -257,7 +257,7 @@ class Eviction:
         participant = None if replica is None else replica.participant
         if replica is None or participant is None or not replica.is_serving():
             return None
-        if not (replica.has_lease() or replica.reads_by_quorum):
+        if not (replica.has_lease() or replica.is_leaseless()):
             return None
         victims = self._of_shards.get(shard)
         if victims is None or victims.participant is not participant:

@@ -60,7 +60,7 @@ class ActiveExpiry:
             due_at = participant.space.next_due()
             if due_at is None or due_at > self.clock.now_ms:
                 continue  # the lease is not looked at for nothing: that would count as use
-            if not (replica.has_lease() or replica.reads_by_quorum):
+            if not (replica.has_lease() or replica.is_leaseless()):
                 continue
             for database in participant.space.by_id:
                 if not database.expires and not database.hash_deadlines.by_name:

@@ -239,7 +239,7 @@ class SharedSettings:
         if not group.is_leader:
             self._inbox.clear()
             return
-        if participant is None or not group.is_serving() or not (group.has_lease() or group.reads_by_quorum):
+        if participant is None or not group.is_serving() or not (group.has_lease() or group.is_leaseless()):
             return
         if not participant.in_place.is_free(names, is_exclusive=True) or participant.in_place.gate_of(names):
             return
@@ -249,7 +249,7 @@ class SharedSettings:
             settings = edited(local.committed, peer, decode_edits(request.edits))
             if request.has_joined and not settings.shares_files:
                 settings = with_files(settings, local.stated)
-            if group.reads_by_quorum and self._proven.get(peer) != (request.incarnation, group.term):
+            if group.is_leaseless() and self._proven.get(peer) != (request.incarnation, group.term):
                 settings = changed(settings, version=settings.version + 1)  # a deposed leader cannot commit it
             if settings is local.committed:
                 del self._inbox[peer]

@@ -12,6 +12,7 @@ FOUND = {
     "a READONLY DBSIZE left out a closing shard": ("resizing", 2008),
     "a restarted node dropped the commands of a client that had shut down its side": ("placed-foretold", 2004),
     "a new metadata leader founded a shard on dead nodes": ("placed-replicas", 3006),
+    "a restarted node served nobody after a failed leadership transfer": ("listening", 7011),
 }
 
 
