@@ -1,4 +1,4 @@
-"""Several workers write no `dump.rdb`, since none of them has all keys. Whoever relies on that file is told."""
+"""Several workers write no `dump.rdb`, since none of them has all keys. Save points and SAVE are refused."""
 
 from pathlib import Path
 

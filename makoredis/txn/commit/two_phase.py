@@ -2,11 +2,11 @@
 coordinator is silent (Mako §4; docs/protocol.md).
 
 A prepared transaction holds its locks and is not in the keyspace: it was run once, for its results and effects, and
-taken back. A commit appends its effects. Whoever hears nothing asks the other participants, and while it asks its vote
-is frozen: then only their answers decide, not the coordinator.
+taken back. A commit appends its effects.
 
-Whoever asks or is asked freezes its vote: it takes no commit from the coordinator any more, only from another
-participant that has committed. So the votes cannot change while they are collected:
+A participant whose coordinator is silent queries the others. Both sides of a query freeze their votes: they accept a
+commit only from another participant, no longer from the coordinator. So the votes cannot change while they
+are collected:
 
 * one has committed ⇒ everybody commits, with its timestamp and vector;
 * one has aborted, refuses, or is led by a later epoch and has no record ⇒ everybody aborts: either the coordinator
