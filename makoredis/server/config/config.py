@@ -1,6 +1,7 @@
 """What the parameters with a meaning here do when they are set."""
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from makoredis.base import console
@@ -51,13 +52,14 @@ class Config:
         self._notify_elsewhere = 0
         self.cluster_client_ports = (0, 0)
         """Without and with TLS; from the file."""
+        self.places = Places((), 0)
         self._refresh()
 
     def _refresh(self) -> None:
         table = self.table
         port, tls_port = table.integer("port"), table.integer("tls-port")
         hosts = table["bind"].split() if port or tls_port or not table["unixsocket"] else []
-        self.places = Places(hosts, port, tls_port)
+        self.places = replace(self.places, hosts=hosts, port=port, tls_port=tls_port)
         self.durability = table["durability"]
         self.databases = table.integer("databases")
         self.maxclients = table.integer("maxclients")

@@ -29,6 +29,7 @@ class Persistence:
         table.hooks["appendonly"] = self._set_append_only
         table.hooks["dir"] = self._set_directory
         table.hooks["dbfilename"] = self._set_dump_name
+        table.hooks["save"] = self._set_save_points
         is_alone = not self._node.is_replicated
         if table["appendfsync"] == "always" and self._config.redis_directory is None and is_alone:
             self._set_fsync("always")  # among the parameters of a YAML file, where CONFIG REWRITE puts it
@@ -56,6 +57,11 @@ class Persistence:
     def _set_directory(self, value: str) -> None:
         if value != self._config.table["dir"]:
             raise BadValue("it can only change at start")
+
+    def _set_save_points(self, value: str) -> None:
+        config = self._config
+        if value and config.redis_directory is not None and config.places.workers > 1:
+            raise BadValue(f"several workers cannot write {config.table['dbfilename']}; back up with makoctl backup")
 
     def _set_dump_name(self, value: str) -> None:
         if value != self._config.table["dbfilename"] and self._config.redis_directory is None:
