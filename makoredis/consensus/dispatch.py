@@ -106,16 +106,27 @@ def step(state: RaftState, sender: NodeId, message: Message) -> None:
         quiesce.rouse(state)
     if kind is PreVoteRequest and sender == state.leader and message.term > state.term:
         state.become_follower(state.term, None)
-    if kind in _ASKING_FOR_VOTES and (not state.may_vote or (state.is_leader_live and not _is_invited(message))):
+    if kind in _ASKING_FOR_VOTES and not _may_consider(state, sender, message):
         return
     if message.term != state.term and not _settle_term(state, sender, message):
         return
     TABLE[kind][state.role](state, sender, message)
 
 
-def _is_invited(message: Message) -> bool:
-    """Whether the leader itself asked for this election."""
-    return isinstance(message, VoteRequest | Prepare) and message.is_transfer
+def _may_consider(state: RaftState, sender: NodeId, message: Message) -> bool:
+    return state.may_vote and (not state.is_leader_live or _is_invited(state, sender, message))
+
+
+def _is_invited(state: RaftState, sender: NodeId, message: Message) -> bool:
+    """Whether the leader itself asked for this election, and not an earlier one.
+
+    In Raft the invited node campaigns in the next term, which it cannot win once there is a later leader. A ballot of
+    Multi-Paxos can be higher than that of a later leader, whose lease it must not break.
+    """
+    if isinstance(message, Prepare):
+        is_promised = state.term == message.term and state.vote == sender
+        return message.is_transfer and (state.term <= message.previous_term or is_promised)
+    return isinstance(message, VoteRequest) and message.is_transfer
 
 
 def _settle_term(state: RaftState, sender: NodeId, message: Message) -> bool:

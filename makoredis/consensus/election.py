@@ -94,6 +94,12 @@ def on_timeout_now(state: RaftState, sender: NodeId, message: TimeoutNow) -> Non
         _begin_election(state, is_transfer=True)
 
 
+def reelect(state: RaftState) -> None:
+    """The leader hands over to itself."""
+    state.become_follower(state.term, None)
+    _begin_election(state, is_transfer=True)
+
+
 def count(state: RaftState, voter: NodeId, granted: bool) -> None:
     """Counts an answer, and draws the consequence if that decides the campaign."""
     state.votes.setdefault(voter, granted)

@@ -164,6 +164,8 @@ class Prepare(Wire, tag=16):
     last_term: Term
     is_transfer: bool
     """As in `VoteRequest`."""
+    previous_term: Term = Term(0)
+    """The sender's term before this ballot: that of the leader that asked for the election, if one did."""
 
 
 class Promise(Wire, tag=17):

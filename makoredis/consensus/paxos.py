@@ -22,7 +22,7 @@ depend on those before them.
 
 from collections.abc import Iterable
 
-from makoredis.base.ids import NodeId
+from makoredis.base.ids import Index, NodeId
 from makoredis.consensus.follower import take_over
 from makoredis.consensus.messages import Prepare, Promise, VoteResponse
 from makoredis.consensus.quorum import VoteResult, vote_result
@@ -31,10 +31,14 @@ from makoredis.consensus.state import Promised, RaftState
 
 def ask(state: RaftState, voters: Iterable[NodeId]) -> None:
     """Phase 1a. Leaves behind the own promise on disk: whoever answers makes it count."""
-    log = state.log
-    request = Prepare(state.term, log.commit_index, log.last_index, log.last_term, state.is_transfer_campaign)
+    request = _prepare(state, state.log.commit_index)
     for voter in voters:
         state.send_synced(voter, request)
+
+
+def _prepare(state: RaftState, behind: Index) -> Prepare:
+    log = state.log
+    return Prepare(state.term, behind, log.last_index, log.last_term, state.is_transfer_campaign, state.previous_term)
 
 
 def on_prepare(state: RaftState, sender: NodeId, message: Prepare) -> None:
@@ -86,8 +90,7 @@ def has_learned(state: RaftState) -> bool:
             state.election_timeout += 2 * state.config.election_ticks
             return False
         if best.told_to < best.last_index:
-            request = Prepare(state.term, best.told_to, log.last_index, log.last_term, state.is_transfer_campaign)
-            state.send_synced(voter, request)
+            state.send_synced(voter, _prepare(state, best.told_to))
             return False
         take_over(state, best.entries)
     return _is_still_elected(state)

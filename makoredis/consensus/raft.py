@@ -214,6 +214,16 @@ class Raft:
         quiesce.wake(self.state)
         transfer.begin(self.state, node)
 
+    def needs_reelection(self) -> bool:
+        """Whether a failed hand-over has left this leader without a lease, which only a new term gives back."""
+        state = self.state
+        return state.is_lease_spoiled and state.config.lease_reads and state.transfer_to is None and state.may_campaign
+
+    def reelect(self) -> None:
+        """If it `needs_reelection`: campaigns at once. The group has no leader until a quorum has written its votes."""
+        if self.needs_reelection():
+            election.reelect(self.state)
+
     def give_up(self) -> None:
         """Ends this leadership, for the driver has executed what cannot be proposed. Somebody will be elected."""
         if self.state.is_leader:

@@ -153,6 +153,11 @@ class RaftState:
         self.promises: dict[NodeId, Promised] = {}
         """Multi-Paxos: what those who granted told."""
         self.is_transfer_campaign = False
+        self.previous_term = Term(0)
+        """The term in which the campaign under way began."""
+        self.preferred_retry_at = 0
+        self.preferred_failures = 0
+        """Attempts to hand over to the preferred node that came to nothing, since another node has led."""
 
         self.outbox: list[Outgoing] = []
         self.outbox_synced: list[Outgoing] = []
@@ -227,9 +232,6 @@ class RaftState:
         """Nobody else can lead before this tick. What makes it later is looked at when it has come (`reads`)."""
         self.is_lease_spoiled = False
         """Somebody was told to campaign regardless of this leader, and may still do so any time later in this term."""
-        self.preferred_retry_at = 0
-        self.preferred_failures = 0
-        """Attempts to hand over to the preferred node that came to nothing, of this leadership."""
         self.change_pending = False
         """A configuration is not committed yet, or a consequence of its commit is still to be drawn."""
 
@@ -316,6 +318,8 @@ class RaftState:
             self._give_up_leadership()
         if leader != self.leader or term != self.term:
             self.fail_forwarded_reads()
+        if leader is not None:
+            self.preferred_retry_at = self.preferred_failures = 0
         self._enter_term(term)
         self._change(Role.FOLLOWER, leader)
 
@@ -333,6 +337,7 @@ class RaftState:
         self.votes = {}
         self.promises = {}
         self.is_transfer_campaign = is_transfer
+        self.previous_term = self.term
         self.fail_forwarded_reads()
         self._enter_term(self.next_term)
         self.grant_vote(self.node)

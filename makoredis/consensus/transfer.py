@@ -3,7 +3,7 @@
 The leader stops taking proposals, waits until the target has its whole log, and tells it to campaign at once. If no
 new leader appears within an election timeout, it goes on as if nothing had happened, except for the lease: the target
 may still campaign later, and voters would not protect this leader from that, so this term has no lease any more and
-reads take a quorum round.
+reads take a quorum round. The driver ends that with `Raft.reelect`: in a later term the invitation is void.
 """
 
 from makoredis.base.errors import Busy, ClientError, NotLeader

@@ -179,7 +179,10 @@ class Chaos:
         leader = self.cluster.leader()
         if leader is not None and not leader.is_paused:
             try:
-                leader.core.transfer_leadership(self._someone().node)
+                if leader.core.needs_reelection():
+                    leader.core.reelect()
+                else:
+                    leader.core.transfer_leadership(self._someone().node)
             except (Retryable, ClientError):
                 return
             leader.perform()
