@@ -2,6 +2,9 @@
 
 Whose node dies goes on elsewhere with other keys. Of what it had not heard of, the first requests may have taken
 effect, and none without those before it.
+
+A node that has started cannot know how old its replicas are until it has caught up with every shard once. A READONLY
+read that was sent before then may be refused as STALE. No other may: the faults are shorter than `max_staleness_ms`.
 """
 
 from functools import partial
@@ -18,7 +21,13 @@ from tests.sim.cluster.world import MS, Connection
 
 UNANSWERED_MAX = 40
 NILS = (b"*-1\r\n", b"_\r\n")
+STALE = b"-STALE this replica lags, or has not heard from a shard's leader, for more than 10000 ms\r\n"
 PUSH_ONCE = b"if redis.call('SETNX', KEYS[2], 1) == 1 then redis.call(unpack(ARGV)) end return 1"
+
+
+def has_caught_up(process: Process) -> bool:
+    """With every shard, at any time since its last start."""
+    return process.node.shards.freshness.at() > 0
 
 
 class Client:
@@ -44,6 +53,8 @@ class Client:
         self.data = self.foretold = b""
         """What has come, and what is left of the reply that is expected."""
         self.asked = Asked(self.world.oracle)
+        self.early_count = 0
+        """How many of the first unanswered requests were sent before the node had caught up."""
         self.connection: Connection | None = connect(process, partial(self._hear, self.life), self.rng)
         self._think()
 
@@ -108,6 +119,8 @@ class Client:
     def send(self, requests: list[Words]) -> None:
         assert self.connection is not None
         self.unanswered += requests
+        if not has_caught_up(self.connection.process):
+            self.early_count = len(self.unanswered)
         if requests:
             self.connection.say(*requests)
         for request in requests:
@@ -123,6 +136,8 @@ class Client:
                 assert self.unanswered, f"client {self.requests.name!r} got {self.data[:200]!r} for nothing"
                 if self.unanswered[0] == [b"EXEC"] and any(nil[:-1].startswith(self.data) for nil in NILS):
                     return  # whether it has failed is not known yet
+                if self._may_be_stale() and self.data == STALE[:1]:
+                    return  # which error it is, is not known yet
                 self.foretold = self._foretell(self.unanswered[0])
             size = min(len(self.data), len(self.foretold))
             if self.data[:size] != self.foretold[:size]:
@@ -133,12 +148,19 @@ class Client:
             self.data, self.foretold = self.data[size:], self.foretold[size:]
             if not self.foretold:
                 self.unanswered.pop(0)
+                self.early_count = max(0, self.early_count - 1)
                 self.world.answered += 1
+
+    def _may_be_stale(self) -> bool:
+        return self.early_count > 0 and self.asked.reads_replica(self.unanswered[0])
 
     def _foretell(self, request: Words) -> bytes:
         if request == [b"EXEC"] and self.asked.watched and self.data.startswith(NILS):
             self.asked.ask([b"DISCARD"])  # it may fail in vain
             return next(nil for nil in NILS if self.data.startswith(nil))
+        if self._may_be_stale() and self.data.startswith(STALE[:2]):
+            self.world.events["stale reads"] += 1
+            return STALE
         return self.asked.ask(request)
 
 
@@ -183,6 +205,9 @@ class World(faults.World):
         self._settle(lambda: not any(client.unanswered for client in self.clients))
         waiting = [(client.requests.name, client.unanswered[:3]) for client in self.clients if client.unanswered]
         assert not waiting, f"in peace somebody is not answered: {waiting}"
+
+    def _left(self) -> list[str]:
+        return super()._left() + [f"node {each.id} has not caught up" for each in self.up() if not has_caught_up(each)]
 
     def _check(self) -> None:
         for client in self.clients:

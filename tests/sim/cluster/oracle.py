@@ -82,6 +82,7 @@ class Asked:
         self.oracle = oracle
         self.database, self.protocol = 0, 2
         self.reply_mode = b"ON"
+        self.is_readonly = False
         self.queued: list[Words] | None = None
         self.is_aborted = False
         self.watched: dict[tuple[int, bytes | None], bool] = {}
@@ -104,6 +105,13 @@ class Asked:
             self.reply_mode = b"ON"
         return encode(reply, self.protocol) if mode == b"ON" else b""
 
+    def reads_replica(self, request: Words) -> bool:
+        """Whether this next request is a read of a READONLY session, outside MULTI, whose reply the client hears."""
+        if not self.is_readonly or self.queued is not None or self.reply_mode != b"ON":
+            return False
+        command = _look_up(request)
+        return command is not None and command.row.accepts(len(request)) and "readonly" in command.row.flags
+
     def _answer(self, request: Words) -> Reply:
         """Raises: ClientError for a request that is refused before it is queued or run."""
         match request:
@@ -120,8 +128,10 @@ class Asked:
                 self.database = int(number)
             case [b"HELLO", protocol]:  # clients skip its reply
                 self.protocol = int(protocol)
-            case [b"READONLY" | b"READWRITE"]:
-                return NO_CLUSTER if self.oracle.is_standalone else OK
+            case [b"READONLY" | b"READWRITE" as name]:
+                if self.oracle.is_standalone:
+                    return NO_CLUSTER
+                self.is_readonly = name == b"READONLY"
             case _:
                 _find(request)
                 if self.queued is None:
@@ -147,9 +157,13 @@ class Asked:
         return replies
 
 
+def _look_up(request: Words) -> Command | None:
+    return COMMANDS.get(b"|".join(request[:2]).decode("latin-1").upper()) or COMMANDS.get(request[0].decode())
+
+
 def _find(request: Words) -> Command:
     """Raises: ClientError."""
-    command = COMMANDS.get(b"|".join(request[:2]).decode("latin-1").upper()) or COMMANDS.get(request[0].decode())
+    command = _look_up(request)
     if command is None:
         assert request == [b"NOSUCH"], f"the oracle does not know {request}"
         raise ClientError(UNKNOWN)
