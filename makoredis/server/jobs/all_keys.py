@@ -117,7 +117,8 @@ class AllKeys:
 
         def finished(result: Finished) -> None:
             ran = [decode_ran(results) for results in result.results.values()]
-            reply, micros = ran[0].replies[0], max(sum(one.micros) for one in ran)
+            reply = next((one.replies[0] for one in ran if one.replies[0] != OK.encoded), OK.encoded)
+            micros = max(sum(one.micros) for one in ran)
 
             def answer() -> None:
                 self.answer(session, route, argv, Raw(reply), micros)
