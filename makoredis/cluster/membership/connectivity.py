@@ -28,6 +28,8 @@ from makoredis.cluster.membership.members import wanted_voters
 from makoredis.cluster.net.messages import Links, PeerMessage
 from makoredis.cluster.reports import group_name
 from makoredis.cluster.settings import NodeSettings
+from makoredis.consensus.quorum import has_quorum
+from makoredis.consensus.types import Configuration
 from makoredis.placement.reports import NodeReport
 
 REPORT_SECONDS = 0.5
@@ -121,6 +123,11 @@ class Connectivity:
 
     def reaches_majority(self, voters: Collection[NodeId]) -> bool:
         return 2 * sum(node == self.node or node in self._own.linked for node in voters) > len(voters)
+
+    def can_elect(self, members: Configuration) -> bool:
+        """Whether this node and a quorum that is linked with it have the disk space to write their votes."""
+        able = {NodeId(peer) for peer in self._own.linked if self._reports[NodeId(peer)].can_lead}
+        return self._own.can_lead and has_quorum(members, {self.node, *able})
 
     def at_cut_links(self) -> Collection[NodeId]:
         """The nodes at the ends of a link that is cut, or was lately."""
