@@ -374,13 +374,12 @@ class ShardReplica(LogOwner):
     def _recover(self) -> Participant:
         wall_us = self.wall_us + self.clock_offset_us
         knowledge = self.snapshot.knowledge
-        return recover(self._following(), self.term, (), knowledge, self.program, self.rng, wall_us)
+        return recover(self._following(), self.term, knowledge, self.program, self.rng, wall_us)
 
     def _take_over(self) -> None:
         participant = self._recover()
         participant.is_synchronous = self.is_synchronous
         participant.set_version = self.set_version
-        participant.held.may_ask = True
         self.participant = self.snapshot.local[self.shard] = participant
         if self.fast is not None:
             self.fast.repropose(participant)

@@ -289,7 +289,7 @@ class TwoPhaseCommit:
             if transaction.inquiry is not None:
                 return  # the vote is frozen; the other participants know more
             if transaction.prepare.is_read_only:
-                self._release(transaction, message)
+                self._release(message)
             elif self._commit(transaction, message):
                 self._tell(message, Committed(message.id, self.shard))
             else:
@@ -308,17 +308,14 @@ class TwoPhaseCommit:
     def _tell(self, message: Commit, answer: Committed | Aborted) -> None:
         self.participant.output.to_nodes.append((message.coordinator, answer))
 
-    def _release(self, transaction: PreparedTransaction, message: Commit) -> None:
+    def _release(self, message: Commit) -> None:
         """Ends a read-only transaction. That its locks were good until now, the leadership has to prove."""
         participant = self.participant
         participant.clock.observe(message.ts)
         if participant.has_lease:
             self.tell_released(message)
-        elif participant.held.may_ask:
-            participant.held.releases.setdefault(message.id, (participant.held.next_round(), message))
         else:
-            self._tell(message, Aborted(message.id, self.shard))
-            self._abort(message.id, transaction.prepare.started_ts)
+            participant.held.releases.setdefault(message.id, (participant.held.next_round(), message))
 
     def _commit(self, transaction: PreparedTransaction, decision: Commit | Answer) -> bool:
         """Appends the record and unlocks. False if it is void already: then there is nothing to append."""

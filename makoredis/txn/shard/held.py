@@ -42,8 +42,6 @@ class Waiting:
 class Held:
     """What one leadership holds back."""
 
-    may_ask: bool = False
-    """Kept by the driver: whether a quorum can be asked. If not, what needs a lease fails without one."""
     waiting: list[Waiting] = field(default_factory=list)
     releases: dict[TransactionId, tuple[int, Commit]] = field(default_factory=dict)
     """Ends of read-only transactions over several shards, with the round that they wait for."""

@@ -37,7 +37,7 @@ from makoredis.txn.commit.two_phase import TwoPhaseCommit
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.dedup.sessions import Interval
 from makoredis.txn.dedup.table import AskedLast
-from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, encode_payload
+from makoredis.txn.entries import CrossShard, EntryPayload, TransactionRecord, encode_payload
 from makoredis.txn.gate import Gate, void
 from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.held import Held, Submission, Waiting
@@ -106,8 +106,6 @@ class Participant:
         self.history = History()
         self.awaited = AwaitedKeys()
         self.proposals = Proposals(epoch)
-        self._own: list[ClosedEpochs] = []
-        """How this shard's earlier epochs ended; true once the first entry is chosen."""
         self.held = Held()
         self._wanted_ts = 0
         """Somebody waits for the watermark to get here."""
@@ -393,24 +391,11 @@ class Participant:
 
     # -- leadership
 
-    def open_with(self, facts: Iterable[ClosedEpochs], logged: Iterable[ClosedEpochs]) -> None:
-        """Sets what the first entry says, and what the log says already (see `recovery`)."""
-        known = [*logged, *facts]
-        self.proposals.open_with(facts, logged)
-        self._own = [fact for fact in known if fact.shard == self.shard]
-
-    def inherit(self, index: int, entry: EntryPayload) -> None:
-        """An entry of the log from before this leadership that may not be chosen yet."""
-        self.proposals.inherit(index, entry)
-        self.clock.observe(entry.closed_ts)
-        self.closed_ts = entry.closed_ts
-
     def logged_ts(self) -> int:
         """Before a new leader has executed anything: the highest timestamp in its log."""
         return max(self.replica.closed_ts, latest_ts(self.pending.items))
 
     def _open(self) -> None:
-        self.knowledge.learn(self._own)
         learn_omitted([item.record for item in self.pending.items], self.knowledge)
         self.is_serving = True
         if self.space.slot_table is None and self.first_table is not None:
@@ -470,7 +455,8 @@ class Participant:
 
     def _conclude(self, submission: Submission, access: Access, seen: list[PendingTransaction], results: bytes) -> None:
         if not access.effects and not access.notices and not submission.part.is_logged:
-            self._reply_reading(submission, seen, results)
+            # It writes nothing, so nothing but the leadership says that it is not out of date.
+            self._reply(submission, seen, results, 0 if self.has_lease else self.held.next_round())
             return
         request = submission.request
         item = self.execute(access, seen, None if request is None else request.answered(results))
@@ -517,13 +503,6 @@ class Participant:
         pending = self.pending.of_request(name)
         self._reply(submission, [] if pending is None else [pending], answer)
         return True
-
-    def _reply_reading(self, submission: Submission, seen: list[PendingTransaction], results: bytes) -> None:
-        """The reply of what writes nothing, so that nothing but the leadership says that it is not out of date."""
-        if self.has_lease or self.held.may_ask:
-            self._reply(submission, seen, results, 0 if self.has_lease else self.held.next_round())
-        else:
-            self.output.replies.append(Turned(submission.ticket))
 
     def _reply(self, submission: Submission, seen: list[PendingTransaction], results: bytes, round_: int = 0) -> None:
         self.held.hold(Waiting(submission, seen, results, self.ts_behind(seen), round_), self.output.replies)

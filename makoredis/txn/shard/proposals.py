@@ -17,14 +17,11 @@ from makoredis.txn.watermark.tracker import Knowledge
 class Proposed:
     """An entry on its way."""
 
-    def __init__(self, payload: EntryPayload, transactions: list[PendingTransaction], index: int = 0) -> None:
-        """
-        Args:
-            index: its place in the log; 0: it has none yet.
-        """
+    def __init__(self, payload: EntryPayload, transactions: list[PendingTransaction]) -> None:
         self.payload = payload
         self.transactions = transactions
-        self.index = index
+        self.index = 0
+        """Its place in the log; 0: it has none yet."""
 
 
 class Proposals:
@@ -52,10 +49,10 @@ class Proposals:
 
     # -- what the next entry says
 
-    def open_with(self, facts: Iterable[ClosedEpochs], logged: Iterable[ClosedEpochs]) -> None:
+    def open_with(self, fact: ClosedEpochs, logged: Iterable[ClosedEpochs]) -> None:
         """Sets what the first entry says, and what the log says already."""
-        self.facts = list(facts)
-        self._logged.update((fact.shard, fact.first) for fact in (*logged, *self.facts))
+        self.facts = [fact]
+        self._logged.update((each.shard, each.first) for each in (*logged, fact))
 
     def note_facts(self, knowledge: Knowledge) -> None:
         """The next entry says what is known of closed epochs and not in the log."""
@@ -118,10 +115,6 @@ class Proposals:
             item.index = index
         taken.index = index
         self._entries.append(taken)
-
-    def inherit(self, index: int, entry: EntryPayload) -> None:
-        """An entry of the log from before this leadership that may not be chosen yet."""
-        self._entries.append(Proposed(entry, [], index))
 
     def take_chosen(self, index: int) -> Proposed | None:
         """The first entry on its way, if everything up to `index` is chosen and it is among that."""

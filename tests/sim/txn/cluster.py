@@ -78,7 +78,7 @@ class Replica(ShardReplica):
         wall_us = self.wall_us + self.clock_offset_us
         machines, knowledge = self.machines, self.snapshot.knowledge
         leader = machines.participant
-        return machines.recover(self._following(), self.term, (), knowledge, self.program, self.rng, wall_us, leader)
+        return machines.recover(self._following(), self.term, knowledge, self.program, self.rng, wall_us, leader)
 
     def follow(self) -> bool:
         chosen, is_early = self._chosen, self.knows_early

@@ -211,6 +211,7 @@ class ServesTooEarly(Participant):
     def proposed(self, index: int) -> None:
         super().proposed(index)
         if not self.is_serving:
+            self.knowledge.learn(self.proposals._entries[0].payload.facts)
             self._open()
 
 
@@ -408,7 +409,6 @@ def final_too_high(*arguments: Any) -> Participant:
     facts = participant.proposals.facts
     own = facts[0]
     facts[0] = ClosedEpochs(own.shard, own.first, own.last, own.final_ts + 50_000 * bool(own.final_ts))
-    participant._own = [facts[0] if fact is own else fact for fact in participant._own]
     return participant
 
 

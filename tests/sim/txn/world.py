@@ -1,8 +1,8 @@
 """Nodes, shards' logs, network and faults in one thread. Time is microseconds and jumps from event to event.
 
 Replication is modelled, not run: a shard has one log; an entry is chosen some time after it was proposed, unless its
-leader is cut off. When a leadership ends, an arbitrary part of what is not chosen survives. A leader that is cut off
-goes on believing in itself without lease until it hears of its successor.
+leader is cut off. When a leadership ends, an arbitrary part of what is not chosen survives, and is chosen with
+the next election. A leader that is cut off goes on believing in itself without lease until it hears of its successor.
 """
 
 import heapq
@@ -20,7 +20,7 @@ from makoredis.txn.entries import decode_payload
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
-from makoredis.txn.shard.recovery import LogEntry, recover
+from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
@@ -132,13 +132,13 @@ class Node:
             participant.resolve_after_us = self.world.options.resolve_after_us
 
     def lead(self, shard: int, epoch: int, log: list[bytes]) -> None:
-        """This node is elected, with this log."""
+        """This node is elected, and has had this log chosen."""
         self.step_down(shard)
+        self.feed(shard, log, len(log))
         world = self.world
         replica = self.snapshot.local[shard]
-        rest = [LogEntry(index, decode_payload(raw)) for index, raw in enumerate(log, 1) if index > replica.index]
         participant = world.machines.recover(
-            replica, epoch, rest, self.knowledge, program, Random(0), self.wall_us(), world.machines.participant
+            replica, epoch, self.knowledge, program, Random(0), self.wall_us(), world.machines.participant
         )
         participant.is_synchronous = world.options.is_synchronous
         participant.resolve_after_us = world.options.resolve_after_us
@@ -202,6 +202,8 @@ class Node:
             payload = participant.take_entry()
             if payload is not None:
                 participant.proposed(self.world.propose(self, shard, participant.epoch, payload))
+            if participant.held.is_wanted:
+                self.world.confirm(self, participant, participant.held.ask())
             output = participant.take_output()
             for node, answer in output.to_nodes:
                 self.world.send(self, node, answer)
@@ -544,6 +546,20 @@ class World:
             return False
         return group.cut_since_us is None or self.now_us < group.cut_since_us + LEASE_US
 
+    def confirm(self, node: Node, participant: Participant, round_: int) -> None:
+        """A leader without lease asks a quorum whether it still leads."""
+        self.at(self._delay(), self._confirmed, node, participant, round_)
+
+    def _confirmed(self, node: Node, participant: Participant, round_: int) -> None:
+        if self.groups[participant.shard].term != participant.epoch:
+            return
+        if node.is_cut:
+            self.at(10_000, self._confirmed, node, participant, round_)
+            return
+        self.count("confirmed")
+        participant.confirmed(round_)
+        node.flush()
+
     def propose(self, node: Node, shard: int, term: int, payload: bytes) -> int:
         group = self.groups[shard]
         if group.term != term or group.leader != node.id:
@@ -586,6 +602,7 @@ class World:
         group.term += self.rng.choice([1, 1, 2])
         node = self.rng.choice(candidates)
         group.leader, group.cut_since_us, group.last_chosen_us = node.id, None, self.now_us
+        group.chosen = len(group.log)
         node.lead(group.shard, group.term, group.log)
         self.count("election")
         if self.options.crash_every_us and self.rng.random() < 0.3:  # a second failure, during the recovery

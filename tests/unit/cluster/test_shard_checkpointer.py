@@ -93,7 +93,7 @@ class World:
     def lead(self) -> None:
         self.epoch += 1
         self.now_us += 1_000_000
-        participant = recover(self.local, self.epoch, (), self.knowledge, _no_program, Random(1), self.now_us)
+        participant = recover(self.local, self.epoch, self.knowledge, _no_program, Random(1), self.now_us)
         self.snapshot.local[SHARD] = participant
         self.end_turn()
 

@@ -37,7 +37,7 @@ class Leader:
 
     def _lead(self, replica: Replica) -> None:
         self.epoch += 1
-        self.participant = recover(replica, self.epoch, (), self.knowledge, program, self.rng, 0)
+        self.participant = recover(replica, self.epoch, self.knowledge, program, self.rng, 0)
         self._propose()
         self.participant.chosen(self.index)
 

@@ -311,7 +311,7 @@ def test_a_later_leader_knows_what_was_committed() -> None:
     participant.proposed(2)
     participant.chosen(2)
     replica, _ = participant.step_down()
-    later = recover(replica, 5, (), participant.knowledge, program, Random(0), 200)
+    later = recover(replica, 5, participant.knowledge, program, Random(0), 200)
     assert later.take_entry() is not None
     later.proposed(3)
     later.chosen(3)
@@ -332,7 +332,7 @@ def shown(participant: Participant) -> list[object]:
 
 def test_without_a_lease_a_read_waits_until_a_quorum_has_confirmed_the_leadership_since() -> None:
     participant = fresh()
-    participant.has_lease, participant.held.may_ask = False, True
+    participant.has_lease = False
     read(participant, "first")
     assert participant.held.is_wanted and participant.held.ask() == 1
     read(participant, "second")  # behind the question
@@ -344,16 +344,17 @@ def test_without_a_lease_a_read_waits_until_a_quorum_has_confirmed_the_leadershi
     assert shown(participant) == [("Reply", "second")] and not participant.held.is_wanted
 
 
-def test_without_a_lease_and_nobody_to_ask_a_read_is_turned_away() -> None:
+def test_without_a_lease_or_a_quorum_a_read_is_turned_away_when_the_leadership_ends() -> None:
     participant = fresh()
     participant.has_lease = False
     read(participant, "only")
-    assert shown(participant) == [("Turned", "only")]
+    assert shown(participant) == []
+    assert participant.step_down()[1] == ["only"]
 
 
 def test_without_a_lease_the_locks_of_what_only_reads_are_held_until_a_quorum_has_confirmed() -> None:
     participant = fresh()
-    participant.has_lease, participant.held.may_ask = False, True
+    participant.has_lease = False
     part = Part(b"", [KeyLock(0, b"k", False)])
     participant.step(Prepare(ID, 0, [(0, 2), (1, 3)], 90, part, True, False))
     participant.take_output()

@@ -9,7 +9,7 @@ from makoredis.txn.commit.messages import KeyLock, Part
 from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.shard.recovery import LogEntry, recover
+from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 
@@ -30,9 +30,15 @@ def pushed(ts: int, element: bytes, cross: CrossShard | None = None) -> Transact
     return TransactionRecord(ts, [ListPush(0, b"k", False, [element])], cross=cross)
 
 
+def follower(log: list[EntryPayload], knowledge: Knowledge) -> Replica:
+    replica = Replica(0, Keyspace())
+    for index, payload in enumerate(log, 1):
+        replica.take(index, payload, knowledge)
+    return replica
+
+
 def leader(log: list[EntryPayload], knowledge: Knowledge) -> Participant:
-    entries = [LogEntry(index, payload) for index, payload in enumerate(log, 1)]
-    participant = recover(Replica(0, Keyspace()), 2, entries, knowledge, program, Random(0), 100)
+    participant = recover(follower(log, knowledge), 2, knowledge, program, Random(0), 100)
     assert participant.take_entry() is not None
     participant.proposed(len(log) + 1)
     participant.chosen(len(log) + 1)
@@ -72,8 +78,8 @@ def test_the_fact_that_voids_is_in_the_next_entry() -> None:
 
 
 def test_the_first_entry_closes_the_earlier_epochs_where_their_log_ends() -> None:
-    log = [LogEntry(1, EntryPayload(3, 60, [pushed(55, b"a")]))]
-    participant = recover(Replica(0, Keyspace()), 5, log, Knowledge([0]), program, Random(0), 1)
+    log, knowledge = [EntryPayload(3, 60, [pushed(55, b"a")])], Knowledge([0])
+    participant = recover(follower(log, knowledge), 5, knowledge, program, Random(0), 1)
     participant.submit("early", Part(b"", [KeyLock(0, b"k", False)]))
     assert not any(isinstance(reply, Reply) for reply in participant.take_output().replies)
     payload = participant.take_entry()

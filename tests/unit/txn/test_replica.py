@@ -36,7 +36,7 @@ def follower(*entries: EntryPayload, shards: int = 1) -> tuple[Replica, Knowledg
 
 
 def leader(replica: Replica, knowledge: Knowledge) -> Participant:
-    participant = recover(replica, 2, (), knowledge, program, Random(0), 100)
+    participant = recover(replica, 2, knowledge, program, Random(0), 100)
     assert participant.take_entry() is not None
     participant.proposed(replica.index + 1)
     participant.chosen(replica.index + 1)
@@ -85,7 +85,7 @@ def test_a_leader_that_steps_down_keeps_what_is_chosen_for_later() -> None:
     assert replica.index == 3 and elements(replica.space) == [b"a"]
     replica.advance_to(replica.closed_ts, knowledge)
     assert elements(replica.space) == [b"a", b"new"] and replica.requests.find(1, 1, 1) == b"a"
-    second = recover(replica, 3, (), knowledge, program, Random(0), 200)
+    second = recover(replica, 3, knowledge, program, Random(0), 200)
     assert elements(second.space) == [b"a", b"new"]
 
 
