@@ -443,6 +443,9 @@ class Node:
         self._record_databases()
         if self.transport is not None:
             self.balancer.tick(self.now(), is_full=self.full_disk.refusal is not None)
+            for core in self.cores().values():
+                if core.needs_reelection() and self.connectivity.can_elect(core.status().configuration):
+                    core.reelect()
             self.format.follow(self.membership.statuses[METADATA], is_alone=False)
             self.transport.callers.format = self.format.number
             for level, text in self.reports.look(self.membership.statuses, self.transport.connected(), self.now()):

@@ -1,13 +1,15 @@
-"""After a leadership transfer whose target has died, the leader has no lease for the rest of its term."""
+"""After a leadership transfer whose target has died, the leader has no lease until it is re-elected: never, here."""
 
 import pytest
 
+from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.server.info.cluster import unserved_groups
 from tests.sim.cluster.world import World, replies
 
 
 @pytest.fixture
-def world() -> World:
+def world(monkeypatch: pytest.MonkeyPatch) -> World:
+    monkeypatch.setattr(Connectivity, "can_elect", lambda self, members: False)
     world = World()
     assert world.ask(1, "SET kept 1") == "OK"
     world.run(500)
