@@ -114,13 +114,7 @@ def with_notes(configuration: Configuration, notes: Notes, leaving: Collection[N
         pinned={shard: node for shard, node in sorted(notes.pinned.items()) if node in members},
         placement=notes.placement and notes.placement.among(members),
     )
-    return Configuration(
-        voters=configuration.voters,
-        outgoing=configuration.outgoing,
-        learners=configuration.learners,
-        witnesses=configuration.witnesses,
-        notes=wire_encode(kept),
-    )
+    return changed(configuration, notes=wire_encode(kept))
 
 
 def added(current: Configuration, new: dict[NodeId, Address]) -> Configuration:
