@@ -59,14 +59,13 @@ class Timer:
         """Looks at deadlines when they are due, and ticks."""
         self._next_tick = trio.current_time()
         self._now = trio.lowlevel.current_clock().current_time
+        self._scope = trio.CancelScope()
+        self.rearm()
         while True:
-            with trio.CancelScope() as scope:
-                self._set_deadline(scope, self._next_wakeup())
-                self._scope = scope
+            with self._scope:
                 await trio.sleep_forever()
-            self._scope = None
-            self.due = 0.0
-            self._turn()
+            self._scope, self.due = trio.CancelScope(), 0.0  # before the turn, which may call `wake_at`
+            self.run_if_due()
 
     def _set_deadline(self, scope: trio.CancelScope, at: float) -> None:
         scope.deadline = at

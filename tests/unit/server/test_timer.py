@@ -2,6 +2,7 @@
 
 import socket
 
+import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
@@ -47,3 +48,19 @@ async def test_what_a_client_has_sent_is_not_kept_while_it_is_idle(server: Serve
     mock_clock.jump(1.0)
     server.tick()
     assert session.last_command == [b"SET", b"key"]
+
+
+async def test_a_turn_of_the_task_can_ask_for_the_next(
+    server: Server, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As the feed does while a notification waits for other shards."""
+    timer = server.timer
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(timer.run)
+        await wait_all_tasks_blocked()
+        turns = server.stats.turns
+        monkeypatch.setattr(server.feed, "end_turn", lambda: server.stats.turns == turns + 1 and timer.wake_at(0))
+        mock_clock.jump(TICK_SECONDS)
+        await wait_all_tasks_blocked()
+        assert server.stats.turns == turns + 2
+        nursery.cancel_scope.cancel()
