@@ -12,7 +12,6 @@ from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.balancer.driver import Balancer
-from makoredis.cluster.data_format import DataFormat
 from makoredis.cluster.directory.resizing import Resizer
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slot_gossip import SlotGossip
@@ -103,7 +102,6 @@ class Node:
         self.outbox = Outbox(settings, self.now, self.disk)
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
-        self.format = DataFormat(store, config)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
         self.rng = Random(SystemRandom().getrandbits(64))
         self.keepers = Keepers()
@@ -140,9 +138,8 @@ class Node:
         checkpointer = loader.start(METADATA, progress)
         self.metadata = checkpointer.replica
         status, first = self.metadata.core.status(), {*settings.members, *settings.witnesses}
-        self.format.follow(status, is_alone=not self.is_replicated)
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
-        self.membership = Membership(settings, shards, self._dial, self._formats)
+        self.membership = Membership(settings, shards, self._dial)
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
         replicas = LocalReplicas(loader)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
@@ -274,9 +271,6 @@ class Node:
 
     def _hellos(self) -> Mapping[NodeId, Hello]:
         return {} if self.transport is None else self.transport.callers.hellos
-
-    def _formats(self) -> Mapping[NodeId, int]:
-        return {node: hello.format for node, hello in self._hellos().items()}
 
     def keep_alive(self) -> None:
         """Called often by a long command, so that the node keeps its leaderships and the command its locks."""
@@ -446,8 +440,6 @@ class Node:
             for core in self.cores().values():
                 if core.needs_reelection() and self.connectivity.can_elect(core.status().configuration):
                     core.reelect()
-            self.format.follow(self.membership.statuses[METADATA], is_alone=False)
-            self.transport.callers.format = self.format.number
             for level, text in self.reports.look(self.membership.statuses, self.transport.connected(), self.now()):
                 console.log(level, text)
         self.full_disk.look(self.now())

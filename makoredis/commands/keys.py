@@ -87,7 +87,7 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
     """
     space, db = access.space, access.database.id
     is_local = space.slot_table is not None and space.slot_table.shard_of_all([source, destination]) != 0
-    if is_local and space.config.has_large_values and (weight(value) >= parts.LARGE_LENGTH or parts.is_large(value)):
+    if is_local and (weight(value) >= parts.LARGE_LENGTH or parts.is_large(value)):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.notify(events.NEW, b"new", destination)
     else:

@@ -53,8 +53,6 @@ class DataConfig:
     """Whether OBJECT FREQ has an answer: an LFU policy is set."""
     shares_integers: bool = True
     """Whether OBJECT REFCOUNT shows small integers as shared: not while keys are evicted by their last use."""
-    has_large_values: bool = True
-    """Whether large values may be moved by reference and stored in parts: not until all nodes can read that."""
     series_retention_ms: int = 0
     series_chunk_bytes: int = 4096
     series_is_compressed: bool = True

@@ -37,11 +37,7 @@ from makoredis.base.ids import Index, ShardId
 from makoredis.storage.errors import Damaged
 
 FORMAT_VERSION = 3
-"""The latest one. A directory keeps its earlier one until nobody has to read that any more (`cluster.data_format`)."""
-FORMAT_WITH_SHARD_SET = 3
-"""The first in which the metadata group says which shards there are (`cluster.directory.shard_set`)."""
-FORMAT_WITH_LARGE_VALUES = 3
-"""The first with collections that are stored in parts (`state.py`), and with the effect `MoveValue`."""
+"""The only one that is written. A start migrates a directory of an earlier one (`makoredis.upgrade`)."""
 
 BATCH_NUMBER_KEY = b"b"
 SHARD_SET_KEY = b"v" + bytes(4)

@@ -23,7 +23,6 @@ from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.loading import Progress
 from makoredis.consensus.types import Configuration
 from makoredis.data.slot_table import SLOT_TABLE_DB
-from makoredis.storage.layout import FORMAT_WITH_SHARD_SET
 from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.shard.participant import Participant
 
@@ -153,7 +152,7 @@ class Resizer:
     def _next(self, known: ShardSet, members: Configuration, proposed: list[ShardSet | None]) -> ShardSet | None:
         if not known.version:
             # In earlier formats the number of shards is in the file alone.
-            return recorded(known) if notes_of(members).format >= FORMAT_WITH_SHARD_SET else None
+            return recorded(known)
         if known.founding:
             has_spread = all(self._membership.set_versions.get(each, 0) >= known.version for each in known.replicated())
             return founded(known) if has_spread else None

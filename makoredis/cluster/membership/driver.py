@@ -14,7 +14,6 @@ from contextlib import suppress
 
 from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId
-from makoredis.cluster.data_format import next_format
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import (
@@ -41,25 +40,17 @@ from makoredis.consensus.types import Configuration
 class Membership:
     """Acts on the configurations of a node's groups, and dials their members."""
 
-    def __init__(
-        self,
-        settings: NodeSettings,
-        shards: Shards,
-        dial: Callable[[dict[NodeId, Address]], None],
-        formats: Callable[[], Mapping[NodeId, int]],
-    ) -> None:
+    def __init__(self, settings: NodeSettings, shards: Shards, dial: Callable[[dict[NodeId, Address]], None]) -> None:
         """
         Args:
             settings: has the addresses and labels of nodes that are not in the cluster's own book.
             dial: hangs up on everybody else.
-            formats: says which format of data each peer reads.
         """
         self.node = settings.id
         self.settings = settings
         self.shards = shards
         self.metadata = shards.groups[METADATA]
         self.dial = dial
-        self.formats = formats
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick."""
         self.avoided: set[NodeId] = set()
@@ -186,14 +177,14 @@ class Membership:
         current = status.configuration
         notes = notes_of(current)
         known, number = notes.shard_set, goal_number(current)
-        target = None if notes.goal else next_format(current, self.node, self.formats())
         shards = known.replicated() if known else list(self.shards.replicas)
         # A node that is removed and repaired must not find itself among the founders of a shard.
         is_last = not notes.goal or (
             not (known is not None and known.founding) and all(self._followed.get(each, 0) >= number for each in shards)
         )
-        if target is None and (is_last or METADATA in placement_of(current).replicas):
-            target = step_to_goal(current, _caught_up(status), is_last=is_last)
+        if not is_last and METADATA not in placement_of(current).replicas:
+            return None
+        target = step_to_goal(current, _caught_up(status), is_last=is_last)
         return None if target is None else numbered(current, target)
 
 

@@ -55,7 +55,7 @@ class Notes(Wire):
     pinned: dict[int, int] = field(default_factory=dict)
     """By shard, who shall lead it, if somebody has said so."""
     format: int = 1
-    """In which the cluster writes its data (`storage.layout`): all members read it."""
+    """A format of data that all members read (`storage.layout`). Kept for a later version that raises it."""
     shard_set: ShardSet | None = None
     """Which shards there are; None: not recorded."""
     placement: Placement | None = None
@@ -184,11 +184,6 @@ def pinned(current: Configuration, pins: Mapping[int, int]) -> Configuration:
     """With other wishes who shall lead which shard; the earlier ones are void."""
     notes = notes_of(current)
     return with_notes(current, changed(notes, pinned=dict(pins)))
-
-
-def in_format(current: Configuration, format: int) -> Configuration:
-    """With another format of the data."""
-    return with_notes(current, changed(notes_of(current), format=format))
 
 
 def with_shards(current: Configuration, shard_set: ShardSet) -> Configuration:

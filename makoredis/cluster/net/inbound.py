@@ -110,8 +110,6 @@ class Callers:
         """Those that have said hello."""
         self.hellos: dict[NodeId, Hello] = {}
         """The last one of each node, also of those that have hung up."""
-        self.format = 1
-        """In which the cluster writes."""
         self.came_since = 0.0
         """The message under way came after this, monotonic seconds: this node may have been stopped meanwhile."""
         self._started_at = self.now()
@@ -312,10 +310,10 @@ class Callers:
                 f"node {hello.node} uses version {hello.version} of the peer protocol, this node "
                 f"{PROTOCOL_VERSION}; run makoredis versions with the same protocol on all nodes"
             )
-        if hello.format < self.format:
+        if hello.format < own.format:
             raise _BadPeer(
                 f"node {hello.node} reads data up to format {hello.format}, and this cluster writes format "
-                f"{self.format}; run a later version of makoredis there"
+                f"{own.format}; run a later version of makoredis there"
             )
         if hello.cluster != own.cluster:
             raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")

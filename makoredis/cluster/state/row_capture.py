@@ -59,7 +59,7 @@ class RowCapture:
         space = self._space
         database, slot, index = space.by_id[db], Slot(slot_of(key)), self._index_of(db, key)
         value, deadline = database.get(key), database.expires.get(key)
-        if value is not None and type(value) is not bytes and space.config.has_large_values and parts.is_large(value):
+        if value is not None and type(value) is not bytes and parts.is_large(value):
             return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))
         if self._journals.by_db:
             self._journals.drop(db, key)

@@ -29,6 +29,7 @@ from makoredis.placement.model import Labels
 from makoredis.server.net.session import Session
 from makoredis.server.routes import NO_REPLY, session_command
 from makoredis.storage.disk import Durability
+from makoredis.storage.layout import FORMAT_VERSION
 from resp.replies import Reply
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ def _check_secret(secret: str, request: bytes, shown: bytes) -> None:
 def _check_fit(server: "Server", request: Request) -> None:
     """Raises: ClientError for a node that the members would refuse as a peer."""
     node, tls_cluster = server.node, server.config.table["tls-cluster"]
-    if request.protocol != PROTOCOL_VERSION or request.format < node.format.number:
+    if request.protocol != PROTOCOL_VERSION or request.format < FORMAT_VERSION:
         raise ClientError("ERR the new node has another peer protocol or disk format; compare `makoredis --version`")
     if request.cluster not in ("", node.settings.cluster):
         wanted = printable(request.cluster.encode()[:64])

@@ -1,6 +1,6 @@
 """Nodes of different versions work together, and on each other's data, where the numbers of protocol and format are the
 same. So nothing of what they say or write may change without its number. The format's may grow while a cluster runs, if
-nothing new is written before all nodes read it (`makoredis.cluster.data_format`).
+nothing new is written before all nodes read it (docs/adr/0058).
 
 The files beside this one tell what each number stands for. ACCEPT_GOLDEN=1 takes over what has changed if the number is
 another one; with the same number only new fields at the end of a record that may be missing. Older nodes drop these

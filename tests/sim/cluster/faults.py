@@ -185,7 +185,7 @@ class World(Network):
             try:
                 for process in self.processes.values():
                     process.start()
-                self._settle(self._has_begun)
+                self._settle(self.is_led)
                 self.clients = self._make_clients()
                 self._disturb(self.clock.now + (milliseconds or self.milliseconds) * MS)
                 self._make_peace()
@@ -222,9 +222,6 @@ class World(Network):
             if "chunked_stream.PIECE_BYTES" in self.low:
                 self.window_bytes = 1000
             yield
-
-    def _has_begun(self) -> bool:
-        return self.is_led() and all(process.server.config.data.has_large_values for process in self.up())
 
     def _count_work(self, process: Process) -> None:
         keepers = process.node.keepers

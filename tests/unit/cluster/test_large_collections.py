@@ -142,11 +142,13 @@ def test_few_long_elements_are_large_too() -> None:
     world.twin()
 
 
-def test_nothing_new_is_written_before_all_nodes_read_it() -> None:
+def test_a_value_that_an_earlier_release_stored_whole_is_stored_in_parts_once_it_changes() -> None:
     world = with_one("zset", 2000)
-    world.local.space.config.has_large_values = False
-    world.do("RENAME zset other")
-    world.batch_sizes()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("makoredis.data.parts.LARGE_LENGTH", 1 << 60)
+        patch.setattr("makoredis.data.parts.is_large", lambda value: False)
+        world.do("RENAME zset other")
+        world.batch_sizes()
     assert type(decode_payload(world.log[-1]).transactions[-1].effects[0]) is PutValue
     assert not {FIRST_PART, NEXT_PART} & set(world.tags())
     world = world.twin()
