@@ -28,7 +28,7 @@ from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import HASH_BITS, SlotTable
 from makoredis.txn.commit.coordinator import Coordinator, Finished
 from makoredis.txn.commit.messages import Part
-from makoredis.txn.shard.slot_migration import aim, batch, batch_effects, content, keys_in, next_run, reach, runs_left
+from makoredis.txn.shard.slot_migration import aim, batch, batch_effects, content, keys_in, runs_left
 
 BATCH_KEYS = 128
 BATCH_BYTES = 128 * 1024
@@ -115,13 +115,11 @@ class Mover:
                 self._send_ahead(space, ticket)
                 self._go_on(coordinator, ticket)
                 return True
-        if any(next_run(space, shard, goal) is None for goal in goals):
-            self.submit_own(shard, reach(shard))
-            return True
-        return False
+        is_reached = not all(any(runs_left(space, shard, goal)) for goal in goals)
+        return is_reached and self._aim(shard, [None])
 
-    def _aim(self, shard: ShardId, goals: list[Goal]) -> bool:
-        """Sets goals in a shard that is led here. Returns whether there are any."""
+    def _aim(self, shard: ShardId, goals: Sequence[Goal | None]) -> bool:
+        """Sets goals in a shard that is led here; None forgets the reached ones. Returns whether there are any."""
         for goal in goals:
             self.submit_own(shard, aim([shard], goal)[shard])
         return bool(goals)

@@ -59,38 +59,17 @@ class Arrive(Wire, tag=2):
 
 
 class Aim(Wire, tag=3):
-    """Notes that slots are to be moved, as far as they are here. Shard 0: nothing of them is to be moved any more."""
+    """Notes that slots are to be moved, as far as they are here. Shard 0: nothing of them is to be moved any more.
+    Forgets goals for which nothing is left to do; without a goal that is all it does."""
 
     shard: int
-    goal: Goal
-
-
-class Reach(Wire, tag=4):
-    """Forgets goals for which nothing is left to do."""
-
-    shard: int
+    goal: Goal | None
 
 
 class Describe(Wire, tag=5):
     """Says whose slots are whose, and what is to be moved. Results: `Described`."""
 
     shard: int
-
-
-class LeftKey(Wire):
-    """Database id, key, value and deadline."""
-
-    db: int
-    key: bytes
-    encoded: bytes
-    deadline_ms: int
-
-
-class Left(Wire):
-    """What goes. Not `is_due`: the run is not the shard's any more, or is not to go there."""
-
-    is_due: bool
-    keys: list[LeftKey]
 
 
 class Described(Wire):
@@ -101,7 +80,9 @@ class Described(Wire):
     left: list[tuple[int, int]]
 
 
-Operation = Leave | Arrive | Aim | Reach | Describe
+Left = list[PutValue] | None
+"""What goes, as the target puts it. None: the run is not the shard's any more, or is not to go there."""
+Operation = Leave | Arrive | Aim | Describe
 _decode: Callable[[bytes], Operation] = wire_decoder(Operation)
 decode_described: Callable[[bytes], Described] = wire_decoder(Described)
 _decode_left: Callable[[bytes], Left] = wire_decoder(Left)
@@ -163,23 +144,18 @@ def batch_effects(
 ) -> dict[int, list[Effect]]:
     """What happens at both; nothing if the run is not to go any more."""
     left = _decode_left(results[source])
-    if not left.is_due:
+    if left is None:
         return {}
     assignment = AssignSlots(first, last, target)
     return {
-        source: [assignment, *(Delete(item.db, item.key) for item in left.keys)],
-        target: [assignment, *(PutValue(item.db, item.key, item.encoded, item.deadline_ms) for item in left.keys)],
+        source: [assignment, *(Delete(item.db, item.key) for item in left)],
+        target: [assignment, *left],
     }
 
 
-def aim(shards: Iterable[int], goal: Goal) -> dict[int, Part]:
+def aim(shards: Iterable[int], goal: Goal | None) -> dict[int, Part]:
     """What all shards have to do for slots to be moved, wherever they are."""
     return {shard: Part(_HANDOVER + wire_encode(Aim(shard, goal)), [table_lock()]) for shard in shards}
-
-
-def reach(shard: int) -> Part:
-    """What a shard does to forget goals that it has reached."""
-    return Part(_HANDOVER + wire_encode(Reach(shard)), [table_lock()])
 
 
 def describe(shards: Iterable[int]) -> dict[int, Part]:
@@ -205,22 +181,20 @@ def _perform(access: Access, operation: Operation) -> bytes:
     if type(operation) is Describe:
         return wire_encode(_describe(access.space, operation.shard))
     if type(operation) is Aim:
-        _set_goal(access, operation)
-    elif type(operation) is Reach:
-        _drop_reached(access, operation.shard)
+        _set_goals(access, operation.shard, operation.goal)
     return b""
 
 
 def _leave(space: Keyspace, operation: Leave) -> Left:
     table, first, last = space.slot_table, operation.first, operation.last
     if table is None or not table.owns(operation.shard, first, last):
-        return Left(False, [])
+        return None
     slots = (first >> HASH_BITS, last >> HASH_BITS)
     if not any(
         goal.first <= slots[0] and slots[1] <= goal.last and goal.shard == operation.target for goal in table.goals
     ):
-        return Left(False, [])
-    return Left(True, [LeftKey(db, key, *content(space, db, key)) for _, db, key in keys_in(space, first, last)])
+        return None
+    return [PutValue(db, key, *content(space, db, key)) for _, db, key in keys_in(space, first, last)]
 
 
 def content(space: Keyspace, db: int, key: bytes) -> tuple[bytes, int]:
@@ -268,25 +242,13 @@ def _keys_of_slot(slot: Slot, db: int, low: int, high: int) -> Iterator[tuple[in
             return
 
 
-def _set_goal(access: Access, operation: Aim) -> None:
-    table, goal, shard = access.space.slot_table, operation.goal, operation.shard
+def _set_goals(access: Access, shard: int, goal: Goal | None) -> None:
+    space, table = access.space, access.space.slot_table
     if table is None:
         return
-    goals = table.without_goals_in(goal.first, goal.last)
-    if goal.shard not in (0, shard):
-        first, last = goal.first << HASH_BITS, (goal.last + 1 << HASH_BITS) - 1
-        if any(True for _ in table.runs_of(shard, first, last)):
-            goals.append(goal)
+    goals = list(table.goals) if goal is None else [*table.without_goals_in(goal.first, goal.last), goal]
+    goals = [each for each in goals if each.shard not in (0, shard) and any(runs_left(space, shard, each))]
     if goals != list(table.goals):
-        access.apply(PutSlotTable(table.with_goals(goals).encode()))
-
-
-def _drop_reached(access: Access, shard: int) -> None:
-    table = access.space.slot_table
-    if table is None:
-        return
-    goals = [goal for goal in table.goals if next_run(access.space, shard, goal) is not None]
-    if len(goals) < len(table.goals):
         access.apply(PutSlotTable(table.with_goals(goals).encode()))
 
 
@@ -308,13 +270,8 @@ def _left(space: Keyspace, table: SlotTable, shard: int, goal: Goal) -> tuple[in
     return len(slots), sum(len(database.slots[slot]) for database in space.by_id if database.size for slot in slots)
 
 
-def next_run(space: Keyspace, shard: int, goal: Goal) -> Run | None:
-    """The first run of what is still to go; None: nothing is."""
-    return next(runs_left(space, shard, goal), None)
-
-
 def runs_left(space: Keyspace, shard: int, goal: Goal) -> Iterator[Run]:
-    """All of it."""
+    """What is still to go."""
     table = space.slot_table
     if table is None:
         return iter(())
