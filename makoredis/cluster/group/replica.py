@@ -150,8 +150,13 @@ class ShardReplica(LogOwner):
         return participant is not None and participant.is_serving and self._payload is None
 
     def is_settled(self) -> bool:
-        """Whether this replica leads, and a majority has the first entry of its leadership."""
-        return self.participant is not None and self.participant.is_serving
+        """Whether this replica leads, and a majority has the first entry of its leadership.
+
+        The core is asked too: after it has stepped down, the participant remains until the next `perform`.
+        """
+        state = self.core.state
+        is_leading = state.role is Role.LEADER and state.term == self.term
+        return is_leading and self.participant is not None and self.participant.is_serving
 
     def transfer_leadership(self, node: NodeId) -> None:
         """Hands over. What was executed in this turn goes before.
