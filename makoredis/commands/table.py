@@ -130,7 +130,7 @@ def _refine_bitfield(found: KeyPositions, argv: Sequence[bytes]) -> KeyPositions
 
 def _refine_migrate(found: KeyPositions, argv: Sequence[bytes]) -> KeyPositions:
     """MIGRATE with KEYS has "" where its only key would stand."""
-    return [(at, spec) for at, spec in found if at != 3 or argv[3]]
+    return found[1:] if len(found) > 1 and not argv[3] else found
 
 
 _REFINEMENTS: dict[str, Callable[[KeyPositions, Sequence[bytes]], KeyPositions]] = {

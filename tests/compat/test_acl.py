@@ -157,6 +157,7 @@ STORIES = {
         A: ACL DRYRUN alice SORT_RO read
         A: ACL DRYRUN alice MIGRATE h 1 rw 0 500
         A: ACL DRYRUN alice MIGRATE h 1 read 0 500
+        A: ACL DRYRUN alice MIGRATE h 1 "" 0 500
         A: ACL DRYRUN alice MIGRATE h 1 "" 0 500 AUTH KEYS KEYS rw write
         A: ACL DRYRUN alice MIGRATE h 1 "" 0 500 AUTH2 a b KEYS rw
         A: ACL DRYRUN alice EVAL "" 1 rw

@@ -23,6 +23,7 @@ from makoredis.commands.table import TABLE
         (b"XREADGROUP GROUP g c CLAIM 1 NOACK", []),
         (b"MIGRATE host 1 k 0 10 AUTH keys REPLACE", [b"k"]),
         (b"MIGRATE host 1 - 0 10 AUTH2 keys keys KEYS a keys b", [b"a", b"keys", b"b"]),
+        (b"MIGRATE host 1 - 0 10 COPY", [b""]),
         (b"MSET a 1 b 2", [b"a", b"b"]),
         (b"MSETEX 2 a 1 b 2 EX 10", [b"a", b"b"]),
         (b"MSETEX 3 a 1 b 2", []),
