@@ -7,6 +7,7 @@ has lost is refused.
 """
 
 from collections.abc import Callable
+from copy import deepcopy
 from pathlib import Path
 
 from makoredis.base.errors import ClientError, Fatal, printable
@@ -89,9 +90,7 @@ class AccessControl:
         if has_spaces(name):
             raise ClientError("ERR Usernames can't contain spaces or null characters")
         user = self.users.get(name)
-        changed = User(name, allows_all_channels=self.allows_all_channels())
-        if user is not None:
-            changed.take_over(user)
+        changed = User(name, allows_all_channels=self.allows_all_channels()) if user is None else deepcopy(user)
         try:
             words = join_selectors(rules)
         except BadRule as error:
@@ -112,10 +111,8 @@ class AccessControl:
             self._install(user_from(name, rules))
 
     def _install(self, changed: User) -> None:
-        user = self.users.get(changed.name)
-        if user is None:
-            self.users[changed.name] = changed
-        else:
+        user = self.users.setdefault(changed.name, changed)
+        if user is not changed:
             self._close_listeners(user, changed)
             user.take_over(changed)
             self._refresh_sessions(user)
@@ -324,17 +321,10 @@ def user_name(session: Session) -> bytes:
 
 
 def _default_user() -> User:
-    user = User(DEFAULT)
-    for rule in (b"+@all", b"~*", b"&*", b"on", b"nopass"):
-        user.apply(rule, allows_all_channels=False)
-    return user
+    return user_from(DEFAULT, [b"+@all", b"~*", b"&*", b"on", b"nopass"])
 
 
 def _may_listen(user: User, session: Session) -> bool:
-    for channel in (*session.channels, *session.shard_channels):
-        if not any(selector.allows_channel(channel, is_pattern=False) for selector in user.selectors):
-            return False
-    return all(
-        any(selector.allows_channel(pattern, is_pattern=True) for selector in user.selectors)
-        for pattern in session.patterns
-    )
+    wanted = [(name, False) for name in (*session.channels, *session.shard_channels)]
+    wanted += [(name, True) for name in session.patterns]
+    return all(any(each.allows_channel(name, is_pattern=kind) for each in user.selectors) for name, kind in wanted)

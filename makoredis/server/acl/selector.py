@@ -5,7 +5,7 @@ only `+@all` sets. They are shown by the rules that were given since the last `+
 category only the last one.
 """
 
-import re
+from dataclasses import dataclass, field
 
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.commands.table import TABLE, CommandRow
@@ -13,7 +13,8 @@ from makoredis.server.acl.categories import ALL_CATEGORIES, categories_of
 
 READ, WRITE = 1, 2
 _PREFIXES = {READ: b"%R~", WRITE: b"%W~", READ | WRITE: b"~"}
-_KEY_PATTERN = re.compile(rb"(?:~|%(?P<access>[RrWw]*)~?)(?P<pattern>.*)\Z", re.DOTALL)
+_ACCESS = {b"": READ | WRITE, b"%R": READ, b"%W": WRITE, b"%RW": READ | WRITE, b"%WR": READ | WRITE}
+"""By what stands before the `~` of a key pattern."""
 
 UNKNOWN_NAME = "Unknown command or category name in ACL"
 SYNTAX = "Syntax error"
@@ -36,19 +37,10 @@ BIT: dict[str, int] = {name: 1 << number for number, name in enumerate(sorted(TA
 ALL = (1 << (len(BIT) + 1)) - 1
 FUTURE = 1 << len(BIT)
 CONTAINERS = frozenset(name.split("|")[0] for name in BIT if "|" in name)
-
-
-def _with_subcommands(name: str) -> int:
-    mask = BIT[name]
-    if name in CONTAINERS:
-        for other, bit in BIT.items():
-            if other.startswith(name + "|"):
-                mask |= bit
-    return mask
-
-
-FAMILY: dict[str, int] = {name: _with_subcommands(name) for name in BIT}
+FAMILY = dict(BIT)
 """A command's bit with those of its subcommands: they are allowed and denied together."""
+for _name, _bit in BIT.items():
+    FAMILY[_name.partition("|")[0]] |= _bit
 CHANGED_BY: dict[str, int] = dict.fromkeys(ALL_CATEGORIES, 0)
 """What `+@category` sets: its commands and their subcommands."""
 for _name, _row in TABLE.items():
@@ -61,32 +53,20 @@ def has_spaces(text: bytes) -> bool:
     return any(byte in b" \t\n\r\v\f\0" for byte in text)
 
 
+@dataclass(slots=True, kw_only=True)
 class Selector:
     """Permissions on commands, keys and channels."""
 
-    __slots__ = ("allows_all_channels", "allows_all_keys", "channels", "commands", "first_arguments", "keys", "rules")
-
-    def __init__(self, *, allows_all_channels: bool = False) -> None:
-        self.commands = 0
-        self.first_arguments: dict[str, list[str]] = {}
-        """By command that is not allowed as a whole, the first arguments with which it is."""
-        self.rules: list[str] = []
-        """Of commands and categories, since all or none were allowed."""
-        self.allows_all_keys = False
-        self.keys: dict[bytes, tuple[int, Matcher]] = {}
-        """By pattern, READ or WRITE or both."""
-        self.allows_all_channels = allows_all_channels
-        self.channels: dict[bytes, Matcher] = {}
-
-    def copy(self) -> "Selector":
-        other = Selector(allows_all_channels=self.allows_all_channels)
-        other.commands = self.commands
-        other.first_arguments = {name: list(words) for name, words in self.first_arguments.items()}
-        other.allows_all_keys = self.allows_all_keys
-        other.rules = list(self.rules)
-        other.keys = dict(self.keys)
-        other.channels = dict(self.channels)
-        return other
+    commands: int = 0
+    first_arguments: dict[str, set[str]] = field(default_factory=dict)
+    """By command that is not allowed as a whole, the first arguments with which it is, in lower case."""
+    rules: list[str] = field(default_factory=list)
+    """Of commands and categories, since all or none were allowed."""
+    allows_all_keys: bool = False
+    keys: dict[bytes, tuple[int, Matcher]] = field(default_factory=dict)
+    """By pattern, READ or WRITE or both."""
+    allows_all_channels: bool = False
+    channels: dict[bytes, Matcher] = field(default_factory=dict)
 
     def is_unrestricted(self) -> bool:
         """Whether it allows everything there is and will be."""
@@ -120,18 +100,9 @@ class Selector:
     def _add_key_pattern(self, rule: bytes) -> None:
         if self.allows_all_keys:
             raise BadRule(AFTER_ALL_KEYS)
-        found = _KEY_PATTERN.match(rule)
-        assert found is not None
-        letters = found["access"]
-        pattern = found["pattern"]
-        if letters is None:
-            access = READ | WRITE
-        else:
-            words = letters.upper()
-            access = (READ if b"R" in words else 0) | (WRITE if b"W" in words else 0)
-            if len(set(words)) != len(words) or (pattern and not rule[1 + len(words) :].startswith(b"~")):
-                raise BadRule(SYNTAX)
-        if has_spaces(pattern) or not access:
+        letters, _, pattern = rule.partition(b"~")
+        access = _ACCESS.get(letters.upper())
+        if access is None or has_spaces(pattern):
             raise BadRule(SYNTAX)
         before = self.keys.get(pattern)
         self.keys[pattern] = (access | (before[0] if before else 0), matcher(pattern))
@@ -149,9 +120,6 @@ class Selector:
             if category not in CHANGED_BY:
                 raise BadRule(UNKNOWN_NAME)
             self._change(CHANGED_BY[category], allows=allows)
-            for name in list(self.first_arguments):
-                if CHANGED_BY[category] & BIT[name]:
-                    del self.first_arguments[name]
             return
         name = text.upper()
         if "|" in text and allows:
@@ -164,14 +132,11 @@ class Selector:
             if not argument:
                 raise BadRule(SYNTAX)
             if parent not in CONTAINERS:
-                words = self.first_arguments.setdefault(parent, [])
-                if argument.lower() not in (word.lower() for word in words):
-                    words.append(argument)
+                self.first_arguments.setdefault(parent, set()).add(argument.lower())
                 return
         if name not in BIT:
             raise BadRule(UNKNOWN_NAME)
         self._change(FAMILY[name], allows=allows)
-        self.first_arguments.pop(name, None)
 
     def _keep_rule(self, rule: str) -> None:
         """In place of what was said before of the same category, command, or one of its subcommands."""
@@ -181,6 +146,7 @@ class Selector:
 
     def _change(self, mask: int, *, allows: bool) -> None:
         self.commands = self.commands | mask if allows else self.commands & ~mask
+        self.first_arguments = {name: words for name, words in self.first_arguments.items() if not mask & BIT[name]}
 
     # -- questions
 
@@ -189,10 +155,7 @@ class Selector:
         if self.commands & BIT[row.name] or "no_auth" in row.flags:
             return True
         words = self.first_arguments.get(row.name)
-        if words is None or len(argv) < 2:
-            return False
-        given = argv[1].decode("latin-1").lower()
-        return any(word.lower() == given for word in words)
+        return words is not None and len(argv) > 1 and argv[1].decode("latin-1").lower() in words
 
     def allows_key(self, key: bytes, access: int) -> bool:
         """Whether a key may be read or written; with no access (EXISTS) any permission on it will do."""

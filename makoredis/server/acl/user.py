@@ -42,16 +42,6 @@ def hashed_rule(rule: bytes) -> bytes:
 class User:
     """One user. `selectors[0]` is the user's own, the others are alternatives to it."""
 
-    __slots__ = (
-        "is_enabled",
-        "is_unrestricted",
-        "name",
-        "needs_no_password",
-        "passwords",
-        "sanitizes",
-        "selectors",
-    )
-
     def __init__(self, name: bytes, *, allows_all_channels: bool = False) -> None:
         self.name = name
         self.is_enabled = False
@@ -63,12 +53,10 @@ class User:
         self.is_unrestricted = False
 
     def take_over(self, other: "User") -> None:
-        """Becomes equal to another user, except for the name."""
+        """Becomes equal to another user, except for the name. That one must not be used any more."""
         self.is_enabled, self.needs_no_password = other.is_enabled, other.needs_no_password
-        self.passwords = list(other.passwords)
-        self.sanitizes = other.sanitizes
-        self.selectors = [selector.copy() for selector in other.selectors]
-        self.is_unrestricted = any(selector.is_unrestricted() for selector in self.selectors)
+        self.passwords, self.sanitizes = other.passwords, other.sanitizes
+        self.selectors, self.is_unrestricted = other.selectors, other.is_unrestricted
 
     # -- rules
 
