@@ -28,7 +28,6 @@ def install_hooks(config: Config, node: Node, listeners: Listeners) -> None:
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = lambda value: node.set_secret(value.encode("utf-8", "surrogateescape"))
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
-    hooks["latency-tracking-info-percentiles"] = _percentiles
     refresh_tls = partial(_refresh_tls, config, listeners)
     config.table.joint_hooks.update((name, refresh_tls) for name in config.table.values if name.startswith("tls-"))
 
@@ -66,16 +65,3 @@ def _make_room(maxclients: str) -> None:
         raise BadValue(
             f"The operating system is not able to handle the specified number of clients, try with {possible}"
         )
-
-
-def _percentiles(value: str) -> str:
-    words = []
-    for word in value.split():
-        try:
-            percent = float(word)
-        except ValueError:
-            raise BadValue("Invalid latency-tracking-info-percentiles parameters") from None
-        if not 0 <= percent <= 100:
-            raise BadValue("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]")
-        words.append(f"{percent:.15g}")
-    return " ".join(words)

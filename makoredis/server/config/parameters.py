@@ -159,6 +159,19 @@ def _save_points(parameter: Parameter, value: str) -> str:
     return " ".join(words)
 
 
+def _percentiles(parameter: Parameter, value: str) -> str:
+    words = []
+    for word in value.split():
+        try:
+            percent = float(word)
+        except ValueError:
+            raise BadValue("Invalid latency-tracking-info-percentiles parameters") from None
+        if not 0 <= percent <= 100:
+            raise BadValue("latency-tracking-info-percentiles parameters should sit between [0.0,100.0]")
+        words.append(f"{percent:.15g}")
+    return " ".join(words)
+
+
 def _text(parameter: Parameter, value: str) -> str:
     return value
 
@@ -177,6 +190,7 @@ _NORMALISE: dict[str, Callable[[Parameter, str], str]] = {
     "compactions": _compactions,
     "file_name": _file_name,
     "save_points": _save_points,
+    "percentiles": _percentiles,
     "text": _text,
 }
 
