@@ -25,13 +25,9 @@ def module_list(server: "Server", session: Session) -> Reply:
     return built_in()
 
 
+@session_command("MODULE|LOADEX", "Loads a module using extended parameters.")
 @session_command("MODULE|LOAD", "Loads a module.")
 def module_load(server: "Server", session: Session, path: bytes, *arguments: bytes) -> Reply:
-    raise ClientError("ERR Error loading the extension. makoredis loads no modules.")
-
-
-@session_command("MODULE|LOADEX", "Loads a module using extended parameters.")
-def module_loadex(server: "Server", session: Session, path: bytes, *arguments: bytes) -> Reply:
     raise ClientError("ERR Error loading the extension. makoredis loads no modules.")
 
 

@@ -3,6 +3,7 @@
 Their replies are messages of their own, one per channel; CLIENT REPLY does not silence them.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, SubcommandError
@@ -18,40 +19,10 @@ if TYPE_CHECKING:
     from makoredis.server.server import Server
 
 
-@session_command("SUBSCRIBE", "Listens for messages published to channels.")
-def subscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    return _subscribe(server, session, CHANNEL, channels)
-
-
-@session_command("PSUBSCRIBE", "Listens for messages published to channels that match one or more patterns.")
-def psubscribe(server: "Server", session: Session, *patterns: bytes) -> Reply:
-    return _subscribe(server, session, PATTERN, patterns)
-
-
-@session_command("SSUBSCRIBE", "Listens for messages published to shard channels.")
-def ssubscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    """Unlike SUBSCRIBE it is refused within EXEC, where each command has one reply."""
-    if session.in_exec:
+def _subscribe(kind: int, server: "Server", session: Session, *names: bytes) -> Reply:
+    """Unlike SUBSCRIBE, SSUBSCRIBE is refused within EXEC, where each command has one reply."""
+    if kind == SHARD_CHANNEL and session.in_exec:
         raise ClientError("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
-    return _subscribe(server, session, SHARD_CHANNEL, channels)
-
-
-@session_command("UNSUBSCRIBE", "Stops listening to messages posted to channels.")
-def unsubscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    return _unsubscribe(server, session, CHANNEL, channels)
-
-
-@session_command("PUNSUBSCRIBE", "Stops listening to messages published to channels that match one or more patterns.")
-def punsubscribe(server: "Server", session: Session, *patterns: bytes) -> Reply:
-    return _unsubscribe(server, session, PATTERN, patterns)
-
-
-@session_command("SUNSUBSCRIBE", "Stops listening to messages posted to shard channels.")
-def sunsubscribe(server: "Server", session: Session, *channels: bytes) -> Reply:
-    return _unsubscribe(server, session, SHARD_CHANNEL, channels)
-
-
-def _subscribe(server: "Server", session: Session, kind: int, names: tuple[bytes, ...]) -> Reply:
     lines = []
     for name in names:
         server.pubsub.subscribe(session, kind, name)
@@ -59,7 +30,7 @@ def _subscribe(server: "Server", session: Session, kind: int, names: tuple[bytes
     return _confirm(session, lines)
 
 
-def _unsubscribe(server: "Server", session: Session, kind: int, names: tuple[bytes, ...]) -> Reply:
+def _unsubscribe(kind: int, server: "Server", session: Session, *names: bytes) -> Reply:
     lines = []
     for name in names or tuple(subscriptions(session, kind)):
         server.pubsub.unsubscribe(session, kind, name)
@@ -83,38 +54,36 @@ def _confirm(session: Session, lines: list[tuple[Any, ...]]) -> Reply:
     return NO_REPLY
 
 
-@session_command("PUBSUB|CHANNELS", "Returns the active channels.")
-def pubsub_channels(server: "Server", session: Session, *pattern: bytes) -> Reply:
-    return _matching(server.pubsub.interests.names(CHANNEL), pattern, "CHANNELS")
-
-
-@session_command("PUBSUB|SHARDCHANNELS", "Returns the active shard channels.")
-def pubsub_shardchannels(server: "Server", session: Session, *pattern: bytes) -> Reply:
-    return _matching(server.pubsub.interests.names(SHARD_CHANNEL), pattern, "SHARDCHANNELS")
-
-
-def _matching(channels: list[bytes], pattern: tuple[bytes, ...], name: str) -> Reply:
+def _channels(kind: int, server: "Server", session: Session, *pattern: bytes) -> Reply:
     if len(pattern) > 1:
-        raise SubcommandError("PUBSUB", name)
-    if not pattern:
-        return channels
-    matches = matcher(pattern[0])
-    return [channel for channel in channels if matches(channel)]
+        raise SubcommandError("PUBSUB", "CHANNELS" if kind == CHANNEL else "SHARDCHANNELS")
+    return list(filter(matcher(pattern[0] if pattern else b"*"), server.pubsub.interests.names(kind)))
 
 
-@session_command("PUBSUB|NUMSUB", "Returns a count of subscribers to channels.")
-def pubsub_numsub(server: "Server", session: Session, *channels: bytes) -> Reply:
-    return _counts(server, CHANNEL, channels)
-
-
-@session_command("PUBSUB|SHARDNUMSUB", "Returns the count of subscribers of shard channels.")
-def pubsub_shardnumsub(server: "Server", session: Session, *channels: bytes) -> Reply:
-    return _counts(server, SHARD_CHANNEL, channels)
-
-
-def _counts(server: "Server", kind: int, channels: tuple[bytes, ...]) -> Reply:
+def _counts(kind: int, server: "Server", session: Session, *channels: bytes) -> Reply:
     interests = server.pubsub.interests
     return [item for channel in channels for item in (channel, interests.subscribers(kind, channel))]
+
+
+_COMMANDS = (
+    ("SUBSCRIBE", _subscribe, CHANNEL, "Listens for messages published to channels."),
+    ("PSUBSCRIBE", _subscribe, PATTERN, "Listens for messages published to channels that match one or more patterns."),
+    ("SSUBSCRIBE", _subscribe, SHARD_CHANNEL, "Listens for messages published to shard channels."),
+    ("UNSUBSCRIBE", _unsubscribe, CHANNEL, "Stops listening to messages posted to channels."),
+    (
+        "PUNSUBSCRIBE",
+        _unsubscribe,
+        PATTERN,
+        "Stops listening to messages published to channels that match one or more patterns.",
+    ),
+    ("SUNSUBSCRIBE", _unsubscribe, SHARD_CHANNEL, "Stops listening to messages posted to shard channels."),
+    ("PUBSUB|CHANNELS", _channels, CHANNEL, "Returns the active channels."),
+    ("PUBSUB|SHARDCHANNELS", _channels, SHARD_CHANNEL, "Returns the active shard channels."),
+    ("PUBSUB|NUMSUB", _counts, CHANNEL, "Returns a count of subscribers to channels."),
+    ("PUBSUB|SHARDNUMSUB", _counts, SHARD_CHANNEL, "Returns the count of subscribers of shard channels."),
+)
+for _name, _handler, _kind, _summary in _COMMANDS:
+    session_command(_name, _summary)(partial(_handler, _kind))
 
 
 @session_command("PUBSUB|NUMPAT", "Returns a count of unique pattern subscriptions.")
