@@ -1,6 +1,7 @@
 """CLIENT: connections looking at themselves and at each other."""
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged, timeout_in_ms
@@ -78,63 +79,46 @@ def _type(raw: bytes) -> str:
 @session_command("CLIENT|KILL", "Terminates open connections.")
 def client_kill(server: "Server", session: Session, *options: bytes) -> Reply:
     if len(options) == 1:
-        for each in list(server.by_id.values()):
-            if each.address.encode() == options[0]:
-                _kill(server, session, each)
-                return OK
-        raise ClientError("ERR No such client")
-    if len(options) % 2:
+        victims = [each for each in server.by_id.values() if each.address.encode() == options[0]][:1]
+        if not victims:
+            raise ClientError("ERR No such client")
+    elif len(options) % 2:
         raise SYNTAX_ERROR
-    wanted: dict[str, Any] = {}
-    skip_me = True
-    for word, value in zip(options[::2], options[1::2]):
-        name = word.upper()
-        if name == b"ID":
-            wanted["id"] = ranged(value, 1, INT64_MAX, ClientError("ERR client-id should be greater than 0"))
-        elif name == b"TYPE":
-            wanted["type"] = _type(value)
-        elif name in (b"ADDR", b"LADDR"):
-            wanted[name.decode().lower()] = value.decode("latin-1")
-        elif name == b"USER":
-            if value not in server.acl.users:
-                raise ClientError(f"ERR No such user '{printable(value)}'")
-            wanted["user"] = value
-        elif name == b"MAXAGE":
-            wanted["age"] = int64(value, ClientError("ERR maxage is not an integer or out of range"))
-            if wanted["age"] <= 0:
-                raise ClientError("ERR maxage should be greater than 0")
-        elif name == b"SKIPME" and value.lower() in (b"yes", b"no"):
-            skip_me = value.lower() == b"yes"
-        else:
-            raise SYNTAX_ERROR
-    killed = 0
-    for each in list(server.by_id.values()):
-        if _is_wanted(server, each, wanted) and not (skip_me and each is session):
-            _kill(server, session, each)
-            killed += 1
-    return killed
-
-
-def _is_wanted(server: "Server", each: Session, wanted: dict[str, Any]) -> bool:
-    if int(server.clock.now - each.connected_at) < wanted.get("age", 0):
-        return False
-    facts = {
-        "id": each.id,
-        "type": client_type(each),
-        "addr": each.address,
-        "laddr": each.laddress,
-        "user": user_name(each),
-    }
-    return all(value == wanted.get(name, value) for name, value in facts.items())
-
-
-def _kill(server: "Server", session: Session, victim: Session) -> None:
-    """A client that kills itself still gets its reply."""
-    if victim is session:
-        session.close_after_reply = True
-        session.refresh_special()
     else:
-        server.reactor.close(victim, "killed by CLIENT KILL")
+        pairs = zip(map(bytes.upper, options[::2]), options[1::2])
+        filters = {name: _kill_filter(server, session, name, value) for name, value in [(b"SKIPME", b"yes"), *pairs]}
+        victims = [each for each in server.by_id.values() if all(passes(each) for passes in filters.values())]
+    for victim in victims:
+        if victim is session:  # a client that kills itself still gets its reply
+            session.close_after_reply = True
+            session.refresh_special()
+        else:
+            server.reactor.close(victim, "killed by CLIENT KILL")
+    return OK if len(options) == 1 else len(victims)
+
+
+def _kill_filter(server: "Server", session: Session, name: bytes, value: bytes) -> Callable[[Session], bool]:
+    """Whether a connection matches one option of CLIENT KILL. Raises: ClientError."""
+    if name == b"ID":
+        number = ranged(value, 1, INT64_MAX, ClientError("ERR client-id should be greater than 0"))
+        return lambda each: each.id == number
+    if name == b"TYPE":
+        kind = _type(value)
+        return lambda each: client_type(each) == kind
+    if name in (b"ADDR", b"LADDR"):
+        return lambda each: (each.address if name == b"ADDR" else each.laddress) == value.decode("latin-1")
+    if name == b"USER":
+        if value not in server.acl.users:
+            raise ClientError(f"ERR No such user '{printable(value)}'")
+        return lambda each: user_name(each) == value
+    if name == b"MAXAGE":
+        age = int64(value, ClientError("ERR maxage is not an integer or out of range"))
+        if age <= 0:
+            raise ClientError("ERR maxage should be greater than 0")
+        return lambda each: server.clock.now - each.connected_at >= age
+    if name == b"SKIPME" and value.lower() in (b"yes", b"no"):
+        return lambda each: each is not session or value.lower() == b"no"
+    raise SYNTAX_ERROR
 
 
 @session_command("CLIENT|NO-EVICT", "Sets the client eviction mode of the connection.")
