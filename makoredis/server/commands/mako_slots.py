@@ -5,8 +5,9 @@ shards see to it from then on (`makoredis.cluster.directory.slot_migration`), wh
 on with what is left.
 """
 
+from collections import Counter
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT
@@ -67,37 +68,22 @@ def _look(router: "Router", session: Session) -> None:
 
 def _answer(router: "Router", result: Finished) -> Map:
     """All shards at one moment, as their leaders know it."""
-    table, shards, moves = router.slots.first_table, [], []
+    table, key_counts, moves = router.slots.first_table, {}, []
     for shard, encoded in sorted(result.results.items()):
         described = decode_described(encoded)
         own = SlotTable.decode(described.table) if described.table else router.slots.first_table
         for first, last, _ in list(own.runs_of(shard)):
             table = table.assign(first, last, shard)
-        shards.append((shard, described.keys))
+        key_counts[shard] = described.keys
         for goal, (slots, keys) in zip(own.goals, described.left):
-            facts = (("from", shard), ("to", goal.shard), ("first", goal.first), ("last", goal.last))
-            moves.append(_map(*facts, ("slots_left", slots), ("keys_left", keys)))
-    runs = table.slot_runs()
-    return _map(
-        ("runs", [list(run) for run in runs]),
-        (
-            "shards",
-            [
-                _map(
-                    ("id", shard),
-                    ("slots", sum(last - first + 1 for first, last, owner in runs if owner == shard)),
-                    ("keys", keys),
-                )
-                for shard, keys in shards
-            ],
-        ),
-        ("moves", moves),
-        ("removing", router.slots.set.leaving or None),
-    )
-
-
-def _map(*pairs: tuple[str, Any]) -> Map:
-    return Map([(name.encode(), value) for name, value in pairs])
+            facts = [(b"from", shard), (b"to", goal.shard), (b"first", goal.first), (b"last", goal.last)]
+            moves.append(Map([*facts, (b"slots_left", slots), (b"keys_left", keys)]))
+    runs, owned = [list(run) for run in table.slot_runs()], Counter[int]()
+    for first, last, owner in runs:
+        owned[owner] += last - first + 1
+    shards = [Map([(b"id", shard), (b"slots", owned[shard]), (b"keys", keys)]) for shard, keys in key_counts.items()]
+    leaving = router.slots.set.leaving or None
+    return Map([(b"runs", runs), (b"shards", shards), (b"moves", moves), (b"removing", leaving)])
 
 
 def _router(server: "Server") -> "Router":
