@@ -1,40 +1,32 @@
 """What MONITOR and the slow log do not show: passwords."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from makoredis.base.config import SECRET_PARAMETERS
 
 HIDDEN = b"(redacted)"
 _SECRET_PARAMETERS = frozenset(name.encode() for name in (*SECRET_PARAMETERS, "masteruser"))
+_SECRET_OPTIONS = {b"HELLO": {b"AUTH": 2}, b"MIGRATE": {b"AUTH": 1, b"AUTH2": 2}}
+"""How many words are hidden after every occurrence of an option's name. A key or a client may have the same name."""
 
 
 def redacted(argv: Sequence[bytes]) -> Sequence[bytes]:
     """A request with its secrets hidden."""
     name = argv[0].upper()
+    if name not in (b"AUTH", b"HELLO", b"MIGRATE", b"ACL", b"CONFIG"):
+        return argv
+    secrets = set(_secret_positions(name, argv))
+    return [HIDDEN if at in secrets else word for at, word in enumerate(argv)]
+
+
+def _secret_positions(name: bytes, argv: Sequence[bytes]) -> Iterator[int]:
+    subcommand = argv[1].upper() if len(argv) > 1 else b""
     if name == b"AUTH":
-        return [argv[0], *([HIDDEN] * (len(argv) - 1))]
-    if name == b"HELLO":
-        return _hide_after(argv, b"AUTH", 2)
-    if name == b"ACL" and len(argv) > 2 and argv[1].upper() == b"SETUSER":
-        return [*argv[:2], *([HIDDEN] * (len(argv) - 2))]
-    if name == b"CONFIG" and len(argv) > 3 and argv[1].upper() == b"SET":
-        return _hide_parameters(argv)
-    if name == b"MIGRATE":
-        return _hide_after(_hide_after(argv, b"AUTH", 1), b"AUTH2", 2)
-    return argv
-
-
-def _hide_after(argv: Sequence[bytes], word: bytes, count: int) -> Sequence[bytes]:
-    for at in range(1, len(argv)):
-        if argv[at].upper() == word:
-            hidden = min(count, len(argv) - at - 1)
-            return [*argv[: at + 1], *([HIDDEN] * hidden), *argv[at + 1 + hidden :]]
-    return argv
-
-
-def _hide_parameters(argv: Sequence[bytes]) -> Sequence[bytes]:
-    shown = list(argv)
-    for at in range(2, len(argv) - 1, 2):
-        if argv[at].lower() in _SECRET_PARAMETERS:
-            shown[at + 1] = HIDDEN
-    return shown
+        yield from range(1, len(argv))
+    elif (name, subcommand) == (b"ACL", b"SETUSER"):
+        yield from range(2, len(argv))
+    elif (name, subcommand) == (b"CONFIG", b"SET"):
+        yield from (at + 1 for at in range(2, len(argv), 2) if argv[at].lower() in _SECRET_PARAMETERS)
+    elif name in _SECRET_OPTIONS:
+        for at, word in enumerate(argv):
+            yield from range(at + 1, at + 1 + _SECRET_OPTIONS[name].get(word.upper(), 0))
