@@ -148,7 +148,7 @@ _TEXTS = {
         "JOIN OFFER|ROSTER|ADD ...",
         "    Let a new node join; `makoredis --join HOST:PORT` sends it.",
         "REMOVE <id>",
-        "    Remove a node, after its replicas have moved to other nodes. ADD calls that off.",
+        "    Remove a node, after its replicas have moved to other nodes. ADD cancels the removal.",
         "PROMOTE <id>",
         "    Make an observer a voter.",
         "PLAN [NEXT]",

@@ -244,7 +244,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     if node != server.node.settings.id:
         _led_by(members, node, [main])
         if peer is None or not (peer.is_live and peer.is_caught_up):
-            raise ClientError(f"ERR node {node} cannot lead: it is not caught up")
+            raise ClientError(f"ERR node {node} cannot lead: it is not caught up; retry when MAKO STATUS shows no lag")
     _try(lambda: group.transfer_leadership(node))
     return OK
 
@@ -259,7 +259,7 @@ def _led_by(current: Configuration, node: NodeId, shards: list[ShardId]) -> Conf
     notes = notes_of(current)
     need_member(current, node)
     if node in notes.drained:
-        raise ClientError(f"ERR node {node} cannot lead: it is drained")
+        raise ClientError(f"ERR node {node} cannot lead: it is drained; run MAKO UNDRAIN {node} first")
     pins = {int(shard): int(node) for shard in shards if wanted_group(current, shard).may_lead(node)}
     if not pins and len(shards) == 1 and placement_of(current).replicas:
         voters = ", ".join(map(str, wanted_group(current, shards[0]).voters))
@@ -277,7 +277,7 @@ def _shard_numbers(server: "Server", words: Sequence[bytes]) -> list[ShardId]:
     if words[1].upper() == b"ALL":
         return shards
     if unsigned(words[1]) not in shards:
-        raise ClientError(f"ERR there is no shard '{printable(words[1][:64])}'")
+        raise ClientError(f"ERR there is no shard '{printable(words[1][:64])}'; MAKO STATUS lists the shards")
     return [ShardId(int(words[1]))]
 
 
@@ -355,7 +355,7 @@ def mako_addshard(server: "Server", session: Session, word: bytes) -> Reply:
 def mako_removeshard(server: "Server", session: Session, word: bytes) -> Reply:
     def target_of(known: ShardSet, current: Configuration, shard: int) -> ShardSet:
         if not 1 <= shard <= known.last:
-            raise ClientError(f"ERR there is no shard '{shard}'")
+            raise ClientError(f"ERR there is no shard '{shard}'; MAKO STATUS lists the shards")
         return draining(known, shard) if known.accepts_slots(shard) else known
 
     return _change_shards(server, session, [b"MAKO", b"REMOVESHARD", word], target_of)

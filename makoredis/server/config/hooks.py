@@ -54,7 +54,8 @@ def _listen(listeners: Listeners, places: Places) -> None:
     has_new_hosts = places.hosts != listeners.places.hosts
     try:
         listeners.move(places)
-    except OSError:
+    except OSError as error:
+        console.log("warning", f"cannot listen on the new address or port, keeping the old ones: {error.strerror}")
         raise BadValue(_BIND_REFUSED if has_new_hosts else _PORT_REFUSED) from None
 
 

@@ -36,6 +36,7 @@ FILE = "settings"
 REPEAT_SECONDS = 60.0
 """For so long, an ACL command that repeats another node's is taken for that of a client that sends it to all nodes."""
 _CRC_BYTES = 4
+_REMEDY = "change them with CONFIG SET or ACL SETUSER"
 
 
 class Stored(Wire):
@@ -92,7 +93,7 @@ class LocalSettings:
         overridden = [key for key, value in self.stated.items() if self._in_force.get(key, value) != value]
         if overridden:
             names = ", ".join(map(printable, sorted(overridden)))
-            console.log("warning", f"changed at run time, so the configuration does not apply to: {names}")
+            console.log("warning", f"changed at run time, so the configuration does not apply to: {names}; {_REMEDY}")
 
     def _file_edits(self, before: dict[bytes, bytes]) -> list[Edit]:
         """What has changed in the files since they had these digests. Only a user can be removed that way."""
@@ -200,7 +201,7 @@ class LocalSettings:
             replace_file(self._path, _checksum(content) + content)
         except OSError as error:
             if not self.failure:
-                console.log("warning", f"{self._path} cannot be written: {error.strerror}")
+                console.log("warning", f"{self._path} cannot be written: {error.strerror}; retrying")
             self.failure = error.strerror or str(error)
         else:
             self.failure = ""
