@@ -33,14 +33,16 @@ from makoredis.consensus.types import SnapshotMetadata
 from makoredis.data.disposal import Disposal
 from makoredis.data.effects import Effect, MoveValue
 from makoredis.data.keyspace import Keyspace
+from makoredis.data.moves import Name
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, finish, is_settled, keeps_stragglers
+from makoredis.txn.state.follower import replica_of
 from makoredis.txn.state.replica import Replica
-from makoredis.txn.state.stragglers import Name, first_writes
+from makoredis.txn.state.stragglers import first_writes
 
 CAPTURE_SECONDS_PER_TICK = 0.02
 """Share of a tick (0.1 s) that capturing may take from serving."""
@@ -193,10 +195,7 @@ class ShardCheckpointer:
 
     def state(self) -> Replica:
         """The shard's state with its history, whether or not it is led here."""
-        local = self.replica.snapshot.local[self.replica.shard]
-        state = local.replica if isinstance(local, Participant) else local
-        assert isinstance(state, Replica)
-        return state
+        return replica_of(self.replica.snapshot.local[self.replica.shard])
 
     def tick(self, log_bytes_max: int) -> None:
         """Goes on with the checkpoint under way, or begins one if it is due."""
@@ -208,7 +207,6 @@ class ShardCheckpointer:
         if self.replica.is_volatile:
             self._save_unlogged(local.waiting_count())
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
-            assert isinstance(local, Replica | Participant)
             self._begin(local)
         # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
         self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes, is_log_only=self.is_running)
@@ -231,7 +229,7 @@ class ShardCheckpointer:
         self._forget_changes()
         if self.is_running or not self.is_requested or participant is None or waiting_count:
             return
-        if participant.checkpoint_index() <= self.table.checkpoint.index:
+        if participant.replica.index <= self.table.checkpoint.index:
             self.replica.propose_empty()
             return
         self._begin(participant)
@@ -248,7 +246,7 @@ class ShardCheckpointer:
     def _begin(self, local: Replica | Participant) -> None:
         """Starts one, unless nothing new is chosen or what there is can't be begun with: then the next tick tries."""
         replica = self.replica
-        index = local.checkpoint_index()
+        index = replica_of(local).index
         has_flush = any(effect.key is None for effect in _executed_ahead(local))
         if index <= self.table.checkpoint.index:
             if self.is_requested:  # the last one has all that is committed, and clients poll LASTSAVE

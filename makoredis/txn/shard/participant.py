@@ -379,10 +379,6 @@ class Participant:
         """Up to which timestamp a key's row goes that is captured now."""
         return self.two_phase.row_ts(self.written.of(db, key), db, key)
 
-    def checkpoint_index(self) -> int:
-        """`checkpoint().index`, without the rest."""
-        return self.replica.index
-
     def checkpoint(self) -> ShardCheckpoint:
         """What the rows captured from now on are based on (see `replica`)."""
         pending = self.pending

@@ -6,12 +6,10 @@ decided therefore commutes with the stragglers before it, and may take effect fi
 
 from collections.abc import Iterable
 
+from makoredis.data.moves import Name
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, from_wire
-
-Name = tuple[int, bytes]
-"""Database id and key."""
 
 
 def vector_of_record(record: TransactionRecord) -> Vector:
