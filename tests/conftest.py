@@ -1,5 +1,6 @@
 """Real makoredis servers for all tests that want one."""
 
+import gc
 import os
 import shutil
 from collections.abc import Callable, Iterator
@@ -17,7 +18,22 @@ from tools.ports import free_ports
 settings.register_profile("makoredis", deadline=None, derandomize="DIFFERENTIAL_EXAMPLES" not in os.environ)
 settings.load_profile("makoredis")
 
+# Full collections are rare, as in a server. By default they take most of the time of a test that builds many objects.
+gc.set_threshold(700, 10, 100)
+
 ServerFactory = Callable[..., ServerProcess]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Modules and test items live as long as the process. Unless frozen, they cost each full collection 0.3 s."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.fixture(scope="session")

@@ -84,6 +84,13 @@ def _tree(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"))
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _forget_trees() -> Iterator[None]:
+    """They would slow down the garbage collector for all later tests of the process."""
+    yield
+    _tree.cache_clear()
+
+
 def _imports(path: Path) -> Iterator[tuple[int, str, str]]:
     """Line, module and name of each import, those within functions and for the type checker too."""
     for node in ast.walk(_tree(path)):
