@@ -100,11 +100,14 @@ MUTATIONS = {
     "forget-served-waiter": (InPlace, "add_answer", lambda *arguments: None),
     "serve-recalled-waiter": (AskedLast, "is_last", lambda *arguments: True),
 }
+FIRST_SEEDS = {"forget-served-waiter": 2, "serve-recalled-waiter": 10}
+"""Seeds that catch a mutation. They only save time."""
 
 
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_broken_rule_is_noticed(name, monkeypatch):
     monkeypatch.setattr(*MUTATIONS[name])
+    first = FIRST_SEEDS[name]
     with pytest.raises(AssertionError, match="an element is lost"):
-        for seed in range(SEEDS_MAX):
+        for seed in (*range(first, SEEDS_MAX), *range(first)):
             Queues(seed).run()

@@ -14,6 +14,12 @@ from tests.sim.consensus.mutations import (
 
 SEEDS_MAX = 60
 """Runs within which a broken rule must show; most need fewer than ten."""
+FIRST_SEEDS = {
+    "believes_half_is_a_majority": 14,
+    "keeps_its_lease_while_handing_over": 33,
+    "reads_without_what_followers_know": 28,
+}
+"""Seeds that catch a mutation which needs more than that. They only save time."""
 
 
 def _is_caught(seed: int, rule: ElectionRule = ElectionRule.RAFT) -> bool:
@@ -27,7 +33,8 @@ def _is_caught(seed: int, rule: ElectionRule = ElectionRule.RAFT) -> bool:
 @pytest.mark.parametrize("mutation", CAUGHT_BY_SIMULATION, ids=lambda mutation: mutation.__name__)
 def test_random_faults_notice(mutation: Patch, monkeypatch: pytest.MonkeyPatch) -> None:
     mutation(monkeypatch)
-    assert any(_is_caught(seed) for seed in range(SEEDS_MAX))
+    first = FIRST_SEEDS.get(mutation.__name__, 0)
+    assert any(_is_caught(seed) for seed in (*range(first, SEEDS_MAX), *range(first)))
 
 
 @pytest.mark.parametrize("mutation", CAUGHT_BY_SIMULATION_OF_PAXOS, ids=lambda mutation: mutation.__name__)
