@@ -458,7 +458,12 @@ class Transport:
             self.say(f"cannot resolve the address of node {link.node}: {name}: {lookup.failure}")
             self._down(link, lookup.failure)
             return
-        sock = socket.socket(family_of(host), socket.SOCK_STREAM)
+        try:
+            sock = socket.socket(family_of(host), socket.SOCK_STREAM)
+        except OSError as error:  # no file may be opened, or this machine has no IPv6
+            self.say(f"cannot dial node {link.node}: {error.strerror}")
+            self._down(link, "no socket")
+            return
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         link.sock = sock
