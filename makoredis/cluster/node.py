@@ -21,7 +21,7 @@ from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.loader import GroupLoader, initialise, stored_shards
 from makoredis.cluster.group.local_replicas import LocalReplicas
-from makoredis.cluster.group.log_owner import Token, nothing
+from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.connectivity import Connectivity
@@ -97,7 +97,7 @@ class Node:
         self.inbox = Inbox(self)
         self._ticked_at = self.now()
         self._look_due = 0.0
-        self.disk: DiskThread[Token] = DiskThread(store, durability)
+        self.disk: DiskThread[Written] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk)
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)

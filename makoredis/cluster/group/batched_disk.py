@@ -4,23 +4,17 @@ Each log by itself would wait for a sync of its own. So `write` only collects, a
 join it, `write_all` hands everything over, and waits for it where the disk is quick.
 """
 
+import os
 from collections.abc import Callable
+from functools import partial
 
-from makoredis.cluster.group.log_owner import Disk, Token, answer_at_once
+from makoredis.cluster.group.log_owner import Disk, Written
 from makoredis.storage.engine import Ops
 
 
-class Together:
-    """Token of several logs' writes."""
-
-    def __init__(self, tokens: list[Token]) -> None:
-        self.tokens = tokens
-
-    def written(self) -> bool:
-        is_awaited = False
-        for token in self.tokens:
-            is_awaited = token.written() or is_awaited
-        return is_awaited
+def _report(tokens: list[Written]) -> None:
+    for token in tokens:
+        token.written()
 
 
 class JointDisk:
@@ -31,21 +25,21 @@ class JointDisk:
         self.flush_peers = flush_peers
         """Has messages leave before the turn's end."""
         self._ops: Ops = []
-        self._tokens: list[Token] = []
+        self._tokens: list[Written] = []
 
     @property
     def queued_bytes(self) -> int:
         """What is collected is not among it: that is a turn's at most."""
         return self.disk.queued_bytes
 
-    def submit(self, ops: Ops, token: Token) -> None:
+    def submit(self, ops: Ops, token: Written) -> None:
         """For what nobody waits for, behind everything before it."""
         if self._tokens:
             collected, tokens = self._take()
             self.disk.submit(collected, tokens)
         self.disk.submit(ops, token)
 
-    def write(self, ops: Ops, token: Token) -> bool:
+    def write(self, ops: Ops, token: Written) -> bool:
         """For the log. The token comes back from `write_all`, or later."""
         self._ops += ops
         self._tokens.append(token)
@@ -59,11 +53,16 @@ class JointDisk:
         self.flush_peers()  # they write while this node does
         if not self.disk.write(ops, tokens):
             return False
-        if tokens.written():
-            answer_at_once(self.flush_peers)
+        tokens.written()
+        if tokens.is_awaited:
+            # Leaders wait for this node's answers; all else that a turn has to do, like applying what is chosen, can
+            # wait. Where there are more nodes than processors, the leader may have been woken on this one's processor.
+            # It goes first then: 4 to 7 % more SETs with three nodes on two processors.
+            self.flush_peers()
+            os.sched_yield()
         return True
 
-    def _take(self) -> tuple[Ops, Together]:
-        ops, tokens = self._ops, Together(self._tokens)
+    def _take(self) -> tuple[Ops, Written]:
+        ops, tokens = self._ops, self._tokens
         self._ops, self._tokens = [], []
-        return ops, tokens
+        return ops, Written(partial(_report, tokens), any(token.is_awaited for token in tokens))

@@ -4,7 +4,6 @@ This is the only place where a `Ready` meets the disk. Order, as the type of `Re
 that may leave at once, then the write, and what depends on the write when the disk thread reports it.
 """
 
-import os
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -35,35 +34,16 @@ def nothing() -> None:
     """Where something has to be called."""
 
 
-def answer_at_once(flush_peers: Callable[[], None]) -> None:
-    """Leaders wait for this node's answers; all else that a turn has to do, like applying what is chosen, can wait.
-
-    Where there are more nodes than processors, the leader may have been woken on this one's processor. It goes first
-    then: 4 to 7 % more SETs with three nodes on two processors.
-    """
-    flush_peers()
-    os.sched_yield()
-
-
-class Token(Protocol):
-    """What the disk thread hands back when a write is on the disk."""
-
-    def written(self) -> bool:
-        """Tells who wrote it. Returns whether another node waits to hear of it."""
-        ...
-
-
 @record
 class Written:
-    """Token of one write; `then` runs once it is on the disk."""
+    """What the disk thread hands back for one write; `then` runs once it is on the disk."""
 
     then: Callable[[], None]
     is_awaited: bool = False
     """Whether `then` sends what another node waits for."""
 
-    def written(self) -> bool:
+    def written(self) -> None:
         self.then()
-        return self.is_awaited
 
 
 class Disk(Protocol):
@@ -72,9 +52,9 @@ class Disk(Protocol):
     @property
     def queued_bytes(self) -> int: ...
 
-    def submit(self, ops: Ops, token: Token) -> None: ...
+    def submit(self, ops: Ops, token: Written) -> None: ...
 
-    def write(self, ops: Ops, token: Token) -> bool:
+    def write(self, ops: Ops, token: Written) -> bool:
         """Writes at once if that is quick. Returns whether it is on the disk; otherwise the token will come back."""
         ...
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import Consensus, PeerMessage, encode_long, encode_peer_message
@@ -40,7 +40,7 @@ def _is_repeated(message: Message) -> bool:
 class Outbox:
     """What leaves this node for its peers; nothing does before there is a `transport`, and after it is gone."""
 
-    def __init__(self, settings: NodeSettings, now: Callable[[], float], disk: DiskThread[Token]) -> None:
+    def __init__(self, settings: NodeSettings, now: Callable[[], float], disk: DiskThread[Written]) -> None:
         self.transport: Transport | None = None
         self.groups: Mapping[ShardId, ShardReplica] = {}
         """The node's replicas."""

@@ -1,7 +1,7 @@
 """The disk as several shards' logs see it."""
 
 from makoredis.cluster.group.batched_disk import JointDisk
-from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.log_owner import Written
 from makoredis.storage.engine import Ops
 
 
@@ -13,13 +13,13 @@ class Disk:
     def __init__(self, said: list[str], *, is_quick: bool) -> None:
         self.said = said
         self.is_quick = is_quick
-        self.tokens: list[Token] = []
+        self.tokens: list[Written] = []
 
-    def submit(self, ops: Ops, token: Token) -> None:
+    def submit(self, ops: Ops, token: Written) -> None:
         self.said.append(f"submit {names(ops)}")
         self.tokens.append(token)
 
-    def write(self, ops: Ops, token: Token) -> bool:
+    def write(self, ops: Ops, token: Written) -> bool:
         if not self.is_quick:
             self.submit(ops, token)
             return False
@@ -27,13 +27,8 @@ class Disk:
         return True
 
 
-class Written:
-    def __init__(self, said: list[str], name: str, *, is_awaited: bool = False) -> None:
-        self.said, self.name, self.is_awaited = said, name, is_awaited
-
-    def written(self) -> bool:
-        self.said.append(f"{self.name} is written")
-        return self.is_awaited
+def noted(said: list[str], name: str, *, is_awaited: bool = False) -> Written:
+    return Written(lambda: said.append(f"{name} is written"), is_awaited)
 
 
 def names(ops: Ops) -> str:
@@ -44,7 +39,7 @@ def joint(said: list[str], *, is_quick: bool, is_awaited: bool = False) -> tuple
     disk = Disk(said, is_quick=is_quick)
     joint_disk = JointDisk(disk, lambda: said.append("flush"))
     for name in ("a", "b"):
-        assert not joint_disk.write([(name.encode(), b"")], Written(said, name, is_awaited=is_awaited and name == "a"))
+        assert not joint_disk.write([(name.encode(), b"")], noted(said, name, is_awaited=is_awaited and name == "a"))
     return joint_disk, disk
 
 
@@ -76,5 +71,5 @@ def test_what_is_submitted_stays_behind_what_was_written_before() -> None:
     """A checkpoint must not be on the disk before the entries that it is based on."""
     said: list[str] = []
     joint_disk, _ = joint(said, is_quick=True)
-    joint_disk.submit([(b"checkpoint", b"")], Written(said, "checkpoint"))
+    joint_disk.submit([(b"checkpoint", b"")], noted(said, "checkpoint"))
     assert said == ["submit a b", "submit checkpoint"] and not joint_disk.write_all()

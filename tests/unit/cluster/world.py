@@ -14,7 +14,7 @@ from sortedcontainers import SortedDict
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
-from makoredis.cluster.group.log_owner import Token
+from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers, load_replica
@@ -80,7 +80,7 @@ class FakeDisk:
 
     def __init__(self, engine: MemoryEngine) -> None:
         self.engine = engine
-        self.queue: deque[tuple[Ops, Token]] = deque()
+        self.queue: deque[tuple[Ops, Written]] = deque()
         self.written = 0
         """Submissions since the start."""
 
@@ -88,14 +88,14 @@ class FakeDisk:
     def queued_bytes(self) -> int:
         return sum(ops_size(ops) for ops, _ in self.queue)
 
-    def submit(self, ops: Ops, token: Token) -> None:
+    def submit(self, ops: Ops, token: Written) -> None:
         self.queue.append((ops, token))
 
-    def write(self, ops: Ops, token: Token) -> bool:
+    def write(self, ops: Ops, token: Written) -> bool:
         self.submit(ops, token)
         return False
 
-    def write_one(self) -> Token:
+    def write_one(self) -> Written:
         ops, token = self.queue.popleft()
         self.engine.write(ops)
         self.written += 1
