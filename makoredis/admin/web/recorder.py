@@ -17,7 +17,7 @@ from makoredis.admin.web.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECO
 from makoredis.base import console
 from makoredis.base.ids import NodeId
 from makoredis.base.record import wire_encode
-from makoredis.cluster.net.messages import ReportResponse
+from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.server.memory.meter import resident_bytes
 from makoredis.server.server import Server
 
@@ -40,7 +40,7 @@ class Recorder:
         self._memory_bytes = 0
         self._has_failed = False
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
-        server.node.inbox.on_report_request = self._respond
+        server.router.receivers[ReportRequest] = self._respond
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -55,9 +55,9 @@ class Recorder:
         events = [event for kind in self._events.values() for event in kind if event.at >= since]
         return Report(probe.node_state(self._server, self._resident_bytes(), self._watermark_lag_us()), samples, events)
 
-    def _respond(self, peer: NodeId, since: int) -> None:
+    def _respond(self, peer: NodeId, request: ReportRequest) -> None:
         with self._contained():
-            self._server.node.outbox.send(peer, ReportResponse(wire_encode(self.report(since))))
+            self._server.node.outbox.send(peer, ReportResponse(wire_encode(self.report(request.since))))
 
     @contextmanager
     def _contained(self) -> Iterator[None]:

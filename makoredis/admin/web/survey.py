@@ -19,7 +19,7 @@ from makoredis.admin.web.recorder import Recorder
 from makoredis.admin.web.reports import NodeState, Report, decode_report
 from makoredis.base import console
 from makoredis.base.ids import NodeId
-from makoredis.cluster.net.messages import ReportRequest
+from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.server.server import Server
 
 REUSE_SECONDS = 0.5
@@ -78,7 +78,8 @@ class Survey:
     def _request(self, since: Mapping[int, int], token: trio.lowlevel.TrioToken) -> tuple[Layout, Report]:
         """On the node's loop: requests the peers' reports, and returns this node's."""
         node, layout = self._server.node, probe.layout(self._server)
-        node.inbox.on_report = lambda peer, encoded: call_soon(token, partial(self._receive, peer, encoded))
+        receivers = self._server.router.receivers
+        receivers[ReportResponse] = lambda peer, report: call_soon(token, partial(self._receive, peer, report.encoded))
         for member in layout.members:
             if node.is_connected(NodeId(member.id)):
                 node.outbox.send(NodeId(member.id), ReportRequest(since.get(member.id, 0)))

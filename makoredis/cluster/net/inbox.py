@@ -1,6 +1,6 @@
 """What peers say to a node, and what their connections tell it. `outbox` is the other way."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, get_args
 
 from makoredis.base import console
@@ -15,8 +15,6 @@ from makoredis.cluster.net.messages import (
     QuiescedGroup,
     Released,
     ReleaseRequest,
-    ReportRequest,
-    ReportResponse,
     ShardPeerMessage,
     Summaries,
 )
@@ -38,9 +36,6 @@ class Inbox:
         """When the leader was last heard of; monotonic seconds."""
         self.recency = Recency()
         """Of what the metadata group has applied."""
-        self.on_report_request: Callable[[NodeId, int], None] | None = None
-        self.on_report: Callable[[NodeId, bytes], None] | None = None
-        """These two are set by the console."""
 
     # -- messages
 
@@ -63,12 +58,6 @@ class Inbox:
             node.resizer.hosting.released(message)
         elif type(message) is OwnedSlots:
             node.shards.slots.learn(message.runs)
-        elif type(message) is ReportRequest:
-            if self.on_report_request is not None:
-                self.on_report_request(sender, message.since)
-        elif type(message) is ReportResponse:
-            if self.on_report is not None:
-                self.on_report(sender, message.encoded)
         elif type(message) is Summaries:
             node.summaries.hear(message)
         elif type(message) is Links:
