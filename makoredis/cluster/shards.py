@@ -66,12 +66,11 @@ from makoredis.txn.commit.messages import (
     decode_shard_message,
 )
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
-from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.output import Output, Reply, Turned
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
 from makoredis.txn.shard.slot_migration import moved
-from makoredis.txn.state.follower import Snapshot, replica_of
+from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 
 AUTHORS_KEEP_US = 1_000_000
@@ -172,8 +171,6 @@ class Shards:
         self._results: list[Reply | Finished | Logged] = []
         self._turned: list[Ticket] = []
         self._voided: list[Gate] = []
-        self.reports = False
-        """Whether what becomes final is collected for `take_final`."""
         self.tick_due = 0.0
         """When the cores have to be told of the time again, monotonic seconds."""
         self._is_stirred = True
@@ -189,7 +186,6 @@ class Shards:
         if replica.shard != METADATA:
             self.replicas[replica.shard] = replica
             replica.gathering.keeps_clients = len(self.slots.shards) == 1
-            replica_of(self.snapshot.local[replica.shard]).reports = self.reports
         self._note_group(replica.shard)
         self._is_stirred = True
 
@@ -374,25 +370,6 @@ class Shards:
         """Gates that never open: what was run in place and waits there was taken back, or saw what was."""
         voided, self._voided = self._voided, []
         return voided
-
-    def set_reports(self, is_wanted: bool) -> None:
-        """Whether `take_final` is of interest."""
-        if is_wanted == self.reports:
-            return
-        self.reports = is_wanted
-        for local in self.snapshot.local.values():
-            replica_of(local).reports = is_wanted
-
-    def take_final(self) -> list[TransactionRecord]:
-        """What has become final since the last call, of each shard in its order: at once where this node leads it, and
-        where another does, when the snapshot here shows it."""
-        final: list[TransactionRecord] = []
-        for local in self.snapshot.local.values():
-            replica = replica_of(local)
-            if replica.applied:
-                final += replica.applied
-                replica.applied = []
-        return final
 
     def submit_own(self, shard: ShardId, part: Part) -> None:
         """A transaction of the node itself, which nobody waits for."""
@@ -694,10 +671,6 @@ class Shards:
     def version(self) -> int:
         """Counts transactions that changed something here, in all shards."""
         return self._removed_versions + sum(local.version for local in self.snapshot.local.values())
-
-    def has_unshown_notices(self) -> bool:
-        """Whether a followed transaction has notices that wait for the snapshot."""
-        return any(replica.notice_ts > self.snapshot.ts for replica in self._everyone)
 
     def is_gathering(self) -> bool:
         """Whether an entry of a shard waits for something that no event may end."""

@@ -63,8 +63,6 @@ class ShardReplica(LogOwner):
         """Whether each transaction gets an entry of its own, because several were too large for one lately."""
         self.is_volatile = False
         """Durability `memory`: transactions are final without an entry."""
-        self.notice_ts = 0
-        """Of the last followed transaction with notices, while this node's clients listen."""
         self.participant: Participant | None = None
         self.fast: FastReplica | None = None
         """None in the metadata group."""
@@ -126,7 +124,6 @@ class ShardReplica(LogOwner):
         self.note_configuration(metadata.configuration)
         old = self._following()
         new = loader.replica(self.snapshot.knowledge)
-        new.reports = old.reports
         new.space.note_uses_like(old.space)
         new.version += old.version
         # A checkpoint may begin before what this node's other shards show, and hold the rest in undecided transactions.
@@ -433,8 +430,6 @@ class ShardReplica(LogOwner):
                     self.fast.committed(payload)
                 if self.knows_early:
                     self.early += [each for each in payload.transactions if each.cross is None]
-                if replica.reports:
-                    self.notice_ts = max([self.notice_ts, *[each.ts for each in payload.transactions if each.notices]])
                 self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
         replica.index = self.applied_index = chosen[-1].index
         self.core.applied(self.applied_index)

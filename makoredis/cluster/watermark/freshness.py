@@ -29,7 +29,7 @@ class Freshness:
     def __init__(self, shards: "Shards") -> None:
         self.shards = shards
         self.read_at = -inf
-        """When a client last read it."""
+        """When a client last read it, or listened for what it shows."""
         self._recency = Recency()
         self._wanted_ts = 0
         self._followed_at = 0.0
@@ -44,7 +44,7 @@ class Freshness:
         shards = self.shards
         snapshot, knowledge = shards.snapshot, shards.knowledge
         earliest = now - max(FOLLOW_SECONDS, shards.leaders.announce_seconds)
-        if self._followed_at <= earliest and self._is_watched(now):
+        if self._followed_at <= earliest and now - self.read_at < WATCHED_SECONDS:
             self._have_followed(now)
         self._recency.hear(knowledge.global_ts, shards.leaders.all_known_at(), snapshot.ts)
 
@@ -53,7 +53,7 @@ class Freshness:
         if now - self._followed_at >= HURRY_SECONDS:
             self._have_followed(now)
 
-    def keep_up(self, now: float, waiting_ts: int = 0) -> float | None:
+    def keep_up(self, now: float, waiting_ts: int) -> float | None:
         """Has the snapshot follow the latest watermark closely, since clients are told of what it shows.
 
         Args:
@@ -68,10 +68,6 @@ class Freshness:
             return self._followed_at + KEEP_UP_SECONDS - now
         self._have_followed(now, highest)
         return 0.0
-
-    def _is_watched(self, now: float) -> bool:
-        """Whether somebody here is told of what the snapshot shows, or reads it."""
-        return self.shards.reports or now - self.read_at < WATCHED_SECONDS
 
     def _have_followed(self, now: float, ts: int = 0) -> None:
         """Has the shards go on whose watermarks hold up the others'."""

@@ -75,7 +75,7 @@ class Feed:
         self.pubsub = pubsub
         self.tracking = tracking
         self.source = ChangeSource(node, self._send)
-        self.stream = ChangeStream(node.shards, self._send)
+        self.stream = ChangeStream(node.shards, self._send, tracking.concerns)
         self._expected: dict[Session, int] = {}
         """Sessions that are about to listen, and what they will want of the stream."""
         self._waiting: dict[Session, float] = {}
@@ -120,20 +120,22 @@ class Feed:
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a request begins to listen and has to wait for a barrier. If so, it is kept in the session's backlog.
 
-        A caching client waits only for cursors: a local replica reports whatever follows the client's reads.
+        A caching client waits only for cursors: a local replica reports whatever follows the client's reads. A
+        broadcasting one also waits for the changes that are on their way, since it would hear of them.
         """
         if route.name not in _MAY_LISTEN or not self._may_lag():
             return False
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
-        wants = 0
+        wants, is_broadcast = 0, False
         for each, words in (session.multi or []) if route.name == "EXEC" else [(route, argv)]:
             wants |= _wants_of(each, words)
+            is_broadcast |= each.name == "CLIENT|TRACKING" and b"BCAST" in [word.upper() for word in words]
         if not wants:
             return False
         self._expected[session] = wants | self._expected.get(session, 0)
         self.stream.begin_turn(self.stream.wants | wants)
-        if not (wants & NOTICES or self.stream.cursors):
+        if not (wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)):
             return False
         session.block(Wait.BARRIER)
         session.backlog.appendleft(argv)
@@ -167,7 +169,7 @@ class Feed:
             wants |= self._expected[session]
             if session.blocked is None and not session.backlog:
                 self.forget(session)
-        if wants or self.stream.wants:
+        if wants != self.stream.wants or self.stream.cursors:
             self.stream.begin_turn(wants)
         self.source.confirm()
         if not self._waiting:
@@ -232,15 +234,15 @@ class Feed:
             stream.gap = None
         pubsub.interests.check_leaders()
         for change in changes:
-            pubsub.announce(change.notices)
-            if tracking.sessions:
+            if change.notices:
+                pubsub.announce(change.notices)
+            if change.keys and tracking.concerns(change):
                 tracking.announce(change)
-        if tracking.sessions or stream.waiting or self.node.shards.has_unshown_notices():
+        if stream.awaited_ts > self.node.shards.knowledge.global_ts:
             self._keep_up()
 
     def _keep_up(self) -> None:
-        waiting_ts = max([change.ts for change in self.stream.waiting], default=0)
-        seconds = self.node.shards.freshness.keep_up(self.node.now(), waiting_ts)
+        seconds = self.node.shards.freshness.keep_up(self.node.now(), self.stream.awaited_ts)
         if seconds:
             self.timer.wake_at(self.clock.now_ms + ceil(1000 * seconds))
         elif seconds is not None:
@@ -252,6 +254,8 @@ class Feed:
         node = self.node
         self.source.tick(now)
         self.stream.poll()
+        if self.stream.wants:
+            node.shards.freshness.read_at = now
         if self._waiting:
             self._give_up(now, is_member=node.is_member())
         if not (self.stream.wants and node.is_replicated):

@@ -78,7 +78,7 @@ class PubSub:
 
     def announce(self, notices: Notices) -> None:
         """Delivers the messages and notifications of a final transaction."""
-        if notices and (self.channels or self.patterns or self.shard_channels):
+        if self.channels or self.patterns or self.shard_channels:
             for message in _as_messages(notices, self.config.notify_events):
                 self._deliver(message, _push)
 

@@ -1,24 +1,36 @@
 """The final changes of all shards as one stream, in the order of their timestamps (docs/adr/0107).
 
-Each shard's changes come from one of two places. A replica that this node holds reports them. For any other shard a
-*cursor* polls the leader for the committed entries behind a log index. Indexes are the same on all replicas, so a
-cursor survives leader changes and lost messages. It takes over from a replica, or hands back to one, at an exact entry.
+Each shard's changes come from one of two places. A replica that this node holds reports each committed entry. For any
+other shard a *cursor* polls the leader for the committed entries behind a log index. Indexes are the same on all
+replicas, so a cursor survives leader changes and lost messages. It takes over from a replica, or hands back to one, at
+an exact entry.
 
-A committed transaction may still be void. That is decided when the node's snapshot has passed it, as for a replica.
+A committed transaction may still be void. That is decided when the node's snapshot has passed it.
 """
 
-from bisect import bisect_right
-from collections import deque
+from bisect import bisect_right, insort
+from collections.abc import Callable
+from operator import attrgetter
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import ShardSet
-from makoredis.cluster.net.feed_messages import FROM_NOW, BarrierRequest, BarrierResponse, Change, Changes, FetchChanges
+from makoredis.cluster.net.feed_messages import (
+    FROM_NOW,
+    KEYS,
+    BarrierRequest,
+    BarrierResponse,
+    Change,
+    Changes,
+    FetchChanges,
+)
 from makoredis.cluster.shards import Shards
 from makoredis.server.notify.source import Send, changes_of
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.state.follower import Local, replica_of
-from makoredis.txn.state.replica import LoggedTransaction, Replica
+from makoredis.txn.state.follower import replica_of
+from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.vectors import from_wire
+
+_TS = attrgetter("ts")
 
 
 class Cursor:
@@ -35,9 +47,14 @@ class Cursor:
 class ChangeStream:
     """Runs only while somebody wants it, and begins at the present each time."""
 
-    def __init__(self, shards: Shards, send: Send) -> None:
+    def __init__(self, shards: Shards, send: Send, is_tracked: Callable[[Change], bool]) -> None:
+        """
+        Args:
+            is_tracked: whether a caching client of this node has to hear of a change.
+        """
         self._shards = shards
         self._send = send
+        self._is_tracked = is_tracked
         self.wants = 0
         """A mask of `KEYS` and `NOTICES`."""
         self.cursors: dict[ShardId, Cursor] = {}
@@ -45,62 +62,65 @@ class ChangeStream:
         """The other shards. The object stays the same while this node leads, and outlives the replica's removal."""
         self._set = shards.slots.set
         self.waiting: list[Change] = []
-        """Those that wait for other shards."""
+        """Those that wait for other shards, by timestamp."""
+        self.awaited_ts = 0
+        """Of the latest of them that a client has to hear of. The others are no reason to hurry idle shards."""
         self.gap: str | None = None
         """Why changes are missing; the owner resets it."""
 
     def begin_turn(self, wants: int) -> None:
         """Starts or stops. To be called before the shards end their turn."""
-        shards, before, self.wants = self._shards, self.wants, wants
-        shards.set_reports(wants != 0)
+        shards, before = self._shards, self.wants
+        if wants & ~before:
+            self._read_replicas()
+        self.wants = wants
         if not wants:
+            for replica in self._reporting.values():
+                replica.reported = None
             self.cursors, self._reporting, self.waiting = {}, {}, []
             return
         if not before:
             self._set = shards.slots.set
             for shard in self._set.replicated():
                 if shards.holds(shard):
-                    self._reporting[shard] = replica_of(shards.snapshot.local[shard])
+                    self._attach(shard)
                 else:
                     self.cursors[shard] = Cursor(FROM_NOW)
-        self._choose_sources()
+        if self.cursors:
+            self._hand_back()
+        if wants & ~before & KEYS:  # a READONLY client may read what these are about to replace
+            for shard in self._reporting:
+                self._add(changes_of(shards.snapshot.local[shard].unsettled(), KEYS))
         if wants & ~before:
             self.poll_again(None)
 
-    def _choose_sources(self) -> None:
-        shards, local = self._shards, self._shards.snapshot.local
+    def _attach(self, shard: ShardId) -> None:
+        replica = self._reporting[shard] = replica_of(self._shards.snapshot.local[shard])
+        replica.reported = []
+
+    def _read_replicas(self) -> None:
+        """A cursor takes over from a replica that has left, has fallen behind, or was replaced by a snapshot."""
+        snapshot, shard_set = self._shards.snapshot, self._shards.slots.set
         for shard, replica in list(self._reporting.items()):
-            present = local.get(shard)
-            is_same = present is not None and replica_of(present) is replica and not shards.slots.set.is_removed(shard)
-            if not is_same or not (isinstance(present, Participant) or shards.holds(shard)):
-                self._take_over(shard, replica)
-        if shards.slots.set is not self._set:
-            self._follow_set(shards.slots.set)
-        for shard in shards.replicas if self.cursors else ():
-            cursor = self.cursors.get(shard)
-            if cursor is not None:
-                replica = replica_of(local[shard])
-                replica.applied = []
-                replica.reports = replica.index == cursor.index and shards.holds(shard)
-                if replica.reports:
-                    self._hand_back(shard, local[shard])
+            if replica.reported:
+                self._add(changes_of(replica.reported, self.wants))
+                replica.reported = []
+            local = snapshot.local.get(shard)
+            is_led = isinstance(local, Participant) and local.replica is replica
+            is_current = is_led or (local is replica and snapshot.has(shard))
+            if not is_current or (shard_set is not self._set and shard_set.is_removed(shard)):
+                replica.reported = None
+                del self._reporting[shard]
+                self.cursors[shard] = Cursor(replica.index, replica.closed_ts)
+                self._poll(shard)
 
-    def _take_over(self, shard: ShardId, replica: Replica) -> None:
-        """A replica has left, has fallen behind, or was replaced by a snapshot."""
-        untold = [each.record for each in replica.undecided if not each.is_told]
-        self.waiting += changes_of(replica.applied + untold, self.wants)
-        replica.applied, replica.reports = [], False
-        del self._reporting[shard]
-        self.cursors[shard] = Cursor(replica.index, replica.closed_ts)
-        self._poll(shard)
-
-    def _hand_back(self, shard: ShardId, local: Local) -> None:
-        """A replica is at the cursor's entry. It must not report what the cursor has read."""
-        replica = self._reporting[shard] = replica_of(local)
-        del self.cursors[shard]
-        replica.undecided = deque([LoggedTransaction(each.index, each.record, True) for each in replica.undecided])
-        for item in local.pending.items if isinstance(local, Participant) else ():
-            item.is_told = 0 < item.index <= replica.index
+    def _hand_back(self) -> None:
+        """Replicas that are at their cursor's entry report those that follow."""
+        shards = self._shards
+        for shard in self.cursors.keys() & shards.replicas.keys():
+            if replica_of(shards.snapshot.local[shard]).index == self.cursors[shard].index and shards.holds(shard):
+                del self.cursors[shard]
+                self._attach(shard)
 
     def _follow_set(self, new: ShardSet) -> None:
         """A new shard is read from the start of its log, and a removed one must have been read to its end."""
@@ -142,11 +162,18 @@ class ChangeStream:
             return
         if response.has_gap:
             self.gap = f"the log of shard {shard} no longer has the changes that this node lacks"
-        self.waiting += response.changes
+        self._add(response.changes)
         self.cursors[shard] = Cursor(response.last_index, max(cursor.closed_ts, response.closed_ts))
         self._poll(shard)
 
     # -- merging
+
+    def _add(self, changes: list[Change]) -> None:
+        shown_ts = self._shards.snapshot.ts
+        for change in changes:
+            insort(self.waiting, change, key=_TS)
+            if change.ts > max(shown_ts, self.awaited_ts) and (change.notices or self._is_tracked(change)):
+                self.awaited_ts = change.ts
 
     def complete_ts(self) -> int:
         """After `take`: it has returned every final transaction up to here."""
@@ -154,15 +181,17 @@ class ChangeStream:
 
     def take(self) -> list[Change]:
         """The next final changes. To be called after the shards have ended their turn."""
-        self._choose_sources()
-        waiting = self.waiting
-        waiting += changes_of(self._shards.take_final(), self.wants)
-        if not waiting:
+        self._read_replicas()
+        if self._shards.slots.set is not self._set:
+            self._follow_set(self._shards.slots.set)
+        if self.cursors:
+            self._hand_back()
+        count = bisect_right(self.waiting, self.complete_ts(), key=_TS) if self.waiting else 0
+        if not count:
             return []
-        waiting.sort(key=_ts)
-        count = bisect_right(waiting, self.complete_ts(), key=_ts)
-        self.waiting, is_broken = waiting[count:], self._shards.knowledge.is_broken
-        return [each for each in waiting[:count] if not (each.dependencies and is_broken(from_wire(each.dependencies)))]
+        passed, is_broken = self.waiting[:count], self._shards.knowledge.is_broken
+        del self.waiting[:count]
+        return [each for each in passed if not (each.dependencies and is_broken(from_wire(each.dependencies)))]
 
 
 class Barrier:
@@ -212,7 +241,3 @@ class Barrier:
         if self._missing() or self._shards.knowledge.is_outdated:
             return False
         return self._stream.complete_ts() >= max(self._answers.values())
-
-
-def _ts(change: Change) -> int:
-    return change.ts

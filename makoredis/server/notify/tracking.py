@@ -180,6 +180,14 @@ class TrackingTable:
 
     # -- what changes
 
+    def concerns(self, change: Change) -> bool:
+        """Whether a client may hold something that a transaction has changed."""
+        keys = change.keys
+        if None in keys or not self.keys.keys().isdisjoint(keys):
+            return True
+        prefixes = tuple(self.prefixes)
+        return bool(prefixes) and any(key is not None and key.startswith(prefixes) for key in keys)
+
     def announce(self, change: Change) -> None:
         """Tells those who have read what a final transaction has changed."""
         author, has_told_all = self._author(change), False

@@ -234,8 +234,6 @@ class Participant:
             gate = item.gate
             if gate is not None and not gate.is_open:
                 gate.open()
-        if self.replica.reports:
-            self.replica.applied += [item.record for item in done if not item.is_told]
         if done or has_voided:
             self._release_replies()
         self.two_phase.forget(knowledge)
@@ -313,8 +311,7 @@ class Participant:
         replica.ts = self.pending.kept_ts
         replica.clock_ts = max(replica.clock_ts, self.clock.last)
         for item in later:
-            is_told = item.is_final or item.is_told
-            replica.defer(LoggedTransaction(item.index, item.record, is_told))
+            replica.defer(LoggedTransaction(item.index, item.record))
         return replica, tickets
 
     # -- for snapshots and checkpoints
@@ -370,6 +367,10 @@ class Participant:
     def shows_all(self) -> bool:
         """Whether that holds for every key."""
         return not self.pending.items
+
+    def unsettled(self) -> list[TransactionRecord]:
+        """The chosen transactions that are not final."""
+        return [item.record for item in self.pending.items if 0 < item.index <= self.chosen_index and not item.is_final]
 
     def waiting_count(self) -> int:
         """Transactions that are executed and not in the node's snapshot."""

@@ -28,19 +28,17 @@ NO_SHARDS: frozenset[int] = frozenset()
 class PendingTransaction:
     """One transaction in the leader's memory."""
 
-    def __init__(self, record: TransactionRecord, vector: Vector, index: int = 0, *, is_told: bool = False) -> None:
+    def __init__(self, record: TransactionRecord, vector: Vector, index: int = 0) -> None:
         """
         Args:
             record: what it did.
             index: its entry's place in the log; 0: not proposed yet.
-            is_told: whether this node has reported it as final, in a leadership before this one.
         """
         self.record = record
         self.vector = vector
         self.shards = frozenset([shard for shard, _ in vector]) if vector else NO_SHARDS
         """Those in its vector."""
         self.index = index
-        self.is_told = is_told
         self.position = 0
         """Its place in the order of execution."""
         self.request_count = request_count(record)

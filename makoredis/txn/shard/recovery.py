@@ -57,7 +57,7 @@ def recover(
 def _replay(participant: Participant, logged: LoggedTransaction) -> None:
     record = logged.record
     participant.clock.observe(record.ts)
-    item = PendingTransaction(record, vector_of_record(record), logged.index, is_told=logged.is_told)
+    item = PendingTransaction(record, vector_of_record(record), logged.index)
     cross = record.cross
     if cross is not None and cross.id is not None:  # somebody may ask about it
         participant.two_phase.outcomes[cross.id] = item

@@ -34,11 +34,9 @@ STEP_SHARE = 8
 class LoggedTransaction:
     """One of a log's transactions, and where it is. No `@record`, whose constructor is not compiled."""
 
-    def __init__(self, index: int, record: TransactionRecord, is_told: bool = False) -> None:
+    def __init__(self, index: int, record: TransactionRecord) -> None:
         self.index = index
         self.record = record
-        self.is_told = is_told
-        """Whether this node has reported it as final, when it led the shard."""
 
 
 class Replica:
@@ -67,10 +65,8 @@ class Replica:
         self.rows_ts = 0
         self.rows: RowTimes = {}
         """Rows that are newer than `ts`."""
-        self.reports = False
-        """Whether `applied` is collected. Somebody has to empty it."""
-        self.applied: list[TransactionRecord] = []
-        """What became visible, or final at a leader here, in order."""
+        self.reported: list[TransactionRecord] | None = None
+        """Collects the transactions of each entry that is chosen, void ones too. Whoever sets it has to empty it."""
 
     # -- following
 
@@ -88,6 +84,8 @@ class Replica:
 
     def note_entry(self, index: int, entry: EntryPayload, knowledge: Knowledge) -> None:
         """An entry is chosen; its transactions are somebody else's business."""
+        if self.reported is not None:
+            self.reported += entry.transactions
         self.index = index
         self.closed_ts = max(self.closed_ts, entry.closed_ts)
         self.clock_ts = max(self.clock_ts, self.closed_ts)
@@ -144,8 +142,6 @@ class Replica:
                 self.has_stragglers |= record_.ts <= new_ts
             elif record_.cross is None or not knowledge.is_broken(vector_of_record(record_)):
                 self._apply(record_)
-                if self.reports and not transaction.is_told:
-                    self.applied.append(record_)
         self.undecided = later
         self.ts = new_ts
         self.forget_committed(new_ts)
@@ -190,6 +186,10 @@ class Replica:
     def shows_all(self) -> bool:
         """Whether nothing above its own `ts` is in the keyspace."""
         return True
+
+    def unsettled(self) -> list[TransactionRecord]:
+        """The chosen transactions that have not taken effect here."""
+        return [each.record for each in self.undecided]
 
     def waiting_count(self) -> int:
         """Transactions that are chosen and not visible."""
