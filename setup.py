@@ -43,7 +43,7 @@ HOT = {
     "net/session notify/feed notify/source notify/stream request/accounts request/dispatch request/handlers "
     "request/in_flight request/keys request/oversize request/recovery request/router scripts/bounds scripts/scripting",
     "makoredis/server/batching": "batcher execute leader multi_shard request waiters waiting",
-    "makoredis/server/jobs": "definitions job jobs performing pipelines snapshot_reads transactions",
+    "makoredis/server/jobs": "definitions job jobs performing snapshot_reads transactions",
     "makoredis/server/crossshard": "combining delta_fetch group_commit parts solo workspace",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""

@@ -36,7 +36,6 @@ HARMLESS = {
     "replica.py:self.participant": "only `perform` changes the role",
     "shards.py:replica.participant": "likewise",
     "scripting.py:self.run_of_now": "a sign of life runs no script",
-    "performing.py:access.unnamed": "`scripts` resets it on an access of its own",
     "joint_requests.py:self.places": "it never becomes None again",
     "engine.py:self._is_closing": "a bool is not checked, and mypy takes no branch there for unreachable",
     "waiting.py:session.tracking": "`asks` does not turn tracking off",

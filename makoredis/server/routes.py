@@ -18,7 +18,7 @@ from makoredis.commands.table import TABLE, CommandRow
 from makoredis.server import commands
 from makoredis.server.info.latencies import no_latencies, record_latency
 from makoredis.server.info.stats import Stats
-from makoredis.server.request.reach import Reach, reach_of
+from makoredis.server.request.reach import MESSAGE, OTHER, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
 from resp.replies import Raw, Reply
 
 NO_REPLY: Final = Raw(b"")
@@ -32,11 +32,15 @@ class Route(Counters):
         "allowed_in_subscribe",
         "arity",
         "handler",
+        "is_batchable",
         "is_data",
         "is_write",
+        "kind",
         "latencies",
+        "may_change",
         "missed",
         "name",
+        "only_key",
         "reach",
         "reads",
         "row",
@@ -55,13 +59,20 @@ class Route(Counters):
         self.summary = summary
         self.is_data = is_data
         self.reach = reach_of(row, is_data=is_data)
+        self.kind = kind_of(row, self.reach)
+        self.is_batchable = self.kind != OTHER and row.name not in OTHER_DATABASES
         self.arity = row.arity
+        self.only_key = row.first_key if row.first_key == row.last_key and self.kind != MESSAGE else 0
+        """The position of its key if it always has exactly one; else 0."""
         self.is_write = row.is_write
+        is_read = self.reach is Reach.ELSEWHERE or ("readonly" in row.flags and self.reach is not Reach.DEFINITIONS)
+        self.may_change = not is_read
+        """Whether a request with it needs exclusive locks and the log: also scripts and messages."""
         self.reads = row.name in _WRITES_THAT_READ or ("readonly" in row.flags and row.name not in _SILENT)
         """Whether a missing key is a miss."""
         self.skip = 2 if "|" in row.name else 1
         """How many words the name has: the arguments begin there."""
-        self.runs_scripts = row.group == "scripting" and bool(row.key_specs)
+        self.runs_scripts = self.kind == SCRIPT
         self.series = SERIES.get(row.name) if is_data else None
         """Answers several requests at once."""
         self.allowed_in_subscribe = row.name in _SUBSCRIBER_COMMANDS
@@ -88,6 +99,16 @@ class Route(Counters):
             self.failed += 1
             reply = stats.error_reply(error.as_sent(argv[1]) if isinstance(error, SubcommandError) else error)
         return reply
+
+    def accepts(self, word_count: int) -> bool:
+        """Whether the arity is right."""
+        return word_count == self.arity or 0 < -self.arity <= word_count
+
+    def keys(self, argv: list[bytes]) -> list[bytes]:
+        """The keys that it names."""
+        if self.kind == MESSAGE:
+            return []
+        return [argv[self.only_key]] if self.only_key else self.row.keys(argv)
 
     def is_on_keys(self) -> bool:
         return self.reach not in (Reach.ELSEWHERE, Reach.MESSAGE, Reach.DEFINITIONS)
@@ -147,9 +168,9 @@ class Routes:
             self.by_name[name] = Route(TABLE[name], handler, summary, is_data=False)
         self.containers = {name.split("|")[0] for name in self.by_name if "|" in name}
         self.direct: dict[bytes, Route] = {}
-        """The fast path: plain commands by the spellings that clients use."""
+        """The commands without subcommands, by the spellings that clients use."""
         for name, route in self.by_name.items():
-            if route.is_data and "|" not in name and "blocking" not in route.row.flags and name not in FLUSHES:
+            if "|" not in name and name not in self.containers:
                 self.direct[name.encode()] = route
                 self.direct[name.lower().encode()] = route
         self._meant: dict[str, str] = {}
@@ -173,14 +194,22 @@ class Routes:
         Raises: ClientError with Redis's texts for an unknown command, subcommand or a wrong number of arguments.
         """
         route = self.find_any_arity(argv)
-        if not route.row.accepts(len(argv)):
+        if not route.accepts(len(argv)):
             route.rejected += 1
             raise wrong_arity(route.name)
         return route
 
+    def find_valid(self, argv: Sequence[bytes]) -> Route | None:
+        """The same, but None where that would raise. Nothing is counted."""
+        try:
+            route = self.find_any_arity(argv)
+        except ClientError:
+            return None
+        return route if route.accepts(len(argv)) else None
+
     def find_admitted(self, argv: Sequence[bytes]) -> Route:
-        """The same at a leader, where EVALSHA arrives as EVAL, even if clients may not use that name."""
-        return self.by_name[argv[0].decode()] if argv[0] in (b"EVAL", b"EVAL_RO") else self.find(argv)
+        """The same at a leader, where MULTI and EXEC have their own names even if clients may not use those."""
+        return self.by_name[argv[0].decode()] if argv[0] in (b"MULTI", b"EXEC") else self.find(argv)
 
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:
         """The same without looking at the number of arguments."""

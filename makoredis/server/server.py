@@ -122,7 +122,7 @@ class Server:
         self.client_info = ClientInfo(clock, routes, router)
         self.pause = Pause(clock, timer, clients, conditions, scripting)
         self.waits = Waits(node, clock, timer, stats, clients)
-        self.long_requests = LongRequests(node, routes, clients, router.batcher)
+        self.long_requests = LongRequests(node, routes, clients)
         self.recovery = Recovery(node, config, clients)
         self.settings = settings = SharedSettings(node, config, acl, router.requests)
         self.admission = admission = Admission(node, config, clients, acl, settings)

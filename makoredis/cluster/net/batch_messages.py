@@ -20,6 +20,10 @@ class BatchedRequest(Wire):
     commands: list[list[bytes]]
     watches: list[WatchedKey]
     """Keys that must be unchanged for its first EXEC to run."""
+    no_touch: bool = False
+    """CLIENT NO-TOUCH."""
+    switches: dict[int, tuple[int, int]] | None = None
+    """By position, the database and protocol from there on: SELECT and HELLO inside MULTI."""
 
 
 class SubmitBatch(Wire, tag=28):
@@ -59,13 +63,15 @@ class Stop(IntEnum):
     NONE = 0
     """There is none, or it begins the client's next request."""
     DECLINED = 1
-    """It cannot run in a batch."""
+    """It cannot run where it was sent."""
     SPLIT = 2
     """It can run in a batch, but not in one over several shards."""
     BLOCKED = 3
     """It has to wait for keys."""
     PARKED = 4
     """It waits for keys at the leader. The request is not over: another result follows."""
+    FAILED = 5
+    """Its step is answered with the error in `Result.replies`."""
 
 
 class Result(Wire):
@@ -77,6 +83,8 @@ class Result(Wire):
     """The run time of each command; its complement (`~nanos`) where the reply is null. Empty if unknown."""
     stop: int = 0
     blocked: Blocked | None = None
+    sizes: list[int] | None = None
+    """Outside a batch, the lengths of the last replies: of each command, or of the elements of a lone MULTI block."""
 
 
 class BatchAnswered(Wire, tag=29):

@@ -15,7 +15,7 @@ from makoredis.consensus.types import Entry
 from makoredis.placement.reports import NodeReport
 from makoredis.txn.commit.messages import Part, Watermark
 
-PROTOCOL_VERSION = 8
+PROTOCOL_VERSION = 9
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
 LONG_BYTES = 8 * 1024 * 1024
 """A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""

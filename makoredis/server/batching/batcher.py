@@ -1,11 +1,12 @@
 """Cuts what clients have sent into requests, and sends each turn's requests off in batches, one per shard.
 
 A session has one request in flight, so its commands take effect in order whichever shards they go to. What it sends
-meanwhile waits in its backlog. A command that cannot be in a request goes to the dispatcher, and from there to the
-router as a job.
+meanwhile waits in its backlog. A pipeline whose steps fit no batch is one job, since each would otherwise wait for the
+disks before the next one runs. Any other command goes to the dispatcher, and from there to the router.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -16,25 +17,18 @@ from makoredis.server.batching import request as limits
 from makoredis.server.batching.fast_path import FastPath
 from makoredis.server.batching.leader import Batch, Leader, message_of
 from makoredis.server.batching.multi_shard import MultiShard
-from makoredis.server.batching.request import (
-    BLOCKING,
-    EXEC,
-    KEYLESS,
-    MESSAGE,
-    MULTI,
-    PLAIN,
-    SCRIPT,
-    WATCH,
-    Batchable,
-    Request,
-)
+from makoredis.server.batching.request import Request
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.jobs.pipelines import Pipelines
+from makoredis.server.jobs.job import Job
+from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.net.session import Session
+from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.in_flight import SEVERAL, Outstanding, Requests
 from makoredis.server.request.keys import MESSAGE_KEY
-from makoredis.server.scripts.bounds import is_unknown, text_of
+from makoredis.server.request.reach import BLOCKING, EXEC, KEYLESS, MESSAGE, MULTI, OTHER, PLAIN, SCRIPT, WATCH, Reach
+from makoredis.server.routes import Route
+from makoredis.server.scripts.bounds import attach_script
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.txn.commit.messages import WatchedKey
 
@@ -43,6 +37,14 @@ CAUTION_SECONDS = 1.0
 to one shard. The next ones would most likely fare the same."""
 
 _NO_KEYS: Final[list[bytes]] = []
+_Step = list[tuple[Route, list[bytes]]]
+
+
+def may_join(route: Route | None) -> bool:
+    """Whether a command may be in a pipeline that is a job. None of these changes its connection."""
+    if route is None or route.kind in (BLOCKING, WATCH):
+        return False
+    return route.kind != OTHER or route.reach is Reach.OPEN
 
 
 class Batcher:
@@ -54,28 +56,32 @@ class Batcher:
         config: Config,
         conditions: Conditions,
         scripting: Scripting,
+        tracking: TrackingTable,
         leader: Leader,
         requests: Requests,
-        pipelines: Pipelines,
+        jobs: Jobs,
     ) -> None:
         self.node = node
         self.config = config
         self.conditions = conditions
         self.scripting = scripting
         self.shards = leader.shards
-        self.batchable = leader.batchable
+        self.routes = scripting.routes
+        self.tracking = tracking
         self.leader = leader
         self.requests = requests
-        self.pipelines = pipelines
+        self.jobs = jobs
         self.multi_shard = MultiShard(node, requests)
         self.fast_path = FastPath(node, conditions, requests, leader.send)
         self.batches: dict[int, list[Outstanding]] = {}
         """This turn's requests by shard."""
-        self._on_result: Callable[[Outstanding, Result, int], None] = self._finish
+        self._on_result: Callable[[Outstanding, Result, int], None] = self._answered
         self._declined: set[int] = set()
         """Sessions whose next step is a job."""
         self._cautions: dict[int, tuple[int, float]] = {}
         """By session, the last `Stop` and until when it counts, monotonic seconds."""
+        self._job_steps: dict[int, int] = {}
+        """By session, how many steps its next job may have."""
 
     # -- cutting
 
@@ -91,13 +97,14 @@ class Batcher:
             step_count = self._measure(session, commands, at, caution, request, shards)
         if at + max(len(shards), 1) < len(commands):
             is_apart = redirects or caution == Stop.SPLIT or self.conditions.monitors.sessions
-            count = 0 if is_apart else self.pipelines.begin(session, commands, at, step_count)
+            count = 0 if is_apart else self._begin_job(session, commands, at, step_count)
             if count:
                 return count
         if not shards or (redirects and self.shards.leaders.of(ShardId(shards[0]))[0] != self.shards.node):
             return 0
         if len(request.commands) > len(shards):
-            request = self._request_of(session, commands[at : at + len(shards)])
+            request = self._cut(session, request, len(shards))
+        request.name_message_key()
         for shard in shards:
             if shard != shards[0]:
                 request.shards = shards
@@ -130,8 +137,8 @@ class Batcher:
         bytes_max: int = limits.REQUEST_BYTES_MAX
         for place in range(at, min(at + limits.COMMANDS_MAX, len(commands))):
             argv = commands[place]
-            each = self.batchable.get(argv[0])
-            if each is None or not each.accepts(len(argv)):
+            each = self.routes.direct.get(argv[0])
+            if each is None or not each.is_batchable or not each.accepts(len(argv)):
                 break
             for word in argv:
                 size += len(word)
@@ -146,7 +153,9 @@ class Batcher:
                 keys = each.keys(argv)
                 own = table.shard_of_all(keys)
             if kind not in (PLAIN, KEYLESS):
-                if is_spread or not self._may_follow(session, each, argv, place - at, is_in_multi, caution):
+                if is_spread or not self._may_follow(session, kind, place - at, is_in_multi, caution):
+                    break
+                if kind == SCRIPT and not attach_script(self.scripting, request, each, argv):
                     break
                 if kind == EXEC and not self._are_watches_in(session, shard):
                     break
@@ -154,7 +163,7 @@ class Batcher:
                 is_in_multi = kind == MULTI or (is_in_multi and kind != EXEC)
             if not own and not (is_in_multi and kind in (MULTI, KEYLESS)):
                 break
-            if (is_watch and (each.is_write or kind == MULTI)) or (shard and own != shard and not may_spread):
+            if (is_watch and (each.may_change or kind == MULTI)) or (shard and own != shard and not may_spread):
                 break
             is_spread = is_spread or 0 < shard != own
             shard = own
@@ -172,15 +181,11 @@ class Batcher:
         """The notifications of one transaction over several shards would be announced shard by shard."""
         return not (caution == Stop.SPLIT or self.conditions.redirects(session) or self.config.data.notify_events)
 
-    def _may_follow(
-        self, session: Session, each: Batchable, argv: list[bytes], place: int, is_in_multi: bool, caution: int
-    ) -> bool:
+    def _may_follow(self, session: Session, kind: int, place: int, is_in_multi: bool, caution: int) -> bool:
         """Whether a command that is not plain may stand at a place of a request."""
-        kind = each.kind
         if kind == SCRIPT:
             is_declined = caution != 0 and caution == Stop.DECLINED
-            is_job = is_declined or session.is_restricted() or self.conditions.monitors.sessions
-            return not is_job and not is_unknown(self.scripting, each.route, argv)
+            return not (is_declined or session.is_restricted() or self.conditions.monitors.sessions)
         if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
             return place > 0
         if kind in (MULTI, EXEC):
@@ -199,39 +204,93 @@ class Batcher:
             return 0
         return stop
 
-    def _request_of(self, session: Session, commands: Sequence[list[bytes]]) -> Request:
+    def _cut(self, session: Session, whole: Request, count: int) -> Request:
+        """A request's first commands."""
         request = Request(session.id, session.database, session.protocol)
-        for argv in commands:
-            each = self.batchable[argv[0]]
-            self._append(session, request, each, argv, each.keys(argv))
+        request.scripts = whole.scripts
+        for route, argv in zip(whole.routes[:count], whole.commands):
+            self._append(session, request, route, argv, route.keys(argv))
         return request
 
-    def _append(
-        self, session: Session, request: Request, each: Batchable, argv: list[bytes], keys: list[bytes]
-    ) -> None:
-        request.add(each, argv, keys)
-        if each.kind == SCRIPT:
-            text = text_of(self.scripting, each.route, argv)
-            if text is not None and argv[1] not in request.scripts:
-                request.scripts = {**request.scripts, argv[1]: text}
-        elif each.kind == EXEC and session.watch_marks and not request.watches:
+    def _append(self, session: Session, request: Request, route: Route, argv: list[bytes], keys: list[bytes]) -> None:
+        request.add(route, argv, keys)
+        if route.kind == EXEC and session.watch_marks and not request.watches:
             request.watch([WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()])
 
-    def shard_of(self, argv: list[bytes]) -> int:
-        """The shard of a plain or blocking command's keys; 0 if it is another command, or they are in several."""
-        each = self.batchable.get(argv[0])
-        if each is None or each.kind not in (PLAIN, BLOCKING) or not each.accepts(len(argv)):
-            return 0
-        return self.shards.slots.table.shard_of_all(each.keys(argv))
-
     def add_blocking(
-        self, session: Session, argv: list[bytes], on_result: Callable[[Outstanding, Result, int], None]
+        self, session: Session, route: Route, argv: list[bytes], on_result: Callable[[Outstanding, Result, int], None]
     ) -> bool:
         """Makes a blocking command a request that may be parked. False: it has to be a job."""
-        shard = 0 if session.has_modes() else self.shard_of(argv)
+        shard = 0 if session.has_modes() else self.shards.slots.table.shard_of_all(route.keys(argv))
         if shard:
-            self.add(session, self._request_of(session, [argv]), shard, on_result)
+            self.add(session, Request.of_session(session, [(route, argv)]), shard, on_result)
         return bool(shard)
+
+    # -- pipelines that fit no batch
+
+    def _begin_job(self, session: Session, commands: Sequence[list[bytes]], at: int, least: int) -> int:
+        """Begins the commands from there on as one job. Returns how many; 0: nothing has happened.
+
+        Args:
+            least: so many steps would be one request of a batch; it has to be more, and more than one command.
+        """
+        most = self._job_steps.get(session.id, limits.JOB_STEPS_FIRST)
+        if least >= most or (session.has_modes() and self._is_apart(session, commands[at])):
+            return 0
+        steps = self._steps_of_job(session, commands, at, most)
+        taken = [command for step in steps for command in step]
+        if len(steps) <= least or len(taken) == 1:
+            return 0
+        request = Request.of_session(session, taken)
+        job = Job(session, request, self.config.databases, partial(self._job_answered, session, request))
+        job.is_pipeline = True
+        if session.tracking is not None:
+            self.tracking.asks(session, [each for each in taken if each[0].is_on_keys()])
+        self.jobs.begin(job)
+        return len(taken)
+
+    def _is_apart(self, session: Session, argv: list[bytes]) -> bool:
+        """Whether a session's next command is run otherwise than those behind it: CLIENT CACHING was said of it, or the
+        node's snapshot may answer it."""
+        if session.tracking is not None and session.tracking.is_caching:
+            return True
+        route = self.routes.find_valid(argv)
+        return session.reads_here and route is not None and "readonly" in route.row.flags
+
+    def _steps_of_job(self, session: Session, commands: Sequence[list[bytes]], at: int, most: int) -> list[_Step]:
+        """The complete steps from a command on that can be one job. The first and the last are about keys."""
+        steps: list[_Step] = []
+        step: _Step = []
+        size = count = 0
+        for place in range(at, len(commands)):
+            argv = commands[place]
+            route = self.routes.find_valid(argv)
+            size += sum(map(len, argv))
+            if route is None or not may_join(route) or size > limits.REQUEST_BYTES_MAX or len(steps) == most:
+                break
+            if route.kind in (MESSAGE, EXEC) and not step:
+                break
+            if route.kind == MULTI and (step or session.watch_marks):
+                break
+            step.append((route, argv))
+            if step[0][0].kind != MULTI or route.kind == EXEC:
+                has_keys = any(each.is_on_keys() for each, _ in step)
+                if not steps and not has_keys:
+                    break
+                steps.append(step)
+                step, count = [], len(steps) if has_keys else count
+        return steps[:count]
+
+    def _job_answered(self, session: Session, request: Request, result: Result) -> None:
+        """The next job has twice as many steps, or as many as this one had time for."""
+        most = self._job_steps.get(session.id, limits.JOB_STEPS_FIRST)
+        if result.count == len(request.commands):
+            self._job_steps[session.id] = min(2 * most, limits.JOB_STEPS_MAX)
+            self._finish(session, request, result, 0)
+            return
+        self._job_steps[session.id] = max(min(result.count, most), 2)
+        # It may have ended while the dispatcher still holds the commands behind it.
+        self.jobs.defer(session, partial(self._finish, session, request, result, 0))
 
     # -- sending
 
@@ -300,17 +359,19 @@ class Batcher:
 
     # -- results
 
-    def _finish(self, outstanding: Outstanding, result: Result, ts: int) -> None:
+    def _answered(self, outstanding: Outstanding, result: Result, ts: int) -> None:
+        self._finish(outstanding.session, outstanding.own_request(), result, ts)
+
+    def _finish(self, session: Session, request: Request, result: Result, ts: int) -> None:
         """Sends the replies. The commands that have not run are the session's next ones."""
-        session, request = outstanding.session, outstanding.own_request()
         count, commands = result.count, request.commands
         self.requests.accounts.request_answered(session, request, result)
         if self.conditions.monitors.sessions:
             for at in range(count):
-                self.conditions.monitors.feed(session, request.kinds[at].route.row, commands[at])
-        if request.watches and any(each.kind == EXEC for each in request.kinds[:count]):
+                self.conditions.monitors.feed(session, request.routes[at].row, commands[at])
+        if request.watches and any(each.kind == EXEC for each in request.routes[:count]):
             session.watch_marks.clear()
-        elif count and request.kinds[0].kind == WATCH and result.replies[:1] == b"+":
+        elif count and request.routes[0].kind == WATCH and result.replies[:1] == b"+":
             for key in commands[0][1:]:
                 session.watch_marks.setdefault((request.database, key), ts)
         if count < len(commands):
@@ -327,3 +388,4 @@ class Batcher:
     def session_closed(self, session: Session) -> None:
         self._declined.discard(session.id)
         self._cautions.pop(session.id, None)
+        self._job_steps.pop(session.id, None)

@@ -4,7 +4,8 @@ A batch falls into transactions so that no request waits on another's account:
 
 * Reads of keys on which nothing is pending are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
-* A request that meets a lock, or keys that have moved, is submitted alone, like a retry. It runs through `run_alone`.
+* A request that meets a lock, or keys that have moved, is submitted alone, like a retry or a job
+  for this shard (`makoredis.server.jobs.performing`).
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
 """
 
@@ -25,11 +26,9 @@ from makoredis.cluster.net.batch_messages import (
 )
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards, Ticket
-from makoredis.data.access import Access
-from makoredis.data.keyspace import Keyspace
 from makoredis.server.batching.execute import Execution
 from makoredis.server.batching.replayable import is_independent, is_whole, record_of
-from makoredis.server.batching.request import SCRIPT, Request, batchable_commands
+from makoredis.server.batching.request import Request
 from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
@@ -38,6 +37,8 @@ from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import Name, locks_on
+from makoredis.server.request.reach import SCRIPT
+from makoredis.server.routes import Routes
 from makoredis.server.scripts.bounds import library_digests
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
@@ -72,8 +73,8 @@ def message_of(node: Node, batch: Batch, term: int) -> SubmitBatch:
     for request in batch.requests:
         if request.scripts:
             scripts.update(request.scripts)
-        for each in request.kinds:
-            has_functions = has_functions or (each.kind == SCRIPT and each.route.name.startswith("FCALL"))
+        for route in request.routes:
+            has_functions = has_functions or (route.kind == SCRIPT and route.name.startswith("FCALL"))
     requests = [request.to_message() for request in batch.requests]
     # A node without libraries may rely on the leader's only if no call can fall back to running here.
     is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
@@ -81,9 +82,25 @@ def message_of(node: Node, batch: Batch, term: int) -> SubmitBatch:
     return SubmitBatch(batch.shard, term, batch.incarnation, batch.after_ts, requests, scripts, libraries, batch.now_ms)
 
 
+def message_alone(node: Node, request: Request) -> SubmitBatch:
+    """A request as it travels in an operation."""
+    return message_of(node, Batch(NodeId(0), 0, ShardId(0), [request], 0), 0)
+
+
+def requests_in(node: Node, routes: Routes, message: SubmitBatch) -> list[Request]:
+    """The inverse of `message_of`. Requests that call functions are declined if the libraries differ."""
+    requests = [Request.of_message(each, routes) for each in message.requests]
+    is_outdated = message.libraries is not None and message.libraries != library_digests(node)
+    for request in requests if message.scripts or is_outdated else ():
+        request.scripts = message.scripts
+        if is_outdated and any(route.name.startswith("FCALL") for route in request.routes):
+            request.routes = []
+    return requests
+
+
 def part_of(node: Node, request: Request, after_ts: int) -> Part:
     """A request as a transaction of its own."""
-    operation = RunRequest(message_of(node, Batch(NodeId(0), 0, ShardId(0), [request], 0), 0))
+    operation = RunRequest(message_alone(node, request))
     locks = locks_on(request.names, is_exclusive=request.is_write)
     return Part(wire_encode(operation), locks, after_ts=after_ts, is_logged=request.is_recorded)
 
@@ -132,7 +149,6 @@ class Leader:
         self.accounts = accounts
         self.pubsub = pubsub
         self.shards = node.shards
-        self.batchable = batchable_commands(handlers.routes)
         self.send = send
         self.waiters: dict[int, Waiters] = {}
         """By shard. The leadership of each may be over (`tick`)."""
@@ -149,7 +165,8 @@ class Leader:
     def take(self, sender: NodeId, message: SubmitBatch) -> None:
         """Runs another node's batch."""
         shard = ShardId(message.shard)
-        batch = Batch(sender, message.incarnation, shard, self._requests_in(message), message.after_ts)
+        requests = requests_in(self.node, self.handlers.routes, message)
+        batch = Batch(sender, message.incarnation, shard, requests, message.after_ts)
         batch.now_ms = message.now_ms
         for request in batch.requests if batch.now_ms else ():
             request.is_recorded = request.is_write = True  # also if this node knows none of its commands
@@ -160,19 +177,10 @@ class Leader:
         for request in batch.requests:
             self.shards.turn_away(_ticket(batch, request))
 
-    def _requests_in(self, message: SubmitBatch) -> list[Request]:
-        requests = [Request.of_message(each, self.batchable) for each in message.requests]
-        is_outdated = message.libraries is not None and message.libraries != library_digests(self.node)
-        for request in requests if message.scripts or is_outdated else ():
-            request.scripts = message.scripts
-            if is_outdated and any(each.route.name.startswith("FCALL") for each in request.kinds):
-                request.kinds = []  # it is declined
-        return requests
-
     def run(self, batch: Batch) -> None:
         """Runs a batch. Each request gets a result, or is turned away."""
         participant = self.serving(batch.shard)
-        if participant is None or self._needs_jobs(participant.space) or (batch.now_ms and participant.is_synchronous):
+        if participant is None or self._needs_checks(participant) or (batch.now_ms and participant.is_synchronous):
             self._submit(batch, batch.requests)
             return
         if participant.awaited.ready:
@@ -236,10 +244,10 @@ class Leader:
             replica.gathering.end()  # the votes wait for the entry
         return others
 
-    def _needs_jobs(self, space: Keyspace) -> bool:
+    def _needs_checks(self, participant: Participant) -> bool:
         """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
         return (
-            self.conditions.leader_refusal(space) is not None
+            self.conditions.leader_refusal(participant.space) is not None
             or self.conditions.notes_misses
             or self.conditions.oversize.is_measured()
         )
@@ -249,18 +257,6 @@ class Leader:
             ticket = _ticket(batch, request)
             if not self.shards.submit(batch.shard, ticket, part_of(self.node, request, batch.after_ts)):
                 self.shards.turn_away(ticket)
-
-    def run_alone(self, access: Access, operation: RunRequest) -> bytes:
-        """Runs a submitted request, which has its locks."""
-        [request] = self._requests_in(operation.batch)
-        if self._needs_jobs(access.space):
-            return wire_encode(Result(b"", 0, [], Stop.DECLINED))
-        access.is_replica = not request.is_write
-        participant = self.shards.leader_on(access.space)
-        execution = Execution(self.handlers, participant, access, None, is_write=request.is_write)
-        result = execution.run(request)
-        access.unnamed = set(execution.names).difference(request.names)
-        return wire_encode(result)
 
     def _run_group(
         self, participant: Participant, batch: Batch, requests: list[Request], alone: list[Request], *, is_write: bool
@@ -316,8 +312,9 @@ class Leader:
         access.count_receivers = self.pubsub.count_receivers
         # A read deletes what has expired only if no other transaction can be reading it.
         access.is_replica = not is_write and (bool(participant.locks) or not self.conditions.may_delete())
-        waiters = self._waiters_of(participant) if participant.awaited.names else None
-        return Execution(self.handlers, participant, access, waiters, is_write=is_write)
+        execution = Execution(self.handlers, access, participant, is_write=is_write, is_shared=True)
+        execution.waiters = self._waiters_of(participant) if participant.awaited.names else None
+        return execution
 
     def _commit(
         self,
@@ -332,7 +329,7 @@ class Leader:
         Args:
             tries: by position, what else a result waits for (`Execution.tries`).
         """
-        participant = execution.participant
+        participant = execution.leader()
         in_place, names = participant.in_place, execution.names
         gate: Gate | None
         if execution.access.effects or execution.access.notices or batch.now_ms:
@@ -388,7 +385,7 @@ class Leader:
         assert blocked is not None
         argv = request.commands[0] = blocked.words or request.commands[0]
         names = [(request.database, key) for key in dict.fromkeys(blocked.keys)]
-        origin, queue = (batch.incarnation, request.session), queue_of(request.kinds[0].route.row, argv)
+        origin, queue = (batch.incarnation, request.session), queue_of(request.routes[0].row, argv)
         participant.asked.note(*origin, request.sequence, 1)
         self._waiters_of(participant).add(Waiter(batch.node, origin, request.sequence, names, queue, request))
         return changed(result, stop=Stop.PARKED)
@@ -428,7 +425,7 @@ class Leader:
             participant = waiters.participant
             if not participant.awaited.ready:
                 continue
-            if self.serving(shard) is participant and not self._needs_jobs(participant.space):
+            if self.serving(shard) is participant and not self._needs_checks(participant):
                 self._serve_waiters(participant)
                 continue
             while participant.awaited.ready:

@@ -10,19 +10,19 @@ Requests wait in *lanes*, and each lane of writes has one group in flight, since
 
 from collections.abc import Iterator, Mapping
 from functools import partial
+from itertools import repeat
 
 from makoredis.base.record import wire_encode
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
-from makoredis.server.jobs.operations import Command, Ran, Run, decode_ran
-from makoredis.server.request.accounts import NULLS
-from makoredis.server.request.constants import INTERNAL_ERROR
+from makoredis.server.batching.leader import message_alone
+from makoredis.server.batching.request import Request, split_replies
+from makoredis.server.jobs.operations import RunPart, decode_ran
 from makoredis.server.request.in_flight import Outstanding, Requests, SharedTicket
 from makoredis.server.request.keys import Name, locks_on
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.commit.messages import Part
-from resp.encode import encode
 
 GROUP_COMMANDS_MAX = 1024
 """Of one transaction; more clients go into the next one."""
@@ -33,8 +33,8 @@ QUEUE_SECONDS_MAX = 0.25
 CONTENDED_SECONDS = 1.0
 """The keys that were locked are forgotten this often."""
 
-_Lane = tuple[frozenset[int], int, bool, bool]
-"""Shards, protocol, whether the requests write, and whether they queue for locks."""
+_Lane = tuple[frozenset[int], int, int, bool, bool]
+"""Shards, database, protocol, whether the requests write, and whether they queue for locks."""
 
 
 class Group:
@@ -72,7 +72,7 @@ class MultiShard:
     def _queue(self, outstanding: Outstanding, *, must_wait: bool) -> None:
         request = outstanding.own_request()
         must_wait = must_wait or not self._contended.isdisjoint(request.names)
-        lane = (frozenset(request.shards or ()), request.protocol, request.is_write, must_wait)
+        lane = (frozenset(request.shards or ()), request.database, request.protocol, request.is_write, must_wait)
         self._queued.setdefault(lane, []).append(outstanding)
 
     def begin_due(self) -> None:
@@ -89,12 +89,12 @@ class MultiShard:
                 del self._queued[lane]
 
     def _begin(self, group: Group) -> None:
-        _, _, is_write, must_wait = group.lane
+        _, _, _, is_write, must_wait = group.lane
         if is_write:
             self._writing[group.lane] = group
         self.shards.coordinator.begin(
             SharedTicket(partial(self._finished, group)),
-            _parts_of(group),
+            _parts_of(self.node, group),
             is_read_only=not is_write,
             combine=partial(_check_waiters, group) if is_write else None,
             is_tentative=not must_wait,
@@ -105,7 +105,7 @@ class MultiShard:
         if self._writing.get(group.lane) is group:
             del self._writing[group.lane]
         if result.verdict is Verdict.DONE:
-            self._answer(group, {shard: decode_ran(each) for shard, each in result.results.items()}, result.ts)
+            self._answer(group, result.results, result.ts)
         elif result.verdict is Verdict.DECLINED:
             self._divide(group, {(lock.db, lock.key) for lock in result.blocked})
         else:
@@ -127,20 +127,24 @@ class MultiShard:
             else:
                 self.requests.resolve(outstanding, Result(b"", 0, [], Stop.SPLIT), 0)
 
-    def _answer(self, group: Group, ran: Mapping[int, Ran], ts: int) -> None:
+    def _answer(self, group: Group, results: Mapping[int, bytes], ts: int) -> None:
         """Only reads can be cut short: a request then ends before its first command without a reply."""
-        replies: dict[int, Iterator[bytes]] = {shard: iter(each.replies) for shard, each in ran.items()}
-        micros: dict[int, Iterator[int]] = {shard: iter(each.micros) for shard, each in ran.items()}
+        replies: dict[int, Iterator[bytes]] = {}
+        times: dict[int, Iterator[int]] = {}
+        for shard, encoded in results.items():
+            result = decode_ran(encoded).result
+            replies[shard] = repeat(result.replies) if result.stop == Stop.FAILED else iter(split_replies(result))
+            times[shard] = iter(result.nanos)
         for outstanding in group.members:
             found: list[bytes] = []
             nanos: list[int] = []
             is_cut = False
             for shard in outstanding.own_request().shards or ():
-                reply, took = next(replies[shard], None), 1000 * next(micros[shard], 0)
-                is_cut = is_cut or (reply is None and ran[shard].is_cut)
+                reply, took = next(replies[shard], b""), next(times[shard], 0)
+                is_cut = is_cut or not reply
                 if not is_cut:
-                    found.append(encode(INTERNAL_ERROR, 2) if reply is None else reply)
-                    nanos.append(~took if reply in NULLS else took)
+                    found.append(reply)
+                    nanos.append(took)
             self.requests.resolve(outstanding, Result(b"".join(found), len(found), nanos), ts)
 
 
@@ -155,24 +159,19 @@ def _group_size(queued: list[Outstanding]) -> int:
     return len(queued)
 
 
-def _parts_of(group: Group) -> dict[int, Part]:
-    shards, protocol, is_write, _ = group.lane
-    commands: dict[int, list[Command]] = {shard: [] for shard in sorted(shards)}
-    names: dict[int, dict[Name, None]] = {shard: {} for shard in shards}
-    written: set[int] = set()
+def _parts_of(node: Node, group: Group) -> dict[int, Part]:
+    shards, database, protocol, is_write, _ = group.lane
+    own = {shard: Request(0, database, protocol) for shard in sorted(shards)}
     for outstanding in group.members:
         request = outstanding.own_request()
-        for shard, each, argv in zip(request.shards or (), request.kinds, request.commands):
-            commands[shard].append((request.database, argv))
-            for key in each.keys(argv):
-                names[shard][request.database, key] = None
-            if each.is_write:
-                written.add(shard)
+        for shard, route, argv in zip(request.shards or (), request.routes, request.commands):
+            own[shard].add(route, argv, route.keys(argv))
     after_ts = max([outstanding.session.seen_ts for outstanding in group.members])
     parts: dict[int, Part] = {}
-    for shard, own in commands.items():
-        run = Run(protocol, own, shard not in written, may_cut=not is_write, is_pipeline=True)
-        parts[shard] = Part(wire_encode(run), locks_on(names[shard], is_exclusive=shard in written), after_ts=after_ts)
+    for shard, request in own.items():
+        operation = wire_encode(RunPart(message_alone(node, request), may_cut=not is_write))
+        locks = locks_on(dict.fromkeys(request.names), is_exclusive=request.is_write)
+        parts[shard] = Part(operation, locks, after_ts=after_ts)
     return parts
 
 

@@ -9,8 +9,8 @@ from typing import Final
 from makoredis.cluster.net.batch_messages import Result
 from makoredis.data.values import Hash
 from makoredis.fastpath.pool import Record
-from makoredis.server.batching.execute import Execution
-from makoredis.server.batching.request import EXEC, MULTI, PLAIN, Batchable, Request
+from makoredis.server.batching.execute import UNLIMITED, Execution
+from makoredis.server.batching.request import Request
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import Name
 from makoredis.txn.dedup.records import RequestRecord
@@ -34,7 +34,7 @@ def is_eligible(request: Request) -> bool:
     """Whether a request may be recorded, as far as the client's node can tell."""
     if not request.is_write or request.watches:
         return False
-    return all(each.route.name in COMMANDS for each in request.kinds) and request.size() <= REQUEST_BYTES_MAX
+    return all(route.name in COMMANDS for route in request.routes) and request.size() <= REQUEST_BYTES_MAX
 
 
 def is_whole(request: Request, result: Result) -> bool:
@@ -70,9 +70,6 @@ class Replay:
 
     def __init__(self, handlers: Handlers) -> None:
         self.handlers = handlers
-        kinds = {"MULTI": MULTI, "EXEC": EXEC}
-        self._commands = {name: Batchable(handlers.routes.by_name[name], kinds.get(name, PLAIN)) for name in COMMANDS}
-        """By their real names: this node may have renamed some."""
 
     def run(self, participant: Participant, records: list[Record]) -> int:
         """Returns how many were executed. The others are in the log, or cannot have been acknowledged.
@@ -93,16 +90,16 @@ class Replay:
     def _request_of(self, record: Record) -> Request:
         request = Request(record.session, record.database, record.protocol)
         for argv in record.commands:
-            command = self._commands[argv[0].decode().upper()]
-            request.add(command, argv, command.keys(argv))
+            route = self.handlers.routes.by_name[argv[0].decode().upper()]  # this node may have renamed it
+            request.add(route, argv, route.keys(argv))
         return request
 
     def _execute(self, participant: Participant, record: Record, request: Request, ts: int) -> None:
         """One transaction each, so that a request becomes void only by what it has seen itself."""
         access = participant.new_access()
         access.now_ms = record.now_ms
-        execution = Execution(self.handlers, participant, access, None, is_write=True)
-        execution.lift_time_limit()
+        execution = Execution(self.handlers, access, participant, is_write=True, is_shared=True)
+        execution.limit(UNLIMITED)  # it has run to its end before
         result = execution.run(request)
         answer = RequestRecord(*record.id, record.sequence - 1, request.logged(result))
         participant.execute(access, participant.pending.seen_on(request.names), answer, ts=ts)

@@ -4,15 +4,15 @@ A request is a sequence of *steps*: a command, or MULTI … EXEC. A step runs wh
 between two steps; the rest then becomes the client's next request.
 """
 
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.cluster.net.batch_messages import BatchedRequest, Result, Stop
-from makoredis.server.request.keys import MESSAGE_KEY, OTHER_DATABASES, Name
-from makoredis.server.request.reach import Reach
+from makoredis.server.net.session import Session
+from makoredis.server.request.keys import MESSAGE_KEY, Name
+from makoredis.server.request.reach import EXEC, MULTI
 from makoredis.server.routes import Route, Routes
 from makoredis.txn.commit.messages import WatchedKey
 from resp.replies import OK, QUEUED
@@ -29,75 +29,18 @@ REPLY_BYTES_MAX = 1024 * 1024
 """The same for a request that reads, and for all replies of one transaction: longer messages hold up heartbeats."""
 SECONDS_MAX = 0.05
 """When a transaction has run this long, its requests stop after their present step."""
-
-PLAIN: Final = 0
-"""Kinds of command. This one touches the keys that it names."""
-KEYLESS: Final = 1
-"""PING and ECHO, which may stand between others."""
-BLOCKING: Final = 2
-TIED: Final = 3
-"""May touch keys that a value names."""
-SCRIPT: Final = 4
-MULTI: Final = 5
-EXEC: Final = 6
-WATCH: Final = 7
-MESSAGE: Final = 8
+JOB_STEPS_MAX = 64
+"""Of a pipeline that is a job."""
+JOB_STEPS_FIRST = 16
+"""In a session's first one; then twice as many, or as many as the last one had time for."""
 
 NO_STOP: Final = Stop.NONE
 PARKED: Final = Stop.PARKED
 """Looked up for every request; a constant costs a tenth of an enum's member."""
 
-_OWN_KINDS: Final = {"PING": KEYLESS, "ECHO": KEYLESS, "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH}
 _NO_KEYS: Final[list[bytes]] = []
 _NO_WATCHES: Final[list[WatchedKey]] = []
 _NO_SCRIPTS: Final[dict[bytes, bytes]] = {}
-
-
-class Batchable:
-    """A command that may be in a request."""
-
-    def __init__(self, route: Route, kind: int) -> None:
-        row = route.row
-        self.route = route
-        self.kind = kind
-        self.is_write = route.is_write or kind == MESSAGE or (kind == SCRIPT and "readonly" not in row.flags)
-        self.only_key = row.first_key if row.first_key == row.last_key and kind != MESSAGE else 0
-        """The position of its key if it always has exactly one; else 0."""
-        self._arity = row.arity
-
-    def accepts(self, word_count: int) -> bool:
-        """Whether the arity is right."""
-        return word_count == self._arity or 0 < -self._arity <= word_count
-
-    def keys(self, argv: list[bytes]) -> list[bytes]:
-        """The keys that it names."""
-        if self.kind == MESSAGE:
-            return []
-        return [argv[self.only_key]] if self.only_key else self.route.row.keys(argv)
-
-
-def batchable_commands(routes: Routes) -> dict[bytes, Batchable]:
-    """All of them, by the spellings that clients use."""
-    found: dict[bytes, Batchable] = {}
-    for name, route in routes.by_name.items():
-        kind = None if "|" in name or name in OTHER_DATABASES else _kind_of(route)
-        if kind is None:
-            continue
-        with suppress(ClientError):  # rename-command has taken the name away
-            if routes.find_any_arity([name.encode()]) is route:
-                found[name.encode()] = found[name.lower().encode()] = Batchable(route, kind)
-    return found
-
-
-def _kind_of(route: Route) -> int | None:
-    reach = route.reach
-    if route.runs_scripts:
-        return SCRIPT
-    if reach is Reach.MESSAGE:
-        return MESSAGE
-    if reach is Reach.NAMED:
-        return BLOCKING if "blocking" in route.row.flags else PLAIN
-    return TIED if reach is Reach.TIED else _OWN_KINDS.get(route.name)
 
 
 class Request:
@@ -109,55 +52,86 @@ class Request:
         self.database = database
         self.protocol = protocol
         self.commands: list[list[bytes]] = []
-        self.kinds: list[Batchable] = []
+        self.routes: list[Route] = []
         """By command."""
         self.names: list[Name] = []
         """All keys that the commands name, and the watched ones."""
         self.is_write = False
         self.watches = _NO_WATCHES
+        self.no_touch = False
+        self.switches: dict[int, tuple[int, int]] | None = None
+        """See `BatchedRequest`."""
         self.scripts = _NO_SCRIPTS
         """See `SubmitBatch.scripts`."""
         self.shards: list[int] | None = None
         """By command, if they are for several shards."""
         self.is_recorded = False
         """Whether it may be in the fast path's pools. Then every result is logged, so that no recovery repeats it."""
+        self._last_database = database
 
     @staticmethod
-    def of_message(sent: BatchedRequest, batchable: Mapping[bytes, Batchable]) -> "Request":
-        """Another node's request, up to the first command that this node cannot run in a batch."""
+    def of_session(session: Session, commands: Iterable[tuple[Route, list[bytes]]]) -> "Request":
+        request = Request(session.id, session.database, session.protocol)
+        request.no_touch = session.no_touch
+        for route, argv in commands:
+            request.add(route, argv, route.keys(argv))
+        return request
+
+    @staticmethod
+    def of_message(sent: BatchedRequest, routes: Routes) -> "Request":
+        """Another node's request. It has no `routes` if this node does not know all of its commands."""
         request = Request(sent.session, sent.database, sent.protocol)
-        request.sequence = sent.sequence
-        for argv in sent.commands:
-            kind = batchable.get(argv[0])
-            if kind is None:
-                break
-            request.add(kind, argv, _NO_KEYS if kind.only_key else kind.keys(argv))
-        request.commands = sent.commands
+        request.sequence, request.no_touch = sent.sequence, sent.no_touch
+        try:
+            for argv in sent.commands:
+                if sent.switches is not None and len(request.commands) in sent.switches:
+                    request.switch(*sent.switches[len(request.commands)])
+                route = routes.direct.get(argv[0]) or routes.find_admitted(argv)
+                request.add(route, argv, _NO_KEYS if route.only_key else route.keys(argv))
+        except ClientError:
+            request.commands, request.routes = sent.commands, []
         request.watch(sent.watches)
+        request.name_message_key()
         return request
 
     def to_message(self) -> BatchedRequest:
-        return BatchedRequest(self.session, self.sequence, self.database, self.protocol, self.commands, self.watches)
+        id, context = (self.session, self.sequence), (self.database, self.protocol)
+        return BatchedRequest(*id, *context, self.commands, self.watches, self.no_touch, self.switches)
 
-    def add(self, kind: Batchable, argv: list[bytes], keys: list[bytes]) -> None:
+    def add(self, route: Route, argv: list[bytes], keys: list[bytes]) -> None:
         """Appends a command. `keys` are needed unless it has an `only_key`."""
         self.commands.append(argv)
-        self.kinds.append(kind)
-        if kind.only_key:
-            self.names.append((self.database, argv[kind.only_key]))
+        self.routes.append(route)
+        if route.only_key:
+            self.names.append((self._last_database, argv[route.only_key]))
         else:
             for key in keys:
-                self.names.append((self.database, key))
-        if kind.is_write:
+                self.names.append((self._last_database, key))
+        if route.may_change:
             self.is_write = True
-            if kind.kind == MESSAGE and not self.names:
-                self.names.append((self.database, MESSAGE_KEY))
+
+    def switch(self, database: int, protocol: int) -> None:
+        """Sets these for the commands that are added next."""
+        self.switches = {**(self.switches or {}), len(self.commands): (database, protocol)}
+        self._last_database = database
 
     def watch(self, watches: list[WatchedKey]) -> None:
         """Sets the keys that must be unchanged for the first EXEC."""
         self.watches = watches
         for watch in watches:
             self.names.append((watch.db, watch.key))
+
+    def name_message_key(self) -> None:
+        """A shard takes a request that only publishes as one for `MESSAGE_KEY`."""
+        if self.is_write and not self.names:
+            self.names.append((self.database, MESSAGE_KEY))
+
+    def step_end(self, at: int) -> int:
+        """The position behind the step that begins at a command."""
+        if self.routes[at].kind == MULTI:
+            while self.routes[at].kind != EXEC:
+                at += 1
+        return at + 1
 
     def size(self) -> int:
         """Bytes of all arguments."""
@@ -167,14 +141,25 @@ class Request:
                 size += len(word)
         return size
 
+    def replies_of_step(self, at: int, last: bytes) -> bytes:
+        """The replies of a step, given that of its last command."""
+        queued = self.step_end(at) - at - 2
+        return last if queued < 0 else b"".join([OK.encoded, QUEUED.encoded * queued, last])
+
     def failed(self, error: bytes) -> Result:
         """The result if every step gets an error."""
         replies: list[bytes] = []
-        is_queued = False
-        for each in self.kinds:
-            is_queued = each.kind == MULTI or (is_queued and each.kind != EXEC)
-            replies.append(OK.encoded if each.kind == MULTI else QUEUED.encoded if is_queued else error)
-        return Result(b"".join(replies), len(replies), [])
+        at = 0
+        while at < len(self.routes):
+            replies.append(self.replies_of_step(at, error))
+            at = self.step_end(at)
+        return Result(b"".join(replies), at, [])
+
+    def answered(self, result: Result) -> Result:
+        """A result as the client's node takes it: a step that has failed is answered."""
+        if result.stop != Stop.FAILED:
+            return result
+        return Result(self.replies_of_step(0, result.replies), self.step_end(0), [])
 
     def logged(self, result: Result) -> bytes:
         """A result as the deduplication table keeps it: a complete one is just its replies."""
@@ -183,8 +168,18 @@ class Request:
     def decode(self, encoded: bytes) -> Result:
         """The inverse of `logged` and of `wire_encode`; no reply begins like a record. Empty: nothing has run."""
         if encoded[:1] >= b"\x80":
-            return _decode_result(encoded)
+            return self.answered(_decode_result(encoded))
         return Result(encoded, len(self.commands) if encoded else 0, [])
+
+
+def split_replies(result: Result) -> list[bytes]:
+    """The replies that `Result.sizes` marks."""
+    replies, sizes = list[bytes](), result.sizes or []
+    end = len(result.replies) - sum(sizes)
+    for size in sizes:
+        end += size
+        replies.append(result.replies[end - size : end])
+    return replies
 
 
 _decode_result: Final[Callable[[bytes], Result]] = wire_decoder(Result)

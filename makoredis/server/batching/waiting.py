@@ -27,7 +27,7 @@ from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
 from makoredis.server.info.stats import Stats
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import WAS_IT_EXECUTED, Ran
+from makoredis.server.jobs.operations import WAS_IT_EXECUTED
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session, Wait
 from makoredis.server.notify.tracking import TrackingTable
@@ -139,32 +139,30 @@ class Waiting:
             session.tracking.is_caching = waiter.is_caching
             self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=True)
             session.tracking.is_caching = False
-        if waiter.needs_job or not self.batcher.add_blocking(session, waiter.argv, self._on_result):
+        if waiter.needs_job or not self.batcher.add_blocking(session, waiter.route, waiter.argv, self._on_result):
             job = self.jobs.job_of(session, waiter.route, waiter.argv, partial(self._on_ran, waiter))
-            job.run = changed(job.run, is_read_only=False, may_block=True)
+            job.request.is_write = True  # also XREAD: a snapshot may lack what its leader has woken it for
             self.jobs.begin(job)
 
     def _begin_try(self, waiter: BlockedClient) -> None:
         waiter.is_trying, waiter.tried_at = True, self.node.now()
         self._trying[waiter.session.id] = waiter
 
-    def _end_try(self, waiter: BlockedClient) -> None:
+    def _end_try(self, waiter: BlockedClient, result: Result) -> None:
         waiter.is_trying, waiter.parked = False, None
+        waiter.micros += ceil(sum(max(each, ~each) for each in result.nanos) / 1000)
         self._trying.pop(waiter.session.id, None)
 
-    def _on_ran(self, waiter: BlockedClient, ran: Ran | None) -> None:
-        assert ran is not None
-        self._end_try(waiter)
-        waiter.micros += sum(ran.micros)
-        if ran.blocked is None:
-            self._end(waiter, ran.replies[0])
+    def _on_ran(self, waiter: BlockedClient, result: Result) -> None:
+        self._end_try(waiter, result)
+        if result.blocked is None:
+            self._end(waiter, result.replies)
         else:
-            self._on_blocked(waiter, ran.blocked)
+            self._on_blocked(waiter, result.blocked)
 
     def _on_result(self, outstanding: Outstanding, result: Result, ts: int) -> None:
         waiter = self.waiters[outstanding.session.id]
-        self._end_try(waiter)
-        waiter.micros += ceil(sum(max(each, ~each) for each in result.nanos) / 1000)
+        self._end_try(waiter, result)
         if result.count:
             if outstanding.part is WAS_IT_EXECUTED and outstanding.attempt == 1:
                 waiter.known_by.pop(outstanding.shard, None)  # the leader has served it from its queue

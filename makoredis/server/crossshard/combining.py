@@ -9,13 +9,12 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
-from makoredis.base.record import changed, wire_encode
+from makoredis.base.record import wire_encode
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
@@ -32,8 +31,11 @@ from makoredis.server.request import constants
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import Name, lock_on_all, locks_on
 from makoredis.server.request.oversize import TOO_LARGE, Oversize
+from makoredis.server.request.reach import EXEC, MULTI
 from makoredis.txn.commit.coordinator import PATIENCE_MAX_US, Finished, Verdict
 from makoredis.txn.commit.messages import Part
+from resp.encode import encode
+from resp.replies import NULL_ARRAY
 
 if TYPE_CHECKING:
     from makoredis.server.jobs.jobs import Jobs
@@ -65,7 +67,9 @@ class Combining:
     def begin(self, job: Job, divided: dict[int, list[Name]]) -> None:
         """Begins a job over the shards of these keys, with others if that may be."""
         finished, again = partial(self._finished, job), partial(self.jobs.again, job)
-        job.ticket = self.requests.await_outcome(job.session, finished, again)
+        outstanding = self.requests.await_outcome(job.session, finished, again)
+        self.jobs.own(job, outstanding)
+        job.ticket = self.requests.ticket(outstanding, 0)
         job.divided, job.may_join, job.setbacks, job.since_us = divided, may_join(job), 0, 0
         if job.may_join:
             self.bundles.add(job)
@@ -114,13 +118,13 @@ class Combining:
             runs_locked: False for what is run when the locks are gone, so that it may take as long as it likes.
         """
         job, parts = bundle.jobs[0], dict[int, Part]()
-        writes, after_ts = not job.run.is_read_only, max([each.session.seen_ts for each in bundle.jobs])
+        writes, after_ts = job.request.is_write, max([each.session.seen_ts for each in bundle.jobs])
         may_borrow = runs_locked and all(each.may_borrow for each in bundle.jobs)
         walks = None if job.walks is None else sorted(job.walks)
         whole = [] if walks is None else lock_on_all(is_exclusive=writes)
         for shard, names in divided.items():
             known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
-            fetch = Fetch(names, job.run.no_touch, writes, known_ts, walks, [*job.ranges], job.is_escalated)
+            fetch = Fetch(names, job.request.no_touch, writes, known_ts, walks, [*job.ranges], job.is_escalated)
             locks = whole + locks_on(names, is_exclusive=writes)
             parts[shard] = Part(wire_encode(fetch), locks, job.watched(names), after_ts)
         return parts
@@ -137,7 +141,7 @@ class Combining:
         if refusal is not None:
             bundle.dissolve()
             if not bundle.is_shared:
-                job.refusal, job.run = refusal, changed(job.run, is_read_only=True, may_block=False)
+                job.refusal, job.request.is_write = refusal, False
             return None
         values = self.borrowing.values(surveys, bundle.owners)
         if values is None:
@@ -153,7 +157,7 @@ class Combining:
             return None
         if not self.oversize.takes((scratch.effects, scratch.notices)):  # each shard logs it whole
             return self._fail(bundle, TOO_LARGE)
-        if not job.run.is_read_only:
+        if job.request.is_write:
             self.shards.coordinator.notify(scratch.notices)
         return scratch.effects_by_shard(owner, results)
 
@@ -176,8 +180,8 @@ class Combining:
         ranges = dict(zip(first.ranges, zip(*[survey.ranges for survey in values.surveys])))
         scratch = Scratch(self.node, self.handlers, names, values, rng, self.jobs.snapshot.guess, ranges)
         scratch.access.count_receivers = self.pubsub.count_receivers
-        commands = [command for job in jobs for command in job.run.commands]
-        with closing(scratch), self.requests.accounts.trying(commands, scratch.missing):
+        routes = [route for job in jobs for route in job.request.routes]
+        with closing(scratch), self.requests.accounts.trying(routes, scratch.missing):
             run(scratch)
         return scratch
 
@@ -188,9 +192,8 @@ class Combining:
         self.scripting.session = job.session
         began, kill_count = self.node.now(), self.scripting.kill_count
         missing, known_count = scratch.missing, len(scratch.missing.names)
-        seconds_max = inf if job.run_apart is None else constants.PIPELINE_SECONDS_MAX
         try:
-            job.ran = scratch.run(job.run, self.clock.now_ms, job.refusal, seconds_max)
+            scratch.run(job, self.clock.now_ms)
         except Fatal:
             raise
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
@@ -202,7 +205,8 @@ class Combining:
         job.seconds = self.node.now() - began
         if job.seconds > self.node.settings.tick_seconds:
             self.node.keep_alive()
-        job.is_killed = self.scripting.kill_count > kill_count and len(job.run.commands) == 1
+        if self.scripting.kill_count > kill_count:
+            job.is_killed = sum([route.kind not in (MULTI, EXEC) for route in job.request.routes]) == 1
 
     def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
         """Says whose a key is: whom it was fetched from, or who says so of itself."""
@@ -221,7 +225,7 @@ class Combining:
 
     def _finished(self, job: Job, finished: Finished) -> None:
         if finished.verdict is Verdict.WATCH_FAILED:
-            job.finish(None)
+            job.finish(job.request.failed(encode(NULL_ARRAY, job.request.protocol)))
         elif finished.verdict is Verdict.DONE:
             job.missing = Missing()  # its bundle may have grown by that
             if finished.results and _runs_unlocked(job):  # in a shared bundle it has run already
@@ -236,7 +240,7 @@ class Combining:
 def _runs_unlocked(job: Job) -> bool:
     """An escalated job reads the local replicas, so it has to run under its locks even if it only reads. It commits
     through the logs then, too: the lease that would confirm a read does not outlast a long run."""
-    return job.run.is_read_only and not job.is_escalated
+    return not job.request.is_write and not job.is_escalated
 
 
 def _alone(job: Job) -> Bundle:

@@ -69,6 +69,8 @@ class Values:
         self.surveys = surveys
         self.changes: list[Effect] = []
         """To be applied to them first."""
+        self.awaited: dict[Name, None] = {}
+        """The keys that clients wait for. A pipeline stops behind a step that changes one."""
         self.are_borrowed = False
         """Whether some are a replica's own, so that whatever is done to them has to be taken back."""
         self.read_other: Callable[[Name], Stored | None] | None = None
@@ -104,6 +106,8 @@ class Borrowing:
         """
         values = Values({}, [survey for survey in fetched.values() if survey.sizes])
         for shard, survey in fetched.items():
+            for name in survey.awaited:
+                values.awaited[name] = None
             delta = survey.delta
             if delta is not None and delta.base_ts and not self._has_base(shard, delta.epoch, delta.base_ts):
                 return None

@@ -95,8 +95,8 @@ class Bundle:
 
 def may_join(job: Job) -> bool:
     """Whether the shards need to know nothing of a job but its keys, and nobody who it was that changed them."""
-    is_plain = job.walks is None and not job.watches and job.refusal is None
-    return is_plain and not job.run.no_touch and job.session.tracking is None and job.runs <= SETBACKS_MAX
+    is_plain = job.walks is None and not job.request.watches and job.refusal is None
+    return is_plain and not job.request.no_touch and job.session.tracking is None and job.runs <= SETBACKS_MAX
 
 
 class Bundles:
@@ -158,7 +158,7 @@ class Bundles:
         free: list[Job] = []
         contended: list[Job] = []
         for job in ready:
-            rivals = self.rivals(job.names, is_read_only=job.run.is_read_only)
+            rivals = self.rivals(job.names, is_read_only=not job.request.is_write)
             if not rivals and not job.has_met_locks:
                 free.append(job)
             elif (is_far or is_outage) and rivals < HOT_JOBS:
@@ -193,7 +193,7 @@ class Bundles:
                 continue
             if not self.shards.coordinator.hears(job.divided):
                 self.solo.add(job)
-            elif job.run.is_read_only:
+            elif not job.request.is_write:
                 readers.append(job)
             else:
                 writers.append(job)
@@ -218,7 +218,7 @@ class Bundles:
             bundle = None if are_apart else last.get(nodes)
             for job in jobs:
                 if bundle is None or not bundle.has_room(job):
-                    bundle = last[nodes] = Bundle(is_read_only=job.run.is_read_only)
+                    bundle = last[nodes] = Bundle(is_read_only=not job.request.is_write)
                     bundles.append(bundle)
                 bundle.add(job)
         return bundles

@@ -16,6 +16,7 @@ from functools import partial
 
 from makoredis.server.jobs.job import Job
 from makoredis.server.request.keys import Name
+from makoredis.server.request.reach import BLOCKING
 from makoredis.txn.commit.coordinator import Coordinator
 
 RUNNING_MAX = 8
@@ -112,11 +113,11 @@ class Solo:
 
 def is_abandoned(job: Job) -> bool:
     """Whether it would take an element for a client that has disconnected."""
-    return job.run.may_block and job.session.closed_reason is not None
+    return job.request.routes[0].kind == BLOCKING and job.session.closed_reason is not None
 
 
 def _line_names(job: Job) -> list[LineName]:
-    if job.run.is_read_only and not job.may_join:
+    if not job.request.is_write and not job.may_join:
         return []  # readers get a lock all at once, so their queue drains by itself
     shards = frozenset(job.divided)
     return list({(name, shards, job.may_join): None for names in job.divided.values() for name in names})

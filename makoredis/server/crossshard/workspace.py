@@ -15,7 +15,6 @@ done here can be taken back.
 from collections.abc import Callable, Iterable
 from random import Random
 
-from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import matcher
 from makoredis.data.access import Access, row_of
@@ -25,12 +24,16 @@ from makoredis.data.encoding import weight
 from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
+from makoredis.server.batching import request as limits
+from makoredis.server.batching.execute import Execution
 from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Stored, Values
 from makoredis.server.crossshard.parts import Missing, Part, Undeclared, Whole
 from makoredis.server.jobs.definitions import is_change, lent
-from makoredis.server.jobs.operations import Ran, Run, Surveyed
-from makoredis.server.jobs.performing import NAMED_VALUES, run
+from makoredis.server.jobs.job import Job
+from makoredis.server.jobs.operations import Surveyed
+from makoredis.server.jobs.performing import NAMED_VALUES
 from makoredis.server.jobs.ranges import Ranges, is_building, merged_range
+from makoredis.server.request import constants
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import Name
 
@@ -244,6 +247,10 @@ class _ScratchAccess(Access):
         super().note(effect, undo)
         self._applied.append(effect)
 
+    def rollback_to(self, effect_count: int, undo_count: int) -> None:
+        super().rollback_to(effect_count, undo_count)
+        del self._applied[effect_count:]
+
     def has_own_indexes(self) -> bool:
         return True
 
@@ -307,6 +314,7 @@ class Scratch:
         for database, count in counts.items():
             self.space.by_id[database].size = count
         self._are_borrowed = values.are_borrowed or values.read_other is not None
+        self._awaited = values.awaited
         self._undo = [effect.apply(self.space) for effect in values.changes]
         self.effects: list[Effect] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
@@ -328,32 +336,29 @@ class Scratch:
                     database.set_deadline(key, deadline_ms)
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
 
-    def run(self, operation: Run, now_ms: int, refusal: str | None, seconds_max: float) -> Ran:
-        """Runs commands, behind those before. The results of all are of use only if nothing is `missing`.
+    def run(self, job: Job, now_ms: int) -> None:
+        """Runs a job, behind those before. The results of all are of use only if nothing is `missing`.
 
         A run that raises is taken back.
-
-        Args:
-            refusal: the error for what writes, as a shard says that would have to write it.
-            seconds_max: after this no further command is run.
         """
-        self.access.begin(now_ms)
+        access, is_write = self.access, job.request.is_write
+        access.begin(now_ms)
+        access.is_replica = not is_write
+        execution = Execution(self.handlers, access, None, is_write=is_write, is_shared=False)
+        execution.refusal, execution.awaited.names = job.refusal, self._awaited
+        execution.limit(constants.PIPELINE_SECONDS_MAX, limits.REPLY_BYTES_MAX)
         try:
-            with lent(self.node.definitions(), self.access) as changes:
-                ran = run(self.handlers, self.access, operation, refusal, seconds_max)
-                assert self.access.has_looked(), "a command has changed a key without looking at it"
-            if changes:
-                ran = changed(ran, definitions=changes)
-            if self.access.effects:
-                self.notices += self.access.notices
-            elif self.access.notices:
-                ran = changed(ran, notices=self.access.notices)
+            with lent(self.node.definitions(), access) as changes:
+                job.result = execution.run(job.request)
+                assert access.has_looked(), "a command has changed a key without looking at it"
+            job.definitions, job.notices = changes, [] if access.effects else access.notices
+            if access.effects:
+                self.notices += access.notices
             self.effects += self.access.effects
             self._undo += self.access.undo
             self.access.undo = []
-            return ran
         except Undeclared:
-            return Ran([])
+            assert self.missing
         finally:
             self.access.rollback()
 

@@ -25,9 +25,11 @@ from makoredis.commands.time_series.selections import SELECTIONS, parse, show
 from makoredis.data.effects import DeleteDefinition
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
+from makoredis.server.batching.leader import message_alone
+from makoredis.server.batching.request import Request
 from makoredis.server.clock import TurnClock
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import Command, Look, Looked, Run, decode_looked, decode_ran
+from makoredis.server.jobs.operations import Look, Looked, RunPart, decode_looked, decode_ran
 from makoredis.server.jobs.shares import Shares
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.net.session import Session
@@ -91,7 +93,7 @@ class AllKeys:
             # Indexes and dictionaries go with the keys of the first database, as `commands.databases` has it.
             is_first = route.name == "FLUSHALL" or (route.name == "FLUSHDB" and not session.database)
             dropped = list(self.node.definitions().catalog) if is_first else []
-            self._change(session, route, argv, (session.database, argv), dropped)
+            self._change(session, route, argv, Request.of_session(session, [(route, argv)]), dropped)
 
     def _drop(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs FT.DROPINDEX or FT.DROP: if documents are meant, too, each shard deletes its own first."""
@@ -105,20 +107,22 @@ class AllKeys:
             return
         entry = index_entry(definition.name)
         if has_documents:
-            self._change(session, route, argv, (0, [b"MAKO", b"CLEAR", wire_encode(definition)]), [entry])
+            clear = Request(0, 0, session.protocol)
+            clear.add(self.handlers.routes.by_name["MAKO|CLEAR"], [b"MAKO", b"CLEAR", wire_encode(definition)], [])
+            self._change(session, route, argv, clear, [entry])
         else:
             self.jobs.define(session, [DeleteDefinition(entry)], partial(self.answer, session, route, argv, OK, 0))
 
-    def _change(self, session: Session, route: Route, argv: list[bytes], each: Command, dropped: list[bytes]) -> None:
+    def _change(self, session: Session, route: Route, argv: list[bytes], each: Request, dropped: list[bytes]) -> None:
         """Has every shard run `each` on its part of whole databases. Unless that fails, `dropped` leave the catalog."""
-        operation = wire_encode(Run(session.protocol, [each], False, is_on_all_keys=True))
+        operation = wire_encode(RunPart(message_alone(self.node, each), is_on_all_keys=True))
         part = Part(operation, lock_on_all(is_exclusive=True), after_ts=session.seen_ts)
         parts = {int(shard): part for shard in self.shards.slots.shards}
 
         def finished(result: Finished) -> None:
-            ran = [decode_ran(results) for results in result.results.values()]
-            reply = next((one.replies[0] for one in ran if one.replies[0] != OK.encoded), OK.encoded)
-            micros = max(sum(one.micros) for one in ran)
+            ran = [decode_ran(results).result for results in result.results.values()]
+            reply = next((one.replies for one in ran if one.replies != OK.encoded), OK.encoded)
+            micros = max(sum(one.nanos) for one in ran) // 1000
 
             def answer() -> None:
                 self.answer(session, route, argv, Raw(reply), micros)

@@ -1,4 +1,4 @@
-"""Runs jobs: the commands that are no request of a batch.
+"""Runs jobs: the requests that fit no batch.
 
 * Keys of one shard: its leader runs the commands, here or on another node, as one transaction of its own.
 * Keys of several shards, and commands that may touch more keys than they name: they run here, under locks
@@ -13,11 +13,14 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.base.ids import ShardId
-from makoredis.base.record import changed, wire_encode
+from makoredis.base.record import wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
+from makoredis.server.batching.leader import message_alone
+from makoredis.server.batching.request import Request
 from makoredis.server.clock import TurnClock
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
@@ -27,19 +30,19 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import NAMES_MAX
 from makoredis.server.jobs.definitions import Propagation
 from makoredis.server.jobs.job import PIPELINE_NAMES_MAX, Job
-from makoredis.server.jobs.operations import Administer, Log, Ran, Run, RunOnAll, RunOnDefinitions, decode_ran
+from makoredis.server.jobs.operations import Administer, Log, RunOnAll, RunOnDefinitions, decode_ran
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.in_flight import Requests
+from makoredis.server.request.in_flight import Outstanding, Requests
 from makoredis.server.request.keys import MESSAGE_KEY, divide, lock_on_all, locks_on
-from makoredis.server.request.reach import Reach
+from makoredis.server.request.reach import OTHER, PLAIN, SCRIPT
 from makoredis.server.routes import Route
-from makoredis.server.scripts.bounds import library_digests, needs_caller, with_texts
-from makoredis.txn.commit.messages import KeyLock, Part
+from makoredis.server.scripts.bounds import attach_script, needs_caller
+from makoredis.txn.commit.messages import Part
 
 RUNS_MAX = 32
 """How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
@@ -68,6 +71,7 @@ class Jobs:
         self.node = node
         self.config = config
         self.clients = clients
+        self.conditions = conditions
         self.tracking = tracking
         self.requests = requests
         self.snapshot = snapshot
@@ -78,30 +82,34 @@ class Jobs:
         self.combining = Combining(self, node, clock, handlers, pubsub, conditions.oversize)
 
     def job_of(
-        self, session: Session, route: Route, argv: list[bytes], finish: Callable[[Ran | None], None] | None = None
+        self, session: Session, route: Route, argv: list[bytes], finish: Callable[[Result], None] | None = None
     ) -> Job:
         """One command as a job. Without `finish` its reply is sent to the client."""
-        job = Job(session, finish or partial(self._reply, session, route, argv))
-        job.add(route, argv, session.database, self.config.databases)
-        return job
+        request = Request.of_session(session, [(route, argv)])
+        return Job(session, request, self.config.databases, finish or partial(self._reply, session, request))
 
-    def _reply(self, session: Session, route: Route, argv: list[bytes], ran: Ran | None) -> None:
-        assert ran is not None
-        if session.tracking is not None and route.runs_scripts:
+    def _reply(self, session: Session, request: Request, result: Result) -> None:
+        if session.tracking is not None and request.routes[0].runs_scripts:
             self.tracking.script_ended(session)
-        self.requests.accounts.answered(session, route, argv, ran.replies[0], sum(ran.micros))
-        self.requests.reply(session, ran.replies[0])
+        self.requests.accounts.request_answered(session, request, result)
+        self.requests.reply(session, result.replies)
+
+    def own(self, job: Job, outstanding: Outstanding) -> None:
+        """Has a job end with an error if what it waits for times out."""
+        outstanding.request, outstanding.on_result = job.request, lambda outstanding, result, ts: job.finish(result)
 
     # -- the metadata group
 
     def run_on_definitions(self, job: Job) -> None:
         def answered(results: bytes, ts: int) -> None:
-            self._await_propagation(job.session, ts, partial(job.finish, decode_ran(results)))
+            result = job.request.answered(decode_ran(results).result)
+            self._await_propagation(job.session, ts, partial(job.finish, result))
 
-        part = Part(wire_encode(RunOnDefinitions(job.run, self.shards.node)), lock_on_all(is_exclusive=True))
-        self.requests.ask(job.session, METADATA, part, answered, nothing)
+        operation = RunOnDefinitions(message_alone(self.node, job.request), self.shards.node)
+        part = Part(wire_encode(operation), lock_on_all(is_exclusive=True))
+        self.own(job, self.requests.ask(job.session, METADATA, part, answered, nothing))
 
-    def define(self, session: Session, changes: list[Effect], then: Callable[[], None]) -> None:
+    def define(self, session: Session, changes: list[Effect], then: Callable[[], None], job: Job | None = None) -> None:
         """Commits changes of definitions that a transaction on keys has made, if there are any, and goes on."""
         if not changes:
             then()
@@ -111,6 +119,8 @@ class Jobs:
             session, METADATA, part, lambda results, ts: self._await_propagation(session, ts, then), nothing
         )
         outstanding.follows_commit = True
+        if job is not None:
+            self.own(job, outstanding)
 
     def _await_propagation(self, session: Session, ts: int, then: Callable[[], None]) -> None:
         self.propagation.wait(ts, lambda: then() if session.closed_reason is None else None)
@@ -140,7 +150,7 @@ class Jobs:
     # -- any commands
 
     def _reads_snapshot(self, job: Job) -> bool:
-        is_allowed = job.run.is_read_only and not job.watches and self.snapshot.may_read(job.session)
+        is_allowed = not job.request.is_write and not job.request.watches and self.snapshot.may_read(job.session)
         if not is_allowed or not self.snapshot.has(job.locked_names()):
             return False
         return job.walks is None or self.snapshot.has_all()
@@ -148,6 +158,7 @@ class Jobs:
     def begin(self, job: Job) -> None:
         """Starts a job, or starts it again with more keys."""
         job.runs += 1
+        job.notices, job.definitions = [], []
         if job.runs > RUNS_MAX and job.runs * (RUN_NAMES + len(job.names) // 2) > self._remote_key_count():
             self._escalate(job)
         if job.walks is not None and not job.seed:
@@ -158,12 +169,13 @@ class Jobs:
         elif not divided and job.walks is None:
             self._run_here(job)
         elif self._reads_snapshot(job):
-            self._read_snapshot(job)
+            self._read_snapshot(job, list(divided))
         elif job.walks is not None:
             self.combining.begin(job, {shard: divided.get(shard, []) for shard in map(int, self.slots.shards)})
-        elif len(divided) == 1 and job.refusal is None and (run := self._run_of_shard(job)) is not None:
-            shard, names = next(iter(divided.items()))
-            self._ask(job, shard, wire_encode(run), locks_on(names, is_exclusive=not run.is_read_only))
+        elif len(divided) == 1 and self._may_run_at_leader(job):
+            self._attach_scripts(job.request)
+            on_result = partial(self._on_result, job)
+            self.requests.send(self.requests.track(job.session, job.request, next(iter(divided)), on_result))
         else:
             self.combining.begin(job, divided)
 
@@ -175,12 +187,17 @@ class Jobs:
         return self.shards.leaders.of(shard)[0] == self.shards.node or not needs_caller(self.scripting, session)
 
     def _run_on_all(self, job: Job) -> None:
+        def answered(results: bytes, ts: int) -> None:
+            ran = decode_ran(results)
+            job.definitions = ran.definitions
+            self._answered(job, job.request.answered(ran.result))
+
         shard, session = self.slots.sole_shard(), job.session
         caller = (self.shards.incarnation, session.id) if needs_caller(self.scripting, session) else None
-        has_calls = any(self.scripting.routes.find(argv).name.startswith("FCALL") for _, argv in job.run.commands)
-        libraries = library_digests(self.node) if has_calls and self.node.is_member() else None
-        operation = wire_encode(RunOnAll(with_texts(self.scripting, job.run), shard, caller, libraries))
-        self._ask(job, shard, operation, lock_on_all(is_exclusive=not job.run.is_read_only))
+        self._attach_scripts(job.request)
+        operation = wire_encode(RunOnAll(message_alone(self.node, job.request), shard, caller))
+        part = Part(operation, lock_on_all(is_exclusive=job.request.is_write), after_ts=session.seen_ts)
+        self.own(job, self.requests.ask(session, shard, part, answered, partial(self.again, job)))
 
     def _remote_key_count(self) -> int:
         """How many keys an escalation would copy. Without a replica to guess from, a script may find only one more key
@@ -193,49 +210,45 @@ class Jobs:
         """Has a job lock all shards whole from now on, as commands on all keys do."""
         job.is_escalated, job.walks = True, job.walks or set()
 
-    def _run_of_shard(self, job: Job) -> Run | None:
-        """What the leader of the only shard that a job names keys of can do for it; None: it may need others."""
-        if not job.is_open:
-            return job.run
-        if not job.names or job.runs > 1 or needs_caller(self.scripting, job.session):
-            return None
-        for _, argv in job.run.commands:
-            route = self.scripting.routes.find(argv)
-            if route.name.startswith("FCALL"):
-                return None  # whoever leads by then may not have heard of a library yet
-            if not route.runs_scripts and route.reach not in (Reach.NAMED, Reach.MESSAGE):
-                return None
-        return changed(with_texts(self.scripting, job.run), has_scripts=True)
+    def _may_run_at_leader(self, job: Job) -> bool:
+        """Whether the leader of the only shard that a job names keys of is worth a try."""
+        if job.runs > 1 or any(route.kind == OTHER for route in job.request.routes):
+            return False
+        return not (job.is_open and needs_caller(self.scripting, job.session))
 
-    def _ask(self, job: Job, shard: int, operation: bytes, locks: list[KeyLock]) -> None:
-        """Has the leader of the shard that has all of a job's keys run it."""
-        part = Part(operation, locks, job.watched(list(job.watches)), job.session.seen_ts)
-        again = partial(self.again, job)
-        self.requests.ask(job.session, shard, part, lambda results, ts: self._answered(job, results), again)
+    def _attach_scripts(self, request: Request) -> None:
+        """Prepares a request for a leader, which may know other scripts than this node."""
+        for at, (route, argv) in enumerate(zip(request.routes, request.commands)):
+            if route.kind == SCRIPT and not attach_script(self.scripting, request, route, argv):
+                request.commands[at] = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
 
     def again(self, job: Job) -> None:
         """Some keys are in other shards than was thought. Nothing was done."""
         job.runs -= 1
         self.begin(job)
 
-    def _answered(self, job: Job, results: bytes) -> None:
-        ran = decode_ran(results) if results else None
-        if ran is None or not ran.missing:
-            self._finish(job, ran)
-            return
-        job.names += ran.missing
-        job.run = changed(job.run, others=[*job.run.others, *ran.missing])
-        self.begin(job)
+    def _on_result(self, job: Job, outstanding: Outstanding, result: Result, ts: int) -> None:
+        self._answered(job, result)
+
+    def _answered(self, job: Job, result: Result) -> None:
+        """A leader has run a job, or has done nothing."""
+        if result.count or result.blocked is not None:
+            job.result = result
+            self._finish(job)
+        elif result.stop == Stop.DECLINED:
+            self.begin(job)
+        else:
+            self.again(job)
 
     def complete(self, job: Job) -> None:
         """A run is over: answers, or begins anew with what it has lacked."""
         if not job.missing:
-            self._finish(job, job.ran)
+            self._finish(job)
             return
         missing, job.missing = job.missing, Missing()
         job.names += missing.names
-        if job.run_apart is not None and len(job.names) > PIPELINE_NAMES_MAX:
-            job.run_apart()
+        if job.is_pipeline and len(job.names) > PIPELINE_NAMES_MAX:
+            job.finish(Result(b"", 0, [], Stop.SPLIT))
             return
         if len(job.names) > NAMES_MAX:
             self._escalate(job)
@@ -253,23 +266,31 @@ class Jobs:
         self.requests.hold_up(session)  # nothing may have been asked yet
         self.clients.defer(lambda: then() if session.closed_reason is None else None)
 
-    def _finish(self, job: Job, ran: Ran | None) -> None:
+    def _finish(self, job: Job) -> None:
         """Logs what a job's transaction could not, and has it answered."""
-        if ran is not None and ran.notices:
-            locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=True)
-            part = Part(wire_encode(Log([], ran.notices)), locks, after_ts=job.session.seen_ts)
-            rest, again = changed(ran, notices=[]), partial(self._finish, job, ran)
-            shard = self.slots.shard_of(MESSAGE_KEY)
-            self.requests.ask(job.session, shard, part, lambda results, ts: self._finish(job, rest), again)
-        else:
-            self.define(job.session, [] if ran is None else ran.definitions, partial(job.finish, ran))
+        if not job.notices:
+            self.define(job.session, job.definitions, partial(job.finish, job.result), job)
+            return
+
+        def logged(results: bytes, ts: int) -> None:
+            job.notices = []
+            self._finish(job)
+
+        locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=True)
+        part = Part(wire_encode(Log([], job.notices)), locks, after_ts=job.session.seen_ts)
+        shard = self.slots.shard_of(MESSAGE_KEY)
+        self.own(job, self.requests.ask(job.session, shard, part, logged, partial(self._finish, job)))
 
     def _run_here(self, job: Job) -> None:
         """Commands that name no keys: whether they get by without is seen by trying."""
         self.combining.run_alone(job, Values({}))
         self.complete(job)
 
-    def _read_snapshot(self, job: Job) -> None:
-        self.combining.run_alone(job, self.snapshot.values(job))
+    def _read_snapshot(self, job: Job, shards: list[int]) -> None:
+        is_plain = len(shards) == 1 and all(route.kind == PLAIN for route in job.request.routes)
+        if is_plain and not self.conditions.notes_misses:
+            job.result = self.snapshot.read(shards[0], job.request)
+        else:
+            self.combining.run_alone(job, self.snapshot.values(job))
         self.requests.note_ts(job.session, self.shards.snapshot.ts)
         self.complete(job)

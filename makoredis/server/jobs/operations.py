@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
-from makoredis.cluster.net.batch_messages import Blocked, SubmitBatch
+from makoredis.cluster.net.batch_messages import Result, SubmitBatch
 from makoredis.commands.time_series.selections import Found
 from makoredis.data.effects import Effect
 from makoredis.search.definition import Definition
@@ -15,52 +15,39 @@ from makoredis.server.jobs.ranges import Rows, Wanted
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.history import Change
 
-Command = tuple[int, list[bytes]]
-"""Database and words."""
 Notice = tuple[int, bytes, bytes, int]
 """See `Access.notices`."""
 
 
-class Run(Wire, tag=1):
-    """Commands, one after the other. Results: `Ran`."""
+class RunRequest(Wire, tag=9):
+    """A batch of one request, whose keys are locked. Results: `Result`."""
 
-    protocol: int
-    commands: list[Command]
-    is_read_only: bool
-    """Nothing is changed, not even what is past its deadline is deleted."""
-    may_block: bool = False
-    no_touch: bool = False
+    batch: SubmitBatch
+
+
+class RunPart(Wire, tag=1):
+    """A shard's commands of a transaction over several, as one request. Results: `Ran`."""
+
+    batch: SubmitBatch
+    may_cut: bool = False
+    """Whether it stops when its replies are long. No shard may if any of them writes."""
     is_on_all_keys: bool = False
     """Every shard does this to its part of whole databases, all of them or none."""
-    may_cut: bool = False
-    """The first commands may be answered alone if the answers are long: the others will be asked again."""
-    others: list[tuple[int, bytes]] = field(default_factory=list)
-    """Keys that the commands do not name, and which are locked, too."""
-    has_scripts: bool = False
-    """There are scripts, which may use more keys (`scripts`)."""
-    uncut: list[int] = field(default_factory=list)
-    """The places of commands that are run if the one before is."""
-    is_pipeline: bool = False
-    """The commands need not be atomic, so a waiting client should be served between them (`Ran.awaited`)."""
-    protocols: dict[int, int] = field(default_factory=dict)
-    """By place, the protocol of a command that follows HELLO."""
 
 
 class RunOnAll(Wire, tag=20):
-    """Commands that may touch any key, for a shard that has all slots and is locked whole. Results: `Ran`."""
+    """A request that may touch any key, for a shard that has all slots and is locked whole. Results: `Ran`."""
 
-    run: Run
+    batch: SubmitBatch
     shard: int
     caller: tuple[int, int] | None
     """Incarnation and session, if scripts need their client: only its own node can run them then."""
-    libraries: list[bytes] | None = None
-    """As in `SubmitBatch`."""
 
 
 class RunOnDefinitions(Wire, tag=21):
-    """For the metadata group: commands on libraries and index definitions. Results: `Ran`."""
+    """For the metadata group: a request on libraries and index definitions. Results: `Ran`."""
 
-    run: Run
+    batch: SubmitBatch
     node: int
     """The client's."""
 
@@ -71,7 +58,7 @@ class Log(Wire, tag=22):
     changes: list[Effect]
     """`Ran.definitions`, for the metadata group."""
     notices: list[Notice]
-    """`Ran.notices`, for a shard."""
+    """`Job.notices`, for a shard."""
 
 
 class Administer(Wire, tag=23):
@@ -123,31 +110,15 @@ class Nothing(Wire, tag=5):
     """Looks at the locked keys only in that it waits until they are final (WATCH). Results: nothing."""
 
 
-class RunRequest(Wire, tag=9):
-    """A batch of one request (`makoredis.server.batching`). Results: `Result`."""
-
-    batch: SubmitBatch
-
-
 class Ran(Wire):
-    """Encoded replies, what is left to do, and whether the only command has to wait."""
+    """A request's result, and what is left to do."""
 
-    replies: list[bytes]
-    notices: list[Notice] = field(default_factory=list)
-    """Those that no transaction has logged, because the commands changed nothing."""
-    blocked: Blocked | None = None
-    micros: list[int] = field(default_factory=list)
-    """How long each command took."""
-    is_cut: bool = False
-    """The other commands were not run."""
-    missing: list[tuple[int, bytes]] = field(default_factory=list)
-    """Keys that have to be locked, too: nothing was done."""
+    result: Result
     awaited: list[tuple[int, bytes]] = field(default_factory=list)
-    """Of a pipeline: keys that clients wait for, and that more than one of its commands names."""
+    """Of a `RunPart`: keys that clients wait for, and that more than one of its commands names. Those commands need not
+    be atomic, so the clients should be served between them."""
     definitions: list[Effect] = field(default_factory=list)
     """Changes of libraries and index definitions, still to be made in the metadata group."""
-    has_dropped_messages: bool = False
-    """Writes were refused, so what the commands published does not count."""
 
 
 class Difference(Wire):
@@ -213,6 +184,8 @@ class Surveyed(Wire):
     values: list[Fetched]
     refusal: str | None = None
     """Why nothing may be written, if `Fetch.to_write`."""
+    awaited: list[tuple[int, bytes]] = field(default_factory=list)
+    """Those of the keys that clients wait for."""
     sizes: list[int] = field(default_factory=list)
     """By database."""
     names: list[Names] = field(default_factory=list)
@@ -223,7 +196,8 @@ class Surveyed(Wire):
     """For each of `Fetch.ranges`."""
 
 
-Operation = Run | RunOnAll | RunOnDefinitions | RunRequest | Fetch | Look | Expire | Nothing | Log | Administer
+Run = RunRequest | RunPart | RunOnAll | RunOnDefinitions
+Operation = Run | Fetch | Look | Expire | Nothing | Log | Administer
 
 WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 """Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""

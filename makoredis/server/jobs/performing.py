@@ -6,17 +6,15 @@ An operation sees the keyspace of its shard alone, so whoever sends it has made 
 import traceback
 from collections import Counter
 from collections.abc import Iterable
-from math import inf
 from time import perf_counter
 from typing import Any
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.base.record import changed, wire_encode
-from makoredis.cluster.net.batch_messages import Blocked, Result, Stop
+from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
-from makoredis.commands.registry import WouldBlock
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS, find, parse
 from makoredis.data.access import Access
@@ -24,8 +22,10 @@ from makoredis.data.encoding import encode_moved
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
-from makoredis.server.batching.execute import blocked_of
-from makoredis.server.batching.leader import Leader
+from makoredis.server.batching import request as limits
+from makoredis.server.batching.execute import UNLIMITED, Execution
+from makoredis.server.batching.leader import requests_in
+from makoredis.server.batching.request import Request
 from makoredis.server.conditions import Conditions
 from makoredis.server.crossshard.delta_fetch import difference
 from makoredis.server.jobs.definitions import apply_changes, lent
@@ -43,6 +43,7 @@ from makoredis.server.jobs.operations import (
     Run,
     RunOnAll,
     RunOnDefinitions,
+    RunPart,
     RunRequest,
     Surveyed,
     decode_operation,
@@ -54,16 +55,11 @@ from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request import constants
 from makoredis.server.request.constants import INTERNAL_ERROR
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import MESSAGE_KEY, Name, names_of
-from makoredis.server.scripts.bounds import Bounds, library_digests
 from makoredis.server.scripts.libraries import SameLibraries
 from makoredis.server.scripts.scripting import ServerStops
 from makoredis.txn.shard.slot_migration import moved
 from resp.encode import encode
 from resp.replies import Error
-
-CUT_BYTES = 1024 * 1024
-"""Of answers between nodes; what reads more at once is asked again for the rest. More would hold up heartbeats."""
 
 NAMED_VALUES: tuple[Value, ...] = (
     *(b"", List(), Hash(), Set(), SortedSet(), Stream()),
@@ -77,20 +73,13 @@ class Performer:
     """Runs the operations of the shards that this node leads."""
 
     def __init__(
-        self,
-        node: Node,
-        clients: ClientTable,
-        conditions: Conditions,
-        handlers: Handlers,
-        pubsub: PubSub,
-        leader: Leader,
+        self, node: Node, clients: ClientTable, conditions: Conditions, handlers: Handlers, pubsub: PubSub
     ) -> None:
         self.node = node
         self.clients = clients
         self.conditions = conditions
         self.handlers = handlers
         self.pubsub = pubsub
-        self.leader = leader
         self.routes = handlers.routes
         self.scripting = handlers.scripting
         self.libraries = SameLibraries(node, handlers.routes)
@@ -107,7 +96,7 @@ class Performer:
         except ServerStops:
             access.rollback()
             return failed(operation)
-        except ClientError as error:  # too large; or a command that a newer version knows, and this does not
+        except ClientError as error:  # too large; or a command that only a newer version knows
             access.rollback()
             return failed(operation, self.handlers.stats.error_reply(error))
         except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
@@ -119,11 +108,10 @@ class Performer:
         """Does what an operation says, on the keyspace of its shard."""
         operation = decode_operation(encoded)
         access.notes_misses = False
-        if type(operation) is Run:
-            ran = self._run_scripts if operation.has_scripts else self._run_locked
-            return wire_encode(ran(access, operation))
         if type(operation) is RunRequest:
-            return self.leader.run_alone(access, operation)
+            return wire_encode(self._run_request(access, operation))
+        if type(operation) is RunPart:
+            return wire_encode(self._run_part(access, operation))
         if type(operation) is RunOnAll:
             redirection = _elsewhere(access, operation.shard, 0, POSITION_MAX)
             return redirection or wire_encode(self._run_on_all(access, operation))
@@ -157,83 +145,73 @@ class Performer:
             access.force_record()  # so the reply waits until the new configuration is committed
         return encode(reply, operation.protocol)
 
+    def _begin(self, access: Access, operation: Run, *, is_leader: bool = False) -> tuple[Request, Execution]:
+        """An operation's request, and what runs it. For `is_leader` see the participant of an `Execution`."""
+        [request] = requests_in(self.node, self.routes, operation.batch)
+        access.is_replica = not request.is_write
+        participant = self.node.shards.leader_on(access.space) if is_leader else None
+        execution = Execution(self.handlers, access, participant, is_write=request.is_write, is_shared=False)
+        execution.refusal = self.conditions.leader_refusal(access.space)
+        # A transaction that is too large fails its first step, so it has no other while sizes are measured.
+        execution.limit(-1 if self.conditions.oversize.is_measured() else constants.PIPELINE_SECONDS_MAX)
+        return request, execution
+
+    def _run_request(self, access: Access, operation: RunRequest) -> Result:
+        request, execution = self._begin(access, operation, is_leader=True)
+        result = execution.run(request)
+        access.unnamed = set(execution.names).difference(request.names)
+        return result
+
+    def _run_part(self, access: Access, operation: RunPart) -> Ran:
+        request, execution = self._begin(access, operation)
+        _check_known(request)
+        execution.limit(UNLIMITED, limits.REPLY_BYTES_MAX if operation.may_cut else UNLIMITED)
+        if operation.is_on_all_keys:
+            execution.refusal = None
+        result = execution.run(request)
+        awaited = self.node.shards.leader_on(access.space).awaited.names
+        counts = Counter(request.names if awaited and access.effects else [])
+        return Ran(result, [name for name, count in counts.items() if count > 1 and name in awaited])
+
     def _run_on_definitions(self, access: Access, operation: RunOnDefinitions) -> Ran:
-        access.space.scripting = self.scripting.engine
+        request, execution = self._begin(access, operation)
+        _check_known(request)
+        access.space.scripting, execution.refusal = self.scripting.engine, self.node.full_disk.refusal
         self.scripting.session, self.libraries.asking_node = self.scripting.nobody, operation.node
         try:
-            return run(self.handlers, access, operation.run, self.node.full_disk.refusal)
+            return Ran(execution.run(request))
         finally:
             self.libraries.asking_node = self.node.settings.id
 
     def _run_on_all(self, access: Access, operation: RunOnAll) -> Ran:
-        """Runs commands in place, with nothing to keep to."""
+        """Runs a request in place, with no bounds to keep to."""
         caller: Session | None = self.scripting.nobody
         if operation.caller is not None:
             incarnation, session = operation.caller
             caller = self.clients.by_id.get(session) if incarnation == self.node.incarnation else None
-        if caller is not None and (operation.libraries is None or operation.libraries == library_digests(self.node)):
+        if caller is not None:
+            request, execution = self._begin(access, operation, is_leader=True)
+            execution.is_bounded = False
             self.scripting.session, access.space.scripting = caller, self.scripting.engine
             with lent(self.node.definitions(), access) as changes:
-                ran = run(self.handlers, access, operation.run, self.conditions.leader_refusal(access.space))
+                result = execution.run(request)
             if not access.lacks_key_order:  # else the coordinator waits for the index (`ranges`)
-                return changed(ran, definitions=changes) if changes else ran
+                return Ran(result, definitions=changes)
             access.rollback()
-        return Ran([], missing=[(0, MESSAGE_KEY)])
-
-    def _names(self, access: Access, operation: Run) -> list[Name]:
-        """The keys that commands name, each as often as they do."""
-        find, count = self.routes.find_admitted, len(access.space.databases)
-        return [name for number, words in operation.commands for name in names_of(find(words), words, number, count)]
-
-    def _run_locked(self, access: Access, operation: Run) -> Ran:
-        """Runs commands, unless they use keys that are not locked."""
-        access.unnamed = set()
-        refusal = None if operation.is_on_all_keys else self.conditions.leader_refusal(access.space)
-        ran = run(self.handlers, access, operation, refusal)
-        if access.unnamed:
-            access.unnamed.difference_update(self._names(access, operation))
-            missing = access.unnamed.difference(operation.others)
-            if missing:
-                access.rollback()
-                return Ran([], missing=sorted(missing))
-        if operation.is_pipeline and access.effects:
-            return changed(ran, awaited=self._awaited_twice(access, operation))
-        return ran
-
-    def _awaited_twice(self, access: Access, operation: Run) -> list[Name]:
-        """See `Ran.awaited`."""
-        awaited = self.node.shards.leader_on(access.space).awaited.names
-        counts = Counter(self._names(access, operation) if awaited else [])
-        return [name for name, count in counts.items() if count > 1 and name in awaited]
-
-    def _run_scripts(self, access: Access, operation: Run) -> Ran:
-        """Runs commands among which are scripts, unless these use what is not to be had here."""
-        participant, names = self.node.shards.leader_on(access.space), set(self._names(access, operation))
-        locked = next(iter(names))
-        if not participant.is_synchronous:  # else all that they use would have to be locked until it is durable
-            bounds = Bounds(self.scripting, participant, access, names, is_shared=False)
-            bounds.begin(has_scripts=True)
-            try:
-                seconds_max = constants.PIPELINE_SECONDS_MAX if operation.may_cut else inf
-                ran = run(self.handlers, access, operation, self.conditions.leader_refusal(access.space), seconds_max)
-            finally:
-                counts = bounds.end()
-            if counts:
-                access.unnamed = names
-                return ran
-        access.rollback()
-        return Ran([], missing=[locked])
+        return Ran(Result(b"", 0, [], Stop.DECLINED))
 
     def _fetch(self, access: Access, operation: Fetch) -> Surveyed:
         shards, keys = self.node.shards, operation.keys
         if not operation.no_touch:
             access.note_uses(keys)
         refusal = self.conditions.leader_refusal(access.space) if operation.to_write else None
+        names = shards.leader_on(access.space).awaited.names
+        awaited = [name for name in keys if name in names] if names else []
         if operation.walks is None:
-            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal)
+            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal, awaited)
         delta = _delta(shards, access, operation.known_ts) if operation.wants_delta else None
         found = survey(access, operation.walks, operation.ranges)
-        return changed(found, values=fetch(shards, access, keys), refusal=refusal, delta=delta)
+        return changed(found, values=fetch(shards, access, keys), refusal=refusal, awaited=awaited, delta=delta)
 
 
 def _elsewhere(access: Access, shard: int, first: int, last: int) -> bytes:
@@ -242,61 +220,21 @@ def _elsewhere(access: Access, shard: int, first: int, last: int) -> bytes:
     return b"" if not shard or table is None or table.owns(shard, first, last) else moved(table.runs())
 
 
+def _check_known(request: Request) -> None:
+    """Raises: ClientError for a request that this node declines, and that can run nowhere else."""
+    if not request.routes:
+        raise ClientError("ERR unknown command at a shard's leader; run the same version on all nodes")
+
+
 def failed(encoded: bytes, error: Error = INTERNAL_ERROR) -> bytes:
     """The results of an operation that cannot be run, or ran into a fault of ours; empty for those who only fetch."""
     operation = decode_operation(encoded)
-    if type(operation) is RunRequest:
-        return wire_encode(Result(b"", 0, [], Stop.DECLINED))
     if type(operation) is Administer:
         return encode(error, operation.protocol)
-    if isinstance(operation, RunOnAll | RunOnDefinitions):
-        operation = operation.run
-    if type(operation) is Run:
-        return wire_encode(Ran([encode(error, operation.protocol)] * len(operation.commands)))
+    if isinstance(operation, RunRequest | RunPart | RunOnAll | RunOnDefinitions):
+        result = Result(encode(error, 2), 0, [], Stop.FAILED)
+        return wire_encode(result if type(operation) is RunRequest else Ran(result))
     return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
-
-
-def run(handlers: Handlers, access: Access, operation: Run, refusal: str | None, seconds_max: float = inf) -> Ran:
-    """Runs commands. An error of one is its reply, and does not keep the others from running.
-
-    Args:
-        refusal: the error for what writes; whether there is disk for more only the leaders of the shards know.
-        seconds_max: after this no further command is run.
-    """
-    access.is_replica = operation.is_read_only
-    access.may_block = operation.may_block
-    access.leaves_no_trace = operation.no_touch
-    replies: list[bytes] = []
-    micros: list[int] = []
-    blocked: Blocked | None = None
-    size, is_cut, is_refused, began = 0, False, False, perf_counter()
-    for number, words in operation.commands:
-        started = perf_counter()
-        is_enough = (operation.may_cut and size > CUT_BYTES) or (len(replies) > 0 and started - began > seconds_max)
-        if is_enough and len(replies) not in operation.uncut:
-            is_cut = True
-            break
-        access.select(number)
-        protocol = access.protocol = operation.protocols.get(len(replies), operation.protocol)
-        route = handlers.routes.find_admitted(words)
-        reply: Any
-        if refusal is not None and route.is_write:
-            reply, is_refused = handlers.stats.error_reply(ClientError(refusal)), True
-        else:
-            handlers.scripting.disk_refusal = refusal
-            try:
-                reply = handlers.invoke(access, route, words)
-            finally:
-                handlers.scripting.disk_refusal = None
-        if isinstance(reply, WouldBlock):
-            blocked, reply = blocked_of(reply, operation.protocol), None
-        replies.append(encode(reply, protocol))
-        size += len(replies[-1])
-        micros.append(_micros_since(started))
-    if is_refused and access.notices and not access.effects:
-        access.notices = []
-        return Ran(replies, [], blocked, micros, is_cut, has_dropped_messages=True)
-    return Ran(replies, [], blocked, micros, is_cut)
 
 
 def _micros_since(started: float) -> int:
@@ -341,7 +279,7 @@ def survey(access: Access, walks: Iterable[int], ranges: list[Wanted]) -> Survey
     space = access.space
     sizes, names = [each.size for each in space.databases], [_names(space, number) for number in walks]
     table = b"" if space.slot_table is None else space.slot_table.encode()
-    return Surveyed([], None, sizes, names, table, None, read_ranges(access, ranges))
+    return Surveyed([], None, [], sizes, names, table, None, read_ranges(access, ranges))
 
 
 def _names(space: Keyspace, number: int) -> Names:
@@ -370,7 +308,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
 
 def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     words = operation.words
-    route = handlers.routes.find_admitted(words)
+    route = handlers.routes.find(words)
     if operation.definition is not None:
         return Looked([], 0, found=wire_encode(QUESTIONS[route.name].find(access, operation.definition, words[2:])))
     if route.name in SELECTIONS:

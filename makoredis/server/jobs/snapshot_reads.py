@@ -6,32 +6,31 @@ session that has seen something newer, by a write or by a read at a leader, unti
 """
 
 from collections.abc import Iterable
-from time import perf_counter
 
 from makoredis.base.errors import ClientError
+from makoredis.cluster.net.batch_messages import Result
 from makoredis.cluster.node import Node
 from makoredis.data.access import Access
+from makoredis.server.batching.execute import Execution
+from makoredis.server.batching.request import Request
 from makoredis.server.clock import TurnClock
 from makoredis.server.crossshard.delta_fetch import Stored, Values, stored_in
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.operations import Look, Looked
 from makoredis.server.jobs.performing import look, survey
 from makoredis.server.net.session import Session
-from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.keys import Name
 from makoredis.server.routes import Route
-from resp.encode import encode
 
 
 class SnapshotReads:
     """Reads of this node's snapshot."""
 
-    def __init__(self, node: Node, clock: TurnClock, handlers: Handlers, accounts: Accounts) -> None:
+    def __init__(self, node: Node, clock: TurnClock, handlers: Handlers) -> None:
         self.node = node
         self.clock = clock
         self.handlers = handlers
-        self.accounts = accounts
         self.shards = node.shards
 
     def may_read(self, session: Session) -> bool:
@@ -41,20 +40,12 @@ class SnapshotReads:
         self.shards.freshness.read_at = self.node.now()
         return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
 
-    def read(self, session: Session, shard: int, route: Route, argv: list[bytes]) -> bytes | None:
-        """The reply to a plain command that reads keys of one shard; None: they cannot be read here."""
-        if not self.may_read(session) or not self.has([(session.database, key) for key in route.row.keys(argv)]):
-            return None
-        access, started = self._view(shard), perf_counter()
-        access.select(session.database)
-        access.protocol = session.protocol
-        reply = route.call(self.handlers.stats, access, argv)
-        route.missed += reply is None
-        data = encode(reply, session.protocol)
+    def read(self, shard: int, request: Request) -> Result:
+        """Runs plain reads of one shard's keys."""
+        access = self._view(shard)
+        result = Execution(self.handlers, access, None, is_write=False, is_shared=False).run(request)
         assert not access.effects, "a read has changed a snapshot"
-        session.seen_ts = max(session.seen_ts, self.shards.snapshot.ts)
-        self.accounts.count(session, route, argv, perf_counter() - started)
-        return data
+        return result
 
     def has(self, names: Iterable[Name]) -> bool:
         """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
@@ -89,6 +80,7 @@ class SnapshotReads:
 
     def refusal(self, route: Route, argv: list[bytes]) -> ClientError | None:
         """Why a READONLY session gets no answer to a read that this node's replicas are responsible for."""
+        self.shards.freshness.read_at = self.node.now()
         if not self.is_stale() or not self.node.is_member():
             return None
         shards = [self.shards.slots.shard_of(key) for key in route.row.keys(argv)]

@@ -10,14 +10,14 @@ from functools import partial
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_encode
-from makoredis.cluster.full_disk import DISK_FULL_TEXT
+from makoredis.cluster.net.batch_messages import Result
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.conditions import NO_REPLICAS
+from makoredis.server.batching.request import Request, split_replies
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import Nothing, Ran
+from makoredis.server.jobs.operations import Nothing
 from makoredis.server.net.session import Session
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
@@ -27,23 +27,12 @@ from makoredis.server.request.reach import Reach
 from makoredis.server.routes import FLUSHES, NO_REPLY, Route
 from makoredis.txn.commit.messages import Part, WatchedKey
 from resp.encode import encode
-from resp.replies import NULL_ARRAY, OK, Error
+from resp.replies import OK, Error
 
 Queued = list[tuple[Route, list[bytes]]]
 
-_REFUSALS = (encode(Error(DISK_FULL_TEXT), 2), encode(Error(NO_REPLICAS.text.encode()), 2))
-"""The replies of a command that a leader does not let write."""
 _CHANGES_SESSION = frozenset(("SELECT", "HELLO", "AUTH"))
 """They decide where the commands behind them run, how those are answered, and who may run them."""
-
-
-def refusal_of_all(replies: list[bytes]) -> bytes:
-    """What EXEC answers in place of these replies if a leader has refused writes; else nothing. All that writes was
-    refused then, so nothing was done without the rest."""
-    for refusal in _REFUSALS:
-        if refusal in replies:
-            return b"-EXECABORT Transaction discarded because of: " + refusal[1:]
-    return b""
 
 
 def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
@@ -109,8 +98,9 @@ class Transactions:
     def execute(self, session: Session, queued: Queued) -> None:
         """EXEC; the reply follows."""
         own: dict[int, Error | None] = {}
-        job = Job(session, partial(self._finish, session, queued, own))
-        job.watches = dict(session.watch_marks)
+        by_name = self.handlers.routes.by_name
+        request = Request.of_session(session, [(by_name["MULTI"], [b"MULTI"])])
+        request.watch([WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()])
         session.leave_transaction()
         has_definitions = any(is_routed(each, self.node) for each, _ in queued if each.reach is Reach.DEFINITIONS)
         seen, is_on_definitions = session, True
@@ -121,36 +111,39 @@ class Transactions:
             if refusal is not None:
                 own[at] = self.handlers.stats.error_reply(refusal)
             elif is_routed(route, self.node) or (has_definitions and route.reach is Reach.DEFINITIONS):
-                if seen.protocol != session.protocol:
-                    job.run.protocols[len(job.run.commands)] = seen.protocol
-                job.add(route, argv, seen.database, self.config.databases)
+                request.add(route, argv, route.keys(argv))
                 is_on_definitions = is_on_definitions and route.reach is Reach.DEFINITIONS
             else:
                 own[at] = None
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
+                    request.switch(seen.database, seen.protocol)
                 elif route.name == "SCRIPT|LOAD":
                     self.handlers.call_own(session, route, argv)  # for the EVALSHA behind it
         if session.tracking is not None:
             self.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
-        if job.watches or not is_on_definitions:
+        request.add(by_name["EXEC"], [b"EXEC"], [])
+        job = Job(session, request, self.config.databases, partial(self._finish, session, queued, own, request))
+        if request.watches or not is_on_definitions:
             self.jobs.begin(job)
-        elif job.run.commands:
+        elif len(own) < len(queued):
             self.jobs.run_on_definitions(job)
         else:
-            job.finish(Ran([]))
+            job.finish(request.failed(b"*0\r\n"))
 
-    def _finish(self, session: Session, queued: Queued, own: dict[int, Error | None], ran: Ran | None) -> None:
+    def _finish(
+        self, session: Session, queued: Queued, own: dict[int, Error | None], request: Request, result: Result
+    ) -> None:
         """Puts the replies together, in order.
 
         Args:
-            own: by position, the commands that are not in the job: the reply of one that must not run, or else None.
+            own: by position, the commands that are not in the request: the reply of one that must not run, or None.
         """
-        refusal = encode(NULL_ARRAY, session.protocol) if ran is None else refusal_of_all(ran.replies)
-        if ran is None or refusal:
-            self.requests.reply(session, refusal)
+        start = len(request.replies_of_step(0, b""))
+        if not result.replies.startswith(b"*%d\r\n" % (len(queued) - len(own)), start):  # an error, or a WATCH's null
+            self.requests.reply(session, result.replies[start:])
             return
-        on_keys, durations = iter(ran.replies), iter(ran.micros)
+        on_keys, durations = iter(split_replies(result)), iter(result.nanos[1:])
         replies: list[bytes] = []
         caching = LateCaching(self.tracking, session)
         session.in_exec = len(queued)
@@ -158,7 +151,8 @@ class Transactions:
             micros = 0
             if at not in own:
                 replies.append(next(on_keys))
-                micros = next(durations, 0)
+                nanos = next(durations, 0)
+                micros = max(nanos, ~nanos) // 1000
             else:
                 reply = self.handlers.call_own(session, route, argv) if own[at] is None else own[at]
                 if reply is not NO_REPLY:

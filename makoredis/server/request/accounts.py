@@ -17,7 +17,6 @@ from makoredis.server.info.latency import LatencyMonitor
 from makoredis.server.info.redaction import redacted
 from makoredis.server.info.slowlog import SlowLog
 from makoredis.server.info.stats import Stats
-from makoredis.server.jobs.operations import Command
 from makoredis.server.net.session import Session
 from makoredis.server.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
@@ -91,7 +90,7 @@ class Accounts:
         """The commands that a result has replies for are answered."""
         nanos = result.nanos
         for at in range(result.count):
-            route, took = request.kinds[at].route, nanos[at] if nanos else 0
+            route, took = request.routes[at], nanos[at] if nanos else 0
             if took < 0:
                 took = ~took
                 route.missed += 1
@@ -100,14 +99,14 @@ class Accounts:
                 self.note_slow(session, request.commands[at], took / 1000)
 
     @contextmanager
-    def trying(self, commands: Sequence[Command], missing: Missing) -> Iterator[None]:
+    def trying(self, routes: Sequence[Route], missing: Missing) -> Iterator[None]:
         """Commands are run, perhaps in vain: then they were not, for all that can be seen."""
         scripting, stats = self.scripting, self.stats
         errors = dict(stats.errors)
         scripting.hold()
         try:
-            for _, argv in commands:
-                scripting.will_count(self.routes.find(argv))
+            for route in routes:
+                scripting.will_count(route)
             yield
         finally:
             scripting.let_go(is_void=bool(missing))

@@ -10,6 +10,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
+from makoredis.server.batching.batcher import may_join
 from makoredis.server.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.info.stats import Stats
@@ -88,17 +89,26 @@ class Dispatcher:
             is_checked = self.conditions.is_special or self.recovery.is_on() or not self.admission.is_confirmed
             if not is_checked and not (session.is_special and session.is_occupied()):
                 if at >= len(permitted):
-                    permitted = self.router.pipelines.permitted(session, commands, at)
+                    permitted = self._permitted(session, commands, at) if session.is_restricted() else commands
                 count = self.batcher.begin(session, permitted, at) if at < len(permitted) else 0
             if not count:
                 self.process(session, commands[at])
-                if commands[at][0] not in self.batcher.batchable:
+                if not may_join(self.routes.direct.get(commands[at][0])):
                     permitted = ()  # it may have been AUTH
             at += count or 1
             if session.blocked is not None or session.close_after_reply:
                 if at < len(commands):
                     session.backlog.extend(commands[at:])
                 return
+
+    def _permitted(self, session: Session, commands: Sequence[list[bytes]], at: int) -> Sequence[list[bytes]]:
+        """The commands up to the first from there on that the session's user may not run, or that may change who that
+        is, or what it may."""
+        for end in range(at, len(commands)):
+            route = self.routes.find_valid(commands[end])
+            if route is None or not may_join(route) or not self.acl.permits(session, route.row, commands[end]):
+                return commands[:end]
+        return commands
 
     def process(self, session: Session, argv: list[bytes]) -> None:
         """Everything that a request can be refused for, in Redis's order, then `call`."""

@@ -4,7 +4,7 @@ import traceback
 from typing import Any
 
 from makoredis.base import console
-from makoredis.base.errors import Fatal
+from makoredis.base.errors import ClientError, Fatal
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
 from makoredis.server.conditions import Conditions
@@ -53,8 +53,14 @@ class Handlers:
         access.protocol = session.protocol
         return access
 
-    def invoke(self, access: Access, route: Route, argv: list[bytes]) -> Any:
-        """The reply of one command within a transaction; errors become replies, and do not undo what was done."""
+    def invoke(self, access: Access, route: Route, argv: list[bytes], refusal: str | None = None) -> Any:
+        """The reply of one command within a transaction; errors become replies, and do not undo what was done.
+
+        Args:
+            refusal: the error for writes; only the shards' leaders know whether they have disk and replicas.
+        """
+        if refusal is not None:
+            return self._invoke_refusing(access, route, argv, refusal)
         access.notes_misses = self.conditions.notes_misses and route.reads
         if route.runs_scripts:
             self.scripting.command = argv
@@ -63,6 +69,15 @@ class Handlers:
         if access.leaves_no_trace and route.name != "TOUCH":
             return self._invoke_without_trace(access, route, argv)
         return route.call(self.stats, access, argv)
+
+    def _invoke_refusing(self, access: Access, route: Route, argv: list[bytes], refusal: str) -> Any:
+        if route.is_write:
+            return self.stats.error_reply(ClientError(refusal))
+        self.scripting.disk_refusal = refusal
+        try:
+            return self.invoke(access, route, argv)
+        finally:
+            self.scripting.disk_refusal = None
 
     def _invoke_without_trace(self, access: Access, route: Route, argv: list[bytes]) -> Any:
         database = access.database

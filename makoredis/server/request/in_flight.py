@@ -67,7 +67,7 @@ class Outstanding:
         """What the shard is sent; of a batch's request it is made for the first retry."""
         self.request: Request | None = None
         self.on_result: Callable[[Outstanding, Result, int], None] | None = None
-        """With `request`: gets its result and timestamp."""
+        """With `request`: gets its result and timestamp; only a timeout's if one of the next two is set."""
         self.on_answer: Answered | None = None
         self.on_finished: Settled | None = None
         self.again: Again | None = None
@@ -111,8 +111,6 @@ class Requests:
         self.tracking = tracking
         self.accounts = accounts
         self.shards = node.shards
-        self.on_give_up: Callable[[Session], None] = lambda session: None
-        """Is called before a session gets an error in place of a job's answer."""
         self.waiting: dict[int, Outstanding] = {}
         """By session."""
         self.latencies = no_latencies()
@@ -120,8 +118,6 @@ class Requests:
         self._leaderships: list[tuple[int, int]] = []
         self._redirections: dict[int, int] = {}
         """By session, how often its request was sent on."""
-        self._expected: dict[int, list[bytes]] = {}
-        """By session, if what it waits for has several answers: see `expect`."""
         self._later: list[tuple[Session, Again]] = []
         self._answered_at = 0.0
         """While a batch's results are handed out: the time, which is read once for all of them."""
@@ -145,7 +141,7 @@ class Requests:
     def track(
         self, session: Session, request: Request, shard: int, on_result: Callable[[Outstanding, Result, int], None]
     ) -> Outstanding:
-        """Numbers a request of a batch and waits for it. The caller makes the first attempt."""
+        """Numbers a request and waits for it. The caller makes the first attempt."""
         outstanding = self._enter(session)
         request.sequence = outstanding.sequence
         outstanding.shard, outstanding.request, outstanding.on_result = shard, request, on_result
@@ -162,14 +158,14 @@ class Requests:
         self, session: Session, parts: dict[int, Part], on_finished: Settled, again: Again, *, is_read_only: bool
     ) -> None:
         """Has several shards do theirs, all or none."""
-        ticket = self.await_outcome(session, on_finished, again)
+        ticket = self.ticket(self.await_outcome(session, on_finished, again), 0)
         self.shards.coordinator.begin(ticket, parts, is_read_only=is_read_only)
 
-    def await_outcome(self, session: Session, on_finished: Settled, again: Again) -> Ticket:
-        """Waits for a transaction over several shards, without beginning it. Returns what to call it."""
+    def await_outcome(self, session: Session, on_finished: Settled, again: Again) -> Outstanding:
+        """Waits for a transaction over several shards, without beginning it."""
         outstanding = self._enter(session)
         outstanding.on_finished, outstanding.again, outstanding.is_unsent = on_finished, again, False
-        return self._ticket(outstanding, 0)
+        return outstanding
 
     def _enter(self, session: Session) -> Outstanding:
         session.sequence += 1
@@ -188,7 +184,7 @@ class Requests:
         if session.tracking is not None and session.late_pushes is None:
             session.late_pushes = []  # an invalidation must not overtake the value that it is about
 
-    def _ticket(self, outstanding: Outstanding, attempt: int) -> Ticket:
+    def ticket(self, outstanding: Outstanding, attempt: int) -> Ticket:
         shards = self.shards
         return Ticket(shards.node, shards.incarnation, outstanding.session.id, outstanding.sequence, attempt)
 
@@ -209,7 +205,7 @@ class Requests:
         if asked is None:
             return
         part = outstanding.part or part_of(self.node, outstanding.own_request(), outstanding.session.seen_ts)
-        ticket = self._ticket(outstanding, outstanding.attempt + 1)
+        ticket = self.ticket(outstanding, outstanding.attempt + 1)
         if asked[0] != shards.node:
             name = (ticket.incarnation, ticket.session, ticket.sequence)
             shards.wake(shard)  # the leader may be gone unnoticed
@@ -291,13 +287,12 @@ class Requests:
             self.settle(outstanding, result)
         elif is_moved(result.results):
             self._send_on(outstanding, [result.results])
-        elif outstanding.request is not None:
-            self.resolve(outstanding, outstanding.request.decode(result.results), result.ts)
+        elif outstanding.on_answer is None:
+            self.resolve(outstanding, outstanding.own_request().decode(result.results), result.ts)
         else:
             del self.waiting[ticket.session]
             if outstanding.shard != METADATA:
                 self.note_ts(outstanding.session, result.ts)
-            assert outstanding.on_answer is not None
             outstanding.on_answer(result.results, result.ts)
 
     def settle(self, outstanding: Outstanding, result: Finished) -> None:
@@ -339,8 +334,7 @@ class Requests:
             self.resolve(outstanding, outstanding.request.failed(data), 0)
         else:
             del self.waiting[session.id]
-            self.on_give_up(session)
-            self.reply(session, b"".join([before + data for before in self._expected.get(session.id, [b""])]))
+            self.reply(session, data)
 
     def _send_on(self, outstanding: Outstanding, results: Iterable[bytes]) -> None:
         """Some keys are in another shard."""
@@ -371,18 +365,12 @@ class Requests:
         for data in late or ():
             session.push(data)
 
-    def expect(self, session: Session, before: list[bytes]) -> None:
-        """What is asked for next has several answers, also if it fails; each behind these replies, which are known."""
-        self._expected[session.id] = before
-
     def reply(self, session: Session, data: bytes) -> None:
         """Ends a client's wait with replies, and goes on with what it has sent meanwhile."""
         is_silent = _is_silent(session)
         if session.blocked is Wait.REPLY and data:
             record_latency(self.latencies, (self._answered_at or self.node.now()) - session.waits_since)
         session.unblock()
-        if self._expected:
-            self._expected.pop(session.id, None)
         if self._redirections and data:
             self._redirections.pop(session.id, None)
         if data and session.closed_reason is None and not is_silent:
@@ -448,7 +436,6 @@ class Requests:
         """A client is gone."""
         self.waiting.pop(session.id, None)
         self._redirections.pop(session.id, None)
-        self._expected.pop(session.id, None)
         self.shards.sessions.close(session.id)
 
 

@@ -11,7 +11,7 @@ from makoredis.cluster.shards import Shards
 from makoredis.commands.arguments import database_number
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.time_series.selections import SELECTIONS
-from makoredis.server.request.reach import Reach
+from makoredis.server.request.reach import OTHER_DATABASES, Reach
 from makoredis.server.routes import Route
 from makoredis.txn.commit.messages import KeyLock
 
@@ -22,8 +22,6 @@ Name = tuple[int, bytes]
 MESSAGE_KEY = b""
 """A message goes to the shard of its transaction. Without keys it goes to this key's shard."""
 
-OTHER_DATABASES = frozenset(("MOVE", "COPY"))
-"""They name keys of databases that are not selected."""
 _NAMES_WANTED = frozenset(("KEYS", "RANDOMKEY", "SCAN", "FT._DROPINDEXIFX")) | SELECTIONS
 
 

@@ -1,26 +1,24 @@
 """Requests with long values, of clients of a leader: they wait until the followers have the values
 (`cluster.net.long_values`). Those of other nodes' clients wait in front of the server."""
 
-from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.long_values import Ahead
 from makoredis.cluster.node import Node
-from makoredis.server.batching.batcher import Batcher
 from makoredis.server.net.clients import ClientTable
 from makoredis.server.net.session import Session, Wait
+from makoredis.server.request.reach import BLOCKING, PLAIN
 from makoredis.server.routes import Routes
 
 
 class LongRequests:
     """Clients that have sent one."""
 
-    def __init__(self, node: Node, routes: Routes, clients: ClientTable, batcher: Batcher) -> None:
+    def __init__(self, node: Node, routes: Routes, clients: ClientTable) -> None:
         self.node = node
         self.routes = routes
         self.clients = clients
-        self.batcher = batcher
         self.sessions: dict[Session, tuple[list[bytes], Ahead] | None] = {}
         """With the request that waits or is the next to run, if there is one."""
 
@@ -36,8 +34,7 @@ class LongRequests:
             values = [word for word in argv if len(word) > AHEAD_BYTES]
             if not values or (known is not None and argv is known[0]):
                 continue
-            is_divided = self._is_divided(session, argv)
-            shards = self._shards_of(argv)
+            shards, is_divided = self._shards_of(session, argv)
             if not is_divided and not (len(shards) == 1 and self.node.shards.serving(*shards) is not None):
                 continue
             self._end(session)
@@ -49,19 +46,13 @@ class LongRequests:
         self._end(session)
         return requests
 
-    def _is_divided(self, session: Session, argv: list[bytes]) -> bool:
-        """Whether several shards may take part: then this node and their leaders all send each other its values."""
-        return not self.node.shards.slots.sole_shard() and (
-            session.multi is not None or not self.batcher.shard_of(argv)
-        )
-
-    def _shards_of(self, argv: list[bytes]) -> set[ShardId]:
-        """Those whose logs will have the request, as far as its keys say."""
-        try:
-            keys = self.routes.find(argv).row.keys(argv)
-        except ClientError:
-            return set()
-        return {self.node.shards.slots.shard_of(key) for key in keys}
+    def _shards_of(self, session: Session, argv: list[bytes]) -> tuple[set[ShardId], bool]:
+        """Those whose logs will have the request, as far as its keys say. And whether several shards may take part:
+        then this node and their leaders all send each other its values."""
+        route, slots = self.routes.find_valid(argv), self.node.shards.slots
+        shards = set() if route is None else {slots.shard_of(key) for key in route.row.keys(argv)}
+        is_plain = route is not None and route.kind in (PLAIN, BLOCKING) and session.multi is None
+        return shards, not slots.sole_shard() and not (is_plain and len(shards) == 1)
 
     def _end(self, session: Session) -> None:
         known = self.sessions.pop(session)

@@ -1,6 +1,7 @@
-"""Which keys a command can touch. The router chooses its way by that."""
+"""Which keys a command can touch, and what it is in a request. The router chooses its way by that."""
 
 from enum import Enum
+from typing import Final
 
 from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
@@ -11,6 +12,25 @@ _EVERYTHING = SELECTIONS | frozenset((
     *("DBSIZE", "KEYS", "RANDOMKEY", "SCAN", "FLUSHALL", "FLUSHDB", "SWAPDB"),
     *("FT.CURSOR", "FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"),
 ))  # fmt: skip
+
+PLAIN: Final = 0
+"""Kinds of command. This one touches the keys that it names."""
+KEYLESS: Final = 1
+"""PING and ECHO, which may stand between others."""
+BLOCKING: Final = 2
+TIED: Final = 3
+"""May touch keys that a value names."""
+SCRIPT: Final = 4
+MULTI: Final = 5
+EXEC: Final = 6
+WATCH: Final = 7
+MESSAGE: Final = 8
+OTHER: Final = 9
+"""Needs more than a shard's leader has: other shards, definitions, or the connection."""
+
+OTHER_DATABASES = frozenset(("MOVE", "COPY"))
+"""They name keys of databases that are not selected."""
+_OWN_KINDS: Final = {"PING": KEYLESS, "ECHO": KEYLESS, "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH}
 
 
 class Reach(Enum):
@@ -47,6 +67,15 @@ def reach_of(row: CommandRow, *, is_data: bool) -> Reach:
     if row.group == "timeseries" or row.name in ("RENAME", "RENAMENX"):
         return Reach.TIED
     return Reach.OPEN if row.group == "scripting" or not row.names_all_keys else Reach.NAMED
+
+
+def kind_of(row: CommandRow, reach: Reach) -> int:
+    """What a command is in a request."""
+    if row.group == "scripting" and row.key_specs:
+        return SCRIPT
+    if reach is Reach.NAMED:
+        return BLOCKING if "blocking" in row.flags else PLAIN
+    return {Reach.MESSAGE: MESSAGE, Reach.TIED: TIED}.get(reach, _OWN_KINDS.get(row.name, OTHER))
 
 
 def reads_range(row: CommandRow) -> bool:

@@ -39,7 +39,6 @@ from makoredis.server.jobs.all_keys import AllKeys
 from makoredis.server.jobs.definition_copy import DefinitionCopy
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.performing import Performer
-from makoredis.server.jobs.pipelines import Pipelines
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.jobs.transactions import Transactions
 from makoredis.server.net.clients import ClientTable
@@ -93,9 +92,9 @@ class Router:
         """By type of message, for the stages that are built after this one."""
         self.on_connected: list[Callable[[NodeId], None]] = []
         self.leader = Leader(node, clock, conditions, handlers, accounts, pubsub, self.send)
-        self.performer = Performer(node, clients, conditions, handlers, pubsub, self.leader)
+        self.performer = Performer(node, clients, conditions, handlers, pubsub)
         self.requests = requests = Requests(node, config, clients, tracking, accounts)
-        self.snapshot = SnapshotReads(node, clock, handlers, accounts)
+        self.snapshot = SnapshotReads(node, clock, handlers)
         self.jobs = jobs = Jobs(
             node, config, clock, clients, conditions, handlers, pubsub, tracking, requests, self.snapshot
         )
@@ -103,14 +102,12 @@ class Router:
         self.definition_copy = DefinitionCopy(node)
         self.transactions = Transactions(node, config, acl, handlers, tracking, requests, jobs)
         self.all_keys = AllKeys(node, clock, handlers, tracking, requests, self.snapshot, jobs)
-        self.pipelines = Pipelines(config, handlers.routes, acl, tracking, requests, jobs)
-        self.batcher = Batcher(node, config, conditions, handlers.scripting, self.leader, requests, self.pipelines)
+        self.batcher = Batcher(node, config, conditions, handlers.scripting, tracking, self.leader, requests, jobs)
         self.waiting = Waiting(
             node, clock, timer, self.stats, conditions, clients, tracking, requests, jobs, self.batcher, self.send
         )
         shared = self.shards.fast_path
         shared.send, shared.replay, shared.is_used = self.send, Replay(handlers).run, self.batcher.fast_path.is_on
-        requests.on_give_up = self.waiting.forget
 
     def is_waiting(self) -> bool:
         """Whether a client waits for something that needs ticks."""
@@ -130,8 +127,6 @@ class Router:
             self.jobs.run_on_definitions(self.jobs.job_of(session, route, argv))
             return
         if session.reads_here and "readonly" in route.row.flags:
-            if self._read_in_place(session, route, argv):
-                return
             stale = self.snapshot.refusal(route, argv)
             if stale is not None:
                 session.answer(self.stats.error_reply(stale))
@@ -144,15 +139,6 @@ class Router:
             self.waiting.start(session, route, argv)
         else:
             self.jobs.begin(self.jobs.job_of(session, route, argv))
-
-    def _read_in_place(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """Answers a plain read of a READONLY session from one replica, without a job. Returns whether it has."""
-        is_watched = session.tracking is not None or session.no_touch or self.conditions.notes_misses
-        shard = 0 if is_watched or "blocking" in route.row.flags else self.batcher.shard_of(argv)
-        data = self.snapshot.read(session, shard, route, argv) if shard else None
-        if data is not None:
-            self.requests.reply(session, data)
-        return data is not None
 
     def _redirection(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
         """Where a client is sent that follows redirections, if all keys are led elsewhere."""
@@ -277,6 +263,5 @@ class Router:
 
     def session_closed(self, session: Session) -> None:
         self.waiting.forget(session)
-        self.pipelines.session_closed(session)
         self.batcher.session_closed(session)
         self.requests.session_closed(session)

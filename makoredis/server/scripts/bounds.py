@@ -10,27 +10,27 @@ It is first tried in a batch (`makoredis.server.batching`), within narrower boun
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha1
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import changed
 from makoredis.cluster.node import Node
 from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
-from makoredis.server.jobs.operations import Command, Run
+from makoredis.server.batching.request import Request
 from makoredis.server.net.session import Session
 from makoredis.server.request import constants
-from makoredis.server.request.keys import OTHER_DATABASES, Name, names_of
-from makoredis.server.request.reach import Reach
+from makoredis.server.request.keys import Name, names_of
+from makoredis.server.request.reach import OTHER_DATABASES, Reach
 from makoredis.server.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.txn.shard.participant import Participant
 
-_BY_SHA1: Final = ("EVALSHA", "EVALSHA_RO")
-_TEXTS: Final = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+BY_SHA1: Final = {"EVALSHA": "EVAL", "EVALSHA_RO": "EVAL_RO"}
+"""And the commands that take the text instead."""
 _WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
 """Commands that are not on keys, and do the same for everybody."""
 
@@ -38,21 +38,18 @@ _WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
 class Bounds:
     """What the commands of one transaction may use beside the keys that they name."""
 
-    def __init__(
-        self, scripting: Scripting, participant: Participant, access: Access, names: set[Name], *, is_shared: bool
-    ) -> None:
+    def __init__(self, scripting: Scripting, participant: Participant, access: Access, *, is_shared: bool) -> None:
         """
         Args:
             access: to the state of that leader's shard.
-            names: the keys that nobody else has locked.
             is_shared: whether it is one of several clients. Then a script must not take long, or see what
                 depends on other shards: all would wait for it.
         """
         self.scripting = scripting
         self.participant = participant
         self.access = access
-        self.names = names
-        """What was used, or may be."""
+        self.names: set[Name] = set()
+        """What was used, or may be: nobody else has locked these keys."""
         self.is_shared = is_shared
         self._added: list[Name] = []
         self._are_crossed = False
@@ -117,6 +114,8 @@ class Bounds:
             return False
         if self.is_shared and in_place.awaited_shards([name]):
             return False
+        if not self.is_shared and self.participant.is_synchronous:
+            return False  # it would have to stay locked until it is durable
         self.names.add(name)
         self._added.append(name)
         return True
@@ -132,41 +131,21 @@ def needs_caller(scripting: Scripting, session: Session) -> bool:
     return session.is_restricted() or session.tracking is not None or bool(scripting.conditions.monitors.sessions)
 
 
-def with_texts(scripting: Scripting, run: Run) -> Run:
-    """Commands for a leader, which may not know this node's scripts."""
-    commands: list[Command] = []
-    for number, argv in run.commands:
-        route = scripting.routes.find(argv)
-        if route.runs_scripts:
-            if is_unknown(scripting, route, argv):
-                argv = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
-            argv = with_text(argv, text_of(scripting, route, argv))
-        commands.append((number, argv))
-    return changed(run, commands=commands)
+def attach_script(scripting: Scripting, request: Request, route: Route, argv: list[bytes]) -> bool:
+    """Gives a request the text of a script that it names by SHA1, which a leader need not know.
 
-
-def is_unknown(scripting: Scripting, route: Route, argv: list[bytes]) -> bool:
-    """Whether this node answers with NOSCRIPT. A leader may still have the script, after SCRIPT FLUSH here."""
-    return route.name in _BY_SHA1 and not scripting.engine.scripts.has(argv[1])
-
-
-def text_of(scripting: Scripting, route: Route, argv: list[bytes]) -> bytes | None:
-    """A request goes to a leader, who need not know the scripts of this node. Returns the text of the one that it names
-    by its SHA1, if any. One that it brings is known here from now on, as if it had run here."""
+    Returns: False if this node answers with NOSCRIPT. A leader may still have the script, after SCRIPT FLUSH here.
+    """
     scripts = scripting.engine.scripts
-    if route.name in ("EVAL", "EVAL_RO"):
-        try:
-            scripts.evaluated(argv[1])
-        except ClientError:  # whoever runs it says so
-            return None
-    script = scripts.find(argv[1]) if route.name in _BY_SHA1 else None
-    return None if script is None else script.body
-
-
-def with_text(argv: list[bytes], text: bytes | None) -> list[bytes]:
-    """EVALSHA as EVAL, if its text is known."""
-    name = None if text is None else _TEXTS.get(argv[0].upper())
-    return argv if name is None or text is None else [name, text, *argv[2:]]
+    if route.name in BY_SHA1:
+        script = scripts.find(argv[1])
+        if script is not None and argv[1] not in request.scripts:
+            request.scripts = {**request.scripts, argv[1]: script.body}
+        return script is not None
+    if route.name.startswith("EVAL"):
+        with suppress(ClientError):  # whoever runs it says so
+            scripts.evaluated(argv[1])  # it is known here from now on, as if it had run here
+    return True
 
 
 def library_digests(node: Node) -> list[bytes]:

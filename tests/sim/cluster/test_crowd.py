@@ -88,7 +88,7 @@ def _answer_at_no_gate(answer: Answer, gate: Any) -> None:
     answer.release()
 
 
-def _finish_unguarded(batcher: Batcher, outstanding: Any, result: Any, ts: int, sound: Any = Batcher._finish) -> None:
+def _finish_unguarded(batcher: Batcher, outstanding: Any, result: Any, ts: int, sound: Any = Batcher._answered) -> None:
     sound(batcher, outstanding, result, ts)
     if not result.count:
         outstanding.session.watch_marks.clear()
@@ -125,7 +125,7 @@ OF_SERIES = {
 OF_BATCHES = {
     "keep-declined-effects": (Access, "rollback_to", _nothing),
     "watch-past-the-series": (Execution, "_is_stale", _is_stale_before),
-    "forget-watches-when-handed-back": (Batcher, "_finish", _finish_unguarded),
+    "forget-watches-when-handed-back": (Batcher, "_answered", _finish_unguarded),
     "unnamed-keys-past-locks": (Bounds, "_is_here", _is_in_the_shard),
     "hand-back-unasked": (Requests, "send", _retry_under_a_new_id),
 }

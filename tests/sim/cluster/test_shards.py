@@ -110,14 +110,12 @@ def test_a_command_that_older_leaders_do_not_know(name: bytes, arguments: list[b
             server = older.server
             del server.routes.by_name[name.decode()]
             server.routes.direct.pop(name)
-            server.router.leader.batchable.pop(name)
     clients = [Client(process) for _ in range(3)]
     for key, client in zip((b"a", b"b", b"c"), clients):
         client.say([name, key, *arguments])
     world.run(3000)
     replies = [client.replies for client in clients]
-    assert all(replies), "nobody waits"
-    assert any(reply.startswith(b"-ERR unknown command '%b'" % name) for reply in replies)
+    assert replies == [b"$-1\r\n" if arguments else b":0\r\n"] * 3, "their own node runs it on the leaders' values"
 
 
 def test_who_is_told_that_its_request_has_failed_waits_no_more() -> None:

@@ -347,7 +347,7 @@ def break_append(server: Server) -> None:
     route.handler = append
 
 
-def test_a_defect_in_a_pipeline_ends_the_one_session_that_it_concerns(make_server: MakeServer) -> None:
+def test_a_defect_in_a_pipeline_fails_the_one_command_that_it_concerns(make_server: MakeServer) -> None:
     server = make_server("interval")
     clients = [Client(server) for _ in range(6)]
     break_append(server)
@@ -356,7 +356,7 @@ def test_a_defect_in_a_pipeline_ends_the_one_session_that_it_concerns(make_serve
         client.send([(b"INCR", b"n"), (b"APPEND", b"k%d" % number, value), (b"INCR", b"m%d" % number), (b"TTL", b"k")])
     replies = [client.receive() for client in clients]
     assert [reply.split(b"\r\n", 1)[1] for reply in replies[:2] + replies[3:]] == [b":1\r\n:1\r\n:-2\r\n"] * 5
-    assert replies[2].endswith(b"\r\n-ERR internal error, see the server's log\r\n")
+    assert replies[2] == b":3\r\n-ERR internal error, see the server's log\r\n:1\r\n:-2\r\n"
     assert clients[0].ask((b"MGET", b"n", b"k1", b"k2")) == b"*3\r\n$1\r\n6\r\n$1\r\nx\r\n$-1\r\n"
 
 

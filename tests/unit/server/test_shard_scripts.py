@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from makoredis.server.jobs.operations import decode_operation
-from makoredis.server.net.session import Session
 from makoredis.server.server import Server
 from makoredis.txn.commit.messages import KeyLock, Part
 from tests.unit.server.test_shard_time_series import Client
@@ -42,17 +41,17 @@ def test_who_leads_next_need_not_know_the_script(
     server_with_shards: Server, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The same is asked again there if this leader is lost."""
-    requests, asked = server_with_shards.router.requests, []  # type: ignore[union-attr]
-    ask = requests.ask
+    shards, asked = server_with_shards.node.shards, []
+    submit = shards.submit
 
-    def note(session: Session, shard: int, part: Part, *more: Any) -> None:
-        asked.extend(decode_operation(part.operation).commands)
-        ask(session, shard, part, *more)
+    def note(shard: int, ticket: Any, part: Part) -> bool:
+        asked.append(decode_operation(part.operation).batch.scripts)
+        return submit(shard, ticket, part)
 
-    monkeypatch.setattr(requests, "ask", note)
+    monkeypatch.setattr(shards, "submit", note)
     sha = client.run("SCRIPT LOAD 'return 5'")
     assert client.run(f"EVALSHA {sha.decode()} 1 a") == 5
-    assert asked == [(0, [b"EVAL", b"return 5", b"1", b"a"])]
+    assert asked == [{sha: b"return 5"}]
 
 
 @pytest.mark.parametrize(

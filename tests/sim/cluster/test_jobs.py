@@ -1,0 +1,48 @@
+"""A request that fits no batch has the semantics of one that does."""
+
+import pytest
+
+from makoredis.server.routes import Routes
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import World, replies
+
+
+@pytest.fixture(params=["one shard", "three shards"])
+def world(request: pytest.FixtureRequest) -> World:
+    return World() if request.param == "one shard" else SpreadWorld()
+
+
+@pytest.mark.parametrize("last", ["OBJECT ENCODING a", "COPY a {a}2", "MSET b 1 c 1"])
+def test_a_blocked_client_is_served_between_two_steps(world: World, last: str) -> None:
+    waiting = world.send(2, "BLPOP a 0")
+    world.run(100)
+    world.send(1, "LPUSH a first", "LPUSH a second", last)
+    world.run(200)
+    assert replies(waiting) == [["a", "first"]]
+
+
+@pytest.mark.parametrize("other", ["{a}2", "b"], ids=["one key's shard", "another shard"])
+def test_a_defect_rolls_back_its_whole_block_and_no_other_step(world: World, other: str) -> None:
+    def broken(*_: object) -> None:
+        raise RuntimeError
+
+    logged: list[str] = []
+    for process in world.up():
+        process.server.routes.by_name["APPEND"].handler = broken
+        process.log = lambda level, text: logged.append(text)
+    client = world.send(1, "INCR a", "MULTI", "INCR a", f"APPEND {other} x", "EXEC", "COPY a {a}3", "GET {a}3")
+    world.run(300)
+    *first, failed, copied, value = replies(client)
+    assert (first, copied, value) == ([1, "OK", "QUEUED", "QUEUED"], 1, "1")
+    assert str(failed).startswith("ERR internal error") and sum("RuntimeError" in text for text in logged) == 1
+
+
+def test_renamed_commands_reach_a_leader_that_lacks_the_script(world: World) -> None:
+    for process in world.up():
+        renamed, routes = Routes({"MULTI": "BEGIN", "EXEC": "COMMIT", "EVALSHA": "CALL"}), process.server.routes
+        routes._meant, routes.direct = renamed._meant, {name: routes.direct[name] for name in renamed.direct}
+    node = world.follower(world.node(1).node.shards.slots.shard_of(b"a")).id
+    sha = world.ask(node, ["SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1])"])
+    client = world.send(node, "BEGIN", f"CALL {sha} 1 a", "COMMIT")
+    world.run(300)
+    assert replies(client) == ["OK", "QUEUED", [1]]
