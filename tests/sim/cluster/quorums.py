@@ -57,6 +57,8 @@ class Quorums:
         assert 2 * len(voters - self.world.dead.keys()) > len(voters), f"group {number} has no majority: {new.voters}"
         for node in voters.difference(committed.voters):
             process = (self.world.processes | self.world.dead)[node]
+            if not process.has_group(number) and process.node.shards.slots.set.is_removed(number):
+                continue  # it has deleted its log with the shard, which this leader has not heard yet
             has = process.group(number).core.state.log.last_index if process.has_group(number) else 0
             needed = self._joined_at.get((number, node), 1)
             assert has >= needed, f"node {node} votes in group {number} before it has caught up: {has} < {needed}"
