@@ -324,7 +324,7 @@ class Execution:
         """Runs requests that are all one command through its vectorised handler. None: nothing has happened."""
         first, access = requests[0], self.access
         handler = first.routes[0].series if first.routes else None
-        commands = None if handler is None or not self._may_vectorise() else _equal_commands(requests)
+        commands = None if handler is None or not self._may_vectorise(requests) else _equal_commands(requests)
         if handler is None or commands is None:
             return None
         self._select(first.database, first.protocol)
@@ -353,11 +353,14 @@ class Execution:
             results.append(Result(answer, end - start, nanos[start:end]))
         return results
 
-    def _may_vectorise(self) -> bool:
+    def _may_vectorise(self, requests: Sequence[Request]) -> bool:
         """Vectorised handlers neither notify, nor count uses for LFU, nor stop for waiting clients."""
-        config = self.access.space.config
-        is_observed = config.notify_events or config.counts_uses or (self.is_write and self.awaited.names)
-        return not is_observed
+        config, awaited = self.access.space.config, self.awaited
+        if config.notify_events or config.counts_uses:
+            return False
+        if not (self.is_write and awaited.names):
+            return True
+        return not awaited.ready and not any(name in awaited.names for request in requests for name in request.names)
 
 
 def _string_bytes(replies: Sequence[Any]) -> int:
