@@ -40,8 +40,9 @@ HOT = {
     "group/commit_delay group/log_owner group/log_size group/replica net/inbound net/inbox net/outbox net/transport "
     "net/long_values state/definitions watermark/announcer",
     "makoredis/server": "clock conditions routes server timer info/latencies info/stats net/clients net/reactor "
-    "net/session notify/feed notify/source notify/stream request/accounts request/dispatch request/handlers "
-    "request/in_flight request/keys request/oversize request/recovery request/router scripts/bounds scripts/scripting",
+    "net/session notify/feed notify/monitors notify/source notify/stream request/accounts request/dispatch "
+    "request/handlers request/in_flight request/keys request/oversize request/recovery request/router scripts/bounds "
+    "scripts/scripting",
     "makoredis/server/batching": "batcher execute leader multi_shard request waiters waiting",
     "makoredis/server/jobs": "definitions job jobs performing snapshot_reads transactions",
     "makoredis/server/crossshard": "combining delta_fetch group_commit parts solo workspace",

@@ -156,6 +156,15 @@ def _select(access: Access, number: bytes) -> Reply:
     return OK
 
 
+def _invoke(handler: Callable[..., Reply], access: Access, argv: tuple[bytes, ...], skip: int) -> Reply:
+    count = len(argv) - skip
+    if count == 1:  # as the last line, which costs as much as a quick command
+        return handler(access, argv[skip])
+    if count == 2:
+        return handler(access, argv[skip], argv[skip + 1])
+    return handler(access, *argv[skip:])
+
+
 class ScriptRun:
     """The host of one run.
 
@@ -215,20 +224,13 @@ class ScriptRun:
         assert handler is not None  # plain commands have one
         if protocol != self._protocol:
             access.protocol = self._protocol = protocol
-        reply: Reply
         try:
-            if count == 2:  # as the last line, which costs as much as a quick command
-                reply = handler(access, argv[1])
-            elif count == 3:
-                reply = handler(access, argv[1], argv[2])
-            else:
-                reply = handler(access, *argv[1:])
+            return _invoke(handler, access, argv, 1)
         except ClientError as error:
             command.counters.failed += 1
             return self._error(error)
-        return reply
 
-    def _call_checked(self, command: ScriptCommand | None, argv: Sequence[bytes], protocol: int) -> Reply:
+    def _call_checked(self, command: ScriptCommand | None, argv: tuple[bytes, ...], protocol: int) -> Reply:
         if command is None or command.is_container:
             command = self._find(argv)
             if command is None:
@@ -274,7 +276,7 @@ class ScriptRun:
         denies_oom = command.denies_oom and not self._allows_oom
         return surroundings.write_refusal(command.row, argv, is_write=command.is_write, denies_oom=denies_oom)
 
-    def _execute(self, command: ScriptCommand, argv: Sequence[bytes], protocol: int) -> Reply:
+    def _execute(self, command: ScriptCommand, argv: tuple[bytes, ...], protocol: int) -> Reply:
         command.counters.calls += 1
         if command.is_write:
             self.has_written = True
@@ -287,8 +289,7 @@ class ScriptRun:
         access.notes_misses = surroundings is not None and surroundings.notes_misses(command.row)
         try:
             if command.handler is not None:
-                reply: Reply = command.handler(access, *argv[command.skip :])
-                return reply
+                return _invoke(command.handler, access, argv, command.skip)
             if surroundings is None:
                 raise _UNKNOWN
             return surroundings.run(command.row, argv)

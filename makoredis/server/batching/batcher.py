@@ -17,7 +17,7 @@ from makoredis.server.batching import request as limits
 from makoredis.server.batching.fast_path import FastPath
 from makoredis.server.batching.leader import Batch, Leader, message_of
 from makoredis.server.batching.multi_shard import MultiShard
-from makoredis.server.batching.request import Request
+from makoredis.server.batching.request import COMMANDS_MAX, Request
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
@@ -134,15 +134,14 @@ class Batcher:
         may_spread = not table.sole_shard and self._may_spread(session, caution)
         is_spread = is_in_multi = is_watch = False
         shard = size = step_count = whole = 0
-        bytes_max: int = limits.REQUEST_BYTES_MAX
-        for place in range(at, min(at + limits.COMMANDS_MAX, len(commands))):
+        for place in range(at, min(at + COMMANDS_MAX, len(commands))):
             argv = commands[place]
             each = self.routes.direct.get(argv[0])
             if each is None or not each.is_batchable or not each.accepts(len(argv)):
                 break
             for word in argv:
                 size += len(word)
-            if step_count and size > bytes_max:
+            if step_count and size > limits.REQUEST_BYTES_MAX:
                 break
             kind, own, keys = each.kind, shard, _NO_KEYS
             if kind == MESSAGE:
@@ -173,8 +172,10 @@ class Batcher:
                 step_count, whole = step_count + 1, len(shards)
         if whole < len(shards):
             del shards[whole:]
-        if shards and not shards[0]:  # MULTI came first
-            shards[:] = [shards[-1]] * whole
+        for place in range(whole):
+            if shards[place]:
+                break
+            shards[place] = shards[-1]  # MULTI came first
         return step_count
 
     def _may_spread(self, session: Session, caution: int) -> bool:

@@ -74,6 +74,7 @@ class Execution:
         self._bytes_max: int = limits.LOGGED_BYTES_MAX if is_write else limits.REPLY_BYTES_MAX
         """Of one request's replies."""
         self._protocol = 2
+        self._encoders = encoder_table(2)
         self._bounds: Bounds | None = None
         self._bounded_count = 0
         """How many of `names` the bounds know."""
@@ -138,7 +139,9 @@ class Execution:
 
     def _select(self, database: int, protocol: int) -> None:
         self.access.select(database)
-        self.access.protocol = self._protocol = protocol
+        self.access.protocol = protocol
+        if protocol != self._protocol:
+            self._protocol, self._encoders = protocol, encoder_table(protocol)
 
     def _step(self, request: Request, at: int, nanos: list[int], *, may_wait: bool) -> bytes | None:
         """The replies of the step that begins at a command; None if it blocks or cannot run here.
@@ -210,7 +213,7 @@ class Execution:
         if self.refusal is not None and encode(Error(self.refusal.encode()), request.protocol) in found:
             raise ClientError(f"EXECABORT Transaction discarded because of: {self.refusal}")
         self._elements = found
-        return b"".join([head, b"*%d\r\n" % count, *found])
+        return b"%b*%d\r\n%b" % (head, count, b"".join(found))
 
     def _is_stale(self, request: Request) -> bool:
         """Whether a watched key was written, before this transaction or in it."""
@@ -261,7 +264,7 @@ class Execution:
         if type(reply) is WouldBlock:
             self._block = reply
             return None
-        data: bytes = encoder_table(self._protocol)[type(reply)](reply)
+        data: bytes = self._encoders[type(reply)](reply)
         started, self._clock = self._clock, perf_counter_ns()
         nanos.append(self._clock - started if reply is not None else ~(self._clock - started))
         return data

@@ -89,7 +89,7 @@ class Dispatcher:
             is_checked = self.conditions.is_special or self.recovery.is_on() or not self.admission.is_confirmed
             if not is_checked and not (session.is_special and session.is_occupied()):
                 if at >= len(permitted):
-                    permitted = self._permitted(session, commands, at) if session.is_restricted() else commands
+                    permitted = self._permitted(session, commands, at) if session.is_special else commands
                 count = self.batcher.begin(session, permitted, at) if at < len(permitted) else 0
             if not count:
                 self.process(session, commands[at])
@@ -104,6 +104,8 @@ class Dispatcher:
     def _permitted(self, session: Session, commands: Sequence[list[bytes]], at: int) -> Sequence[list[bytes]]:
         """The commands up to the first from there on that the session's user may not run, or that may change who that
         is, or what it may."""
+        if not session.is_restricted():
+            return commands
         for end in range(at, len(commands)):
             route = self.routes.find_valid(commands[end])
             if route is None or not may_join(route) or not self.acl.permits(session, route.row, commands[end]):

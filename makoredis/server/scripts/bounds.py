@@ -10,7 +10,6 @@ It is first tried in a batch (`makoredis.server.batching`), within narrower boun
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha1
 from typing import Final
@@ -24,7 +23,7 @@ from makoredis.server.batching.request import Request
 from makoredis.server.net.session import Session
 from makoredis.server.request import constants
 from makoredis.server.request.keys import Name, names_of
-from makoredis.server.request.reach import OTHER_DATABASES, Reach
+from makoredis.server.request.reach import BLOCKING, MESSAGE, PLAIN
 from makoredis.server.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.txn.shard.participant import Participant
@@ -85,16 +84,15 @@ class Bounds:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
         self.check_time()
         route = self.scripting.routes.by_name[row.name]
-        reach = route.reach
-        if reach is Reach.NAMED:
-            access, has_one_key = self.access, row.first_key == row.last_key == 1 and row.name not in OTHER_DATABASES
-            if has_one_key and (access.number, argv[1]) in self.names:
+        if route.kind in (PLAIN, BLOCKING):
+            access = self.access
+            if route.only_key and route.is_batchable and (access.number, argv[route.only_key]) in self.names:
                 return
             for name in names_of(route, argv, access.number, len(access.space.databases)):
                 if not self._is_here(name):
                     self._cross()
             return
-        if reach is not Reach.MESSAGE and row.name not in _WITHOUT_CALLER:
+        if route.kind != MESSAGE and row.name not in _WITHOUT_CALLER:
             self._cross()
 
     def check_time(self) -> None:
@@ -143,8 +141,10 @@ def attach_script(scripting: Scripting, request: Request, route: Route, argv: li
             request.scripts = {**request.scripts, argv[1]: script.body}
         return script is not None
     if route.name.startswith("EVAL"):
-        with suppress(ClientError):  # whoever runs it says so
+        try:
             scripts.evaluated(argv[1])  # it is known here from now on, as if it had run here
+        except ClientError:
+            return True  # whoever runs it says so
     return True
 
 
