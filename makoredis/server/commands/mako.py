@@ -244,7 +244,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
     if node != server.node.settings.id:
         _led_by(members, node, [main])
         if peer is None or not (peer.is_live and peer.is_caught_up):
-            raise ClientError(f"ERR node {node} cannot lead: it is not caught up; retry when MAKO STATUS shows no lag")
+            raise ClientError(f"ERR node {node} cannot lead: it is not caught up")  # makoctl reads the end
     _try(lambda: group.transfer_leadership(node))
     return OK
 
