@@ -62,7 +62,8 @@ class Route(Counters):
         self.kind = kind_of(row, self.reach)
         self.is_batchable = self.kind != OTHER and row.name not in OTHER_DATABASES
         self.arity = row.arity
-        self.only_key = row.first_key if row.first_key == row.last_key and self.kind != MESSAGE else 0
+        has_one_key = row.first_key == row.last_key < abs(row.arity) and self.kind != MESSAGE
+        self.only_key = row.first_key if has_one_key else 0
         """The position of its key if it always has exactly one; else 0."""
         self.is_write = row.is_write
         is_read = self.reach is Reach.ELSEWHERE or ("readonly" in row.flags and self.reach is not Reach.DEFINITIONS)
@@ -208,8 +209,8 @@ class Routes:
         return route if route.accepts(len(argv)) else None
 
     def find_admitted(self, argv: Sequence[bytes]) -> Route:
-        """The same at a leader, where MULTI and EXEC have their own names even if clients may not use those."""
-        return self.by_name[argv[0].decode()] if argv[0] in (b"MULTI", b"EXEC") else self.find(argv)
+        """The same at a leader, where MULTI, EXEC and WATCH have their own names even if clients may not use those."""
+        return self.by_name[argv[0].decode()] if argv[0] in (b"MULTI", b"EXEC", b"WATCH") else self.find(argv)
 
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:
         """The same without looking at the number of arguments."""

@@ -112,7 +112,9 @@ class Request:
 
     def switch(self, database: int, protocol: int) -> None:
         """Sets these for the commands that are added next."""
-        self.switches = {**(self.switches or {}), len(self.commands): (database, protocol)}
+        if self.switches is None:
+            self.switches = {}
+        self.switches[len(self.commands)] = (database, protocol)
         self._last_database = database
 
     def watch(self, watches: list[WatchedKey]) -> None:

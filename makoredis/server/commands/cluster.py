@@ -39,7 +39,13 @@ def _forwards(server: "Server", session: Session, slot: int, *words: bytes) -> b
         return False
     if server.scripting.answers_within(session):
         raise ClientError(f"ERR this node does not hold slot {slot}; send the command outside MULTI and scripts")
-    server.router.jobs.administer(session, shard, [b"CLUSTER", *words], is_change=False)
+    command = session.last_command
+
+    def again() -> None:
+        session.backlog.appendleft(command)
+        server.router.requests.reply(session, b"")
+
+    server.router.jobs.administer(session, shard, [b"CLUSTER", *words], is_change=False, again=again)
     return True
 
 

@@ -133,8 +133,13 @@ class Jobs:
         *,
         is_change: bool,
         then: Callable[[], None] | None = None,
+        again: Callable[[], None] | None = None,
     ) -> None:
-        """Has the leader of a group run a MAKO subcommand. Its reply follows, or `then` unless it is an error."""
+        """Has the leader of a group run a MAKO subcommand. Its reply follows, or `then` unless it is an error.
+
+        Args:
+            again: called if the group is removed first; by default the metadata group's leader is asked.
+        """
 
         def answered(results: bytes, ts: int) -> None:
             if then is None or results.startswith(b"-"):
@@ -144,8 +149,8 @@ class Jobs:
 
         locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=is_change) if group == METADATA else []
         part = Part(wire_encode(Administer(session.protocol, argv)), locks)
-        again = partial(self.administer, session, METADATA, argv, is_change=is_change, then=then)
-        self.requests.ask(session, group, part, answered, again)
+        fall_back = partial(self.administer, session, METADATA, argv, is_change=is_change, then=then)
+        self.requests.ask(session, group, part, answered, fall_back if again is None else again)
 
     # -- any commands
 

@@ -107,7 +107,7 @@ class Expire(Wire, tag=4):
 
 
 class Nothing(Wire, tag=5):
-    """Looks at the locked keys only in that it waits until they are final (WATCH). Results: nothing."""
+    """Takes the place of a request (`WAS_IT_EXECUTED`). Results: nothing."""
 
 
 class Ran(Wire):

@@ -9,7 +9,6 @@ from contextlib import suppress
 from functools import partial
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import wire_encode
 from makoredis.cluster.net.batch_messages import Result
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
@@ -17,15 +16,14 @@ from makoredis.server.batching.request import Request, split_replies
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.operations import Nothing
 from makoredis.server.net.session import Session
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.keys import divide, is_routed, locks_on
+from makoredis.server.request.in_flight import Outstanding, Requests
+from makoredis.server.request.keys import divide, is_routed
 from makoredis.server.request.reach import Reach
 from makoredis.server.routes import FLUSHES, NO_REPLY, Route
-from makoredis.txn.commit.messages import Part, WatchedKey
+from makoredis.txn.commit.messages import WatchedKey
 from resp.encode import encode
 from resp.replies import OK, Error
 
@@ -77,14 +75,17 @@ class Transactions:
             self.requests.reply(session, OK.encoded)
             return
         shard, own = next(iter(divide(self.shards.slots, names).items()))
-        go_on = partial(self.watch, session, keys)
 
-        def answered(results: bytes, ts: int) -> None:
-            session.watch_marks.update(dict.fromkeys(own, ts))
-            go_on()
+        def answered(outstanding: Outstanding, result: Result, ts: int) -> None:
+            if result.replies.startswith(b"-"):
+                self.requests.reply(session, result.replies)
+                return
+            if result.count:  # else the keys have moved
+                session.watch_marks.update(dict.fromkeys(own, ts))
+            self.watch(session, keys)
 
-        part = Part(wire_encode(Nothing()), locks_on(own, is_exclusive=False))
-        self.requests.ask(session, shard, part, answered, go_on)
+        command = (self.handlers.routes.by_name["WATCH"], [b"WATCH", *[key for _, key in own]])
+        self.requests.send(self.requests.track(session, Request.of_session(session, [command]), shard, answered))
 
     def has_dirty_watch(self, session: Session) -> bool:
         """Whether a watched key is known to have been written, in a shard that is led here."""
