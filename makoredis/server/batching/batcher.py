@@ -95,6 +95,8 @@ class Batcher:
             self._declined.remove(session.id)
         elif not (session.is_special and session.has_modes()):
             step_count = self._measure(session, commands, at, caution, request, shards)
+        elif session.reads_here and session.tracking is None and self._read_snapshot(session, commands, at, request):
+            return len(request.commands)
         if at + max(len(shards), 1) < len(commands):
             is_apart = redirects or caution == Stop.SPLIT or self.conditions.monitors.sessions
             count = 0 if is_apart else self._begin_job(session, commands, at, step_count)
@@ -226,6 +228,35 @@ class Batcher:
         if shard:
             self.add(session, Request.of_session(session, [(route, argv)]), shard, on_result)
         return bool(shard)
+
+    def _read_snapshot(self, session: Session, commands: Sequence[list[bytes]], at: int, request: Request) -> bool:
+        """Answers a READONLY session's plain reads of one shard from the snapshot. Returns whether it has.
+
+        Args:
+            request: gets the commands that were answered.
+        """
+        snapshot, shard = self.jobs.snapshot, 0
+        for place in range(at, min(at + COMMANDS_MAX, len(commands))):
+            argv = commands[place]
+            route = self.routes.direct.get(argv[0])
+            if route is None or route.kind != PLAIN or route.may_change or not route.accepts(len(argv)):
+                break
+            keys = route.keys(argv)
+            own = self.shards.slots.table.shard_of_all(keys)
+            if not own or (own != shard if shard else not snapshot.may_read(session)):
+                break
+            if not snapshot.has([(request.database, key) for key in keys]):
+                break
+            shard = own
+            request.add(route, argv, keys)
+        if not shard:
+            return False
+        request.no_touch = session.no_touch
+        result = snapshot.read(shard, request)
+        del request.commands[result.count :]
+        self.requests.note_ts(session, self.shards.snapshot.ts)
+        self._finish(session, request, result, 0)
+        return True
 
     # -- pipelines that fit no batch
 

@@ -39,7 +39,7 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Outstanding, Requests
 from makoredis.server.request.keys import MESSAGE_KEY, divide, lock_on_all, locks_on
-from makoredis.server.request.reach import OTHER, PLAIN, SCRIPT
+from makoredis.server.request.reach import OTHER, SCRIPT
 from makoredis.server.routes import Route
 from makoredis.server.scripts.bounds import attach_script, needs_caller
 from makoredis.txn.commit.messages import Part
@@ -71,7 +71,6 @@ class Jobs:
         self.node = node
         self.config = config
         self.clients = clients
-        self.conditions = conditions
         self.tracking = tracking
         self.requests = requests
         self.snapshot = snapshot
@@ -174,7 +173,7 @@ class Jobs:
         elif not divided and job.walks is None:
             self._run_here(job)
         elif self._reads_snapshot(job):
-            self._read_snapshot(job, list(divided))
+            self._read_snapshot(job)
         elif job.walks is not None:
             self.combining.begin(job, {shard: divided.get(shard, []) for shard in map(int, self.slots.shards)})
         elif len(divided) == 1 and self._may_run_at_leader(job):
@@ -291,11 +290,7 @@ class Jobs:
         self.combining.run_alone(job, Values({}))
         self.complete(job)
 
-    def _read_snapshot(self, job: Job, shards: list[int]) -> None:
-        is_plain = len(shards) == 1 and all(route.kind == PLAIN for route in job.request.routes)
-        if is_plain and not self.conditions.notes_misses:
-            job.result = self.snapshot.read(shards[0], job.request)
-        else:
-            self.combining.run_alone(job, self.snapshot.values(job))
+    def _read_snapshot(self, job: Job) -> None:
+        self.combining.run_alone(job, self.snapshot.values(job))
         self.requests.note_ts(job.session, self.shards.snapshot.ts)
         self.complete(job)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.server.batching import request as limits
 from makoredis.server.routes import Routes
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, replies
@@ -46,3 +47,21 @@ def test_renamed_commands_reach_a_leader_that_lacks_the_script(world: World) -> 
     client = world.send(node, "BEGIN", f"CALL {sha} 1 a", "COMMIT")
     world.run(300)
     assert replies(client) == ["OK", "QUEUED", [1]]
+
+
+def test_readonly_pipelines_are_read_from_the_snapshot_in_order(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each request has room for one reply. The read behind the write goes to the leader."""
+    monkeypatch.setattr(limits, "REPLY_BYTES_MAX", 0)
+    world.ask(1, "MSET a 1 {a}2 2 b 3")
+    follower = world.follower(world.node(1).node.shards.slots.shard_of(b"a"))
+    client = world.send(follower.id, "READONLY", "GET a")
+    world.run(1500)
+    requests = follower.server.router.requests
+    forwarded = requests.forwarded_count
+    client.say([b"GET", b"a"], [b"MGET", b"a", b"{a}2"], [b"GET", b"b"], [b"LLEN", b"a"])
+    world.run(5)
+    assert replies(client)[2:5] == ["1", ["1", "2"], "3"] and str(replies(client)[5]).startswith("WRONGTYPE")
+    assert requests.forwarded_count == forwarded
+    client.say([b"GET", b"a"], [b"INCR", b"a"], [b"GET", b"a"])
+    world.run(200)
+    assert replies(client)[6:] == ["1", 2, "2"]
