@@ -59,6 +59,7 @@ class Conditions:
             or self.is_out_of_memory
             or bool(self.full_shards)
             or self.node.full_disk.refusal is not None
+            or self.lacks_replicas()
             or self.notes_misses
             or self.is_busy
             or self.oversize.is_measured()

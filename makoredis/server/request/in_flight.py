@@ -94,9 +94,10 @@ class Outstanding:
         """Whether it may have changed something."""
         if self.is_unsent or self.follows_commit:
             return self.follows_commit
-        if self.request is not None:
-            return self.request.is_write
-        return self.part is None or any(lock.is_exclusive for lock in self.part.locks)
+        if self.part is None:
+            return self.request is None or self.request.is_write
+        is_write = self.request is not None and self.request.is_write
+        return is_write or any(lock.is_exclusive for lock in self.part.locks)
 
 
 class Requests:

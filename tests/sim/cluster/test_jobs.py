@@ -65,3 +65,12 @@ def test_readonly_pipelines_are_read_from_the_snapshot_in_order(world: World, mo
     client.say([b"GET", b"a"], [b"INCR", b"a"], [b"GET", b"a"])
     world.run(200)
     assert replies(client)[6:] == ["1", 2, "2"]
+
+
+def test_a_leader_without_enough_replicas_refuses_a_write_when_it_is_queued() -> None:
+    world = World()
+    leader = world.leader().id
+    assert world.ask(leader, "CONFIG SET min-replicas-to-write 3") == "OK"
+    client = world.send(leader, "MULTI", "SET a 1", "EXEC")
+    world.run(200)
+    assert [str(reply).split()[0] for reply in replies(client)] == ["OK", "NOREPLICAS", "EXECABORT"]
