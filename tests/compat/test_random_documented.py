@@ -118,7 +118,9 @@ class Maker:
             kind = "id"
         elif group == "sorted-set" and name in ("min", "max", "start", "stop"):
             kind = "limit of a range"
-        return [rng.choice(_VALUES[kind].split()) if kind in _VALUES else self._word()]
+        value = rng.choice(_VALUES[kind].split()) if kind in _VALUES else self._word()
+        is_short = name in ("seconds", "milliseconds") and value.isdigit() and 0 < int(value) <= 100
+        return [value + "00000" if is_short else value]  # a key must not expire between the two servers' replies
 
     def _word(self) -> str:
         return self._rng.choice([*WORDS.split(), *ODD_WORDS])
