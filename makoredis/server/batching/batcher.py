@@ -17,7 +17,7 @@ from makoredis.server.batching import request as limits
 from makoredis.server.batching.fast_path import FastPath
 from makoredis.server.batching.leader import Batch, Leader, message_of
 from makoredis.server.batching.multi_shard import MultiShard
-from makoredis.server.batching.request import COMMANDS_MAX, Request
+from makoredis.server.batching.request import COMMANDS_MAX, REQUEST_BYTES_MAX, Request
 from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
@@ -136,14 +136,17 @@ class Batcher:
         may_spread = not table.sole_shard and self._may_spread(session, caution)
         is_spread = is_in_multi = is_watch = False
         shard = size = step_count = whole = 0
+        name = b""
+        each: Route | None = None
         for place in range(at, min(at + COMMANDS_MAX, len(commands))):
             argv = commands[place]
-            each = self.routes.direct.get(argv[0])
+            if argv[0] != name:  # comparing is cheaper than hashing
+                name, each = argv[0], self.routes.direct.get(argv[0])
             if each is None or not each.is_batchable or not each.accepts(len(argv)):
                 break
             for word in argv:
                 size += len(word)
-            if step_count and size > limits.REQUEST_BYTES_MAX:
+            if step_count and size > REQUEST_BYTES_MAX:
                 break
             kind, own, keys = each.kind, shard, _NO_KEYS
             if kind == MESSAGE:
@@ -298,7 +301,7 @@ class Batcher:
             argv = commands[place]
             route = self.routes.find_valid(argv)
             size += sum(map(len, argv))
-            if route is None or not may_join(route) or size > limits.REQUEST_BYTES_MAX or len(steps) == most:
+            if route is None or not may_join(route) or size > REQUEST_BYTES_MAX or len(steps) == most:
                 break
             if route.kind in (MESSAGE, EXEC) and not step:
                 break
@@ -368,11 +371,11 @@ class Batcher:
         size = 0
         for outstanding in members:
             own = outstanding.own_request().size()
-            if own > limits.REQUEST_BYTES_MAX:
+            if own > REQUEST_BYTES_MAX:
                 self.requests.send(outstanding)  # a long message may be overtaken, which must delay nobody else
                 continue
             size += own
-            if size > limits.REQUEST_BYTES_MAX:
+            if size > REQUEST_BYTES_MAX:
                 portions.append([])
                 size = own
             portions[-1].append(outstanding)

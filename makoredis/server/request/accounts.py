@@ -88,15 +88,20 @@ class Accounts:
 
     def request_answered(self, session: Session, request: Request, result: Result) -> None:
         """The commands that a result has replies for are answered."""
-        nanos = result.nanos
-        for at in range(result.count):
-            route, took = request.routes[at], nanos[at] if nanos else 0
+        nanos, routes, count = result.nanos, request.routes, result.count
+        at = 0
+        while at < count:
+            route, took, end = routes[at], nanos[at] if nanos else 0, at + 1
+            while end < count and routes[end] is route and (not nanos or nanos[end] == took):
+                end += 1  # vectorised commands have the same time
             if took < 0:
                 took = ~took
-                route.missed += 1
-            route.ran(took / 1e9)
+                route.missed += end - at
+            route.ran((end - at) * took / 1e9, end - at)
             if took > self.slow_seconds * 1e9:
-                self.note_slow(session, request.commands[at], took / 1000)
+                for argv in request.commands[at:end]:
+                    self.note_slow(session, argv, took / 1000)
+            at = end
 
     @contextmanager
     def trying(self, routes: Sequence[Route], missing: Missing) -> Iterator[None]:
