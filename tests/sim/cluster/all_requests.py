@@ -89,6 +89,13 @@ redis.register_function('f%b', function(keys, args) return {%d, redis.pcall(unpa
 """
 
 
+def _shows_times(words: Words) -> bool:
+    """Whether the reply says when a stream's consumers were seen, or their entries delivered."""
+    if words[0] == b"XINFO":
+        return not {b"FULL", b"CONSUMERS"}.isdisjoint(word.upper() for word in words)
+    return words[0] == b"XPENDING" and len(words) > 3
+
+
 def _encoded(documented: Any) -> Any:
     """As a server answers, which is what `Maker` reads."""
     if isinstance(documented, dict):
@@ -142,7 +149,7 @@ class AllRequests(OwnRequests):
     def _make(self, maker: Maker) -> Words:
         while True:
             words = maker.request()
-            if _LEFT_OUT_WORDS & {word.upper() for word in words}:
+            if _LEFT_OUT_WORDS & {word.upper() for word in words} or _shows_times(words):
                 continue
             if words[0] == b"XADD":
                 words = [b"99999999999999-*" if word == b"*" else word for word in words]
