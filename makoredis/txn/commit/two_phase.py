@@ -111,8 +111,8 @@ class TwoPhaseCommit:
         self.outcomes: dict[TransactionId, PendingTransaction] = {}
         """Committed ones that somebody may still ask about: those that are neither final nor void."""
         self._refused = Refusals()
-        self._queued: dict[TransactionId, Prepare] = {}
-        """They wait for locks."""
+        self._queued: dict[TransactionId, tuple[Prepare, int]] = {}
+        """They wait for locks; each with the time at which its coordinator last sent it."""
         self._handlers: dict[type, Callable[[Any], None]] = {
             Prepare: self._on_prepare,
             Commit: self._on_commit,
@@ -135,8 +135,8 @@ class TwoPhaseCommit:
     def granted(self, owner: Hashable) -> None:
         """Somebody has got the locks that it waited for."""
         if owner in self._queued:
-            message = self._queued.pop(owner)
-            self._prepare(message, message.part.locks, [])
+            message, heard_us = self._queued.pop(owner)
+            self._prepare(message, message.part.locks, [], self.participant.now_us - heard_us)
 
     def closable_ts(self, last_ts: int) -> int:
         """Up to where nothing is undecided, of what has a timestamp up to `last_ts`."""
@@ -210,12 +210,14 @@ class TwoPhaseCommit:
             self.refuse(message, Refusal.EPOCH)
         elif id in self._refused or message.started_ts <= self._refused.floors.get(id[0], 0):
             self.refuse(message, Refusal.OVER)
-        elif id in self.outcomes or id in participant.replica.committed or id in self._queued:
+        elif id in self.outcomes or id in participant.replica.committed:
             return  # a late copy: what is committed must not be prepared, and committed, once more
+        elif id in self._queued:
+            self._queued[id] = (message, participant.now_us)
         elif self._try_lock(message):
             self._prepare(message, message.part.locks, [])
         elif message.may_wait:
-            self._queued[id] = message
+            self._queued[id] = (message, participant.now_us)
             participant.locks.wait(id, message.part.locks)
         elif message.may_lack:
             self._prepare_without(message, participant.locks.blocked(message.part.locks))
@@ -239,8 +241,12 @@ class TwoPhaseCommit:
         assert is_locked, "they were free"
         self._prepare(message, locks, lacking)
 
-    def _prepare(self, message: Prepare, locks: list[KeyLock], lacking: list[KeyLock]) -> None:
-        """The locks are held: runs it, takes it back, votes."""
+    def _prepare(self, message: Prepare, locks: list[KeyLock], lacking: list[KeyLock], silent_us: int = 0) -> None:
+        """The locks are held: runs it, takes it back, votes.
+
+        Args:
+            silent_us: how long it has waited in a queue without being repeated. That counts against its patience.
+        """
         participant = self.participant
         part = message.part
         refusal: Refusal | None = None
@@ -263,7 +269,7 @@ class TwoPhaseCommit:
             effects, notices = [], []  # deletions of what has expired: for whoever holds the key exclusively
         vector = vector_of(seen, participant.knowledge)
         join_into(vector, {(self.shard, self.epoch): latest_ts(seen)})
-        deadline_us = participant.now_us + participant.resolve_after_us + message.patience_us
+        deadline_us = participant.now_us + participant.resolve_after_us + max(0, message.patience_us - silent_us)
         participant.clock.observe(part.after_ts)
         proposal_ts = participant.clock.tick(participant.wall_us)
         transaction = PreparedTransaction(

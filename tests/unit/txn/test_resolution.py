@@ -1,5 +1,7 @@
 """What participants conclude from each other's answers."""
 
+import pytest
+
 from makoredis.base.record import changed
 from makoredis.txn.commit.messages import Answer, Fate
 from tests.unit.txn.test_participant import ID, fresh, prepare
@@ -16,6 +18,23 @@ def fate_after(*answers: tuple[int, Fate]) -> Fate | None:
     if ID in participant.two_phase.prepared:
         return None
     return Fate.COMMITTED if participant.pending.items else Fate.ABORTED
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_a_queued_prepare_uses_up_its_patience_unless_it_is_repeated(is_repeated: bool) -> None:
+    """Otherwise each abandoned attempt in a queue would block the keys for all of its patience, one after the other."""
+    participant, patience_us = fresh(), 10_000_000
+    first = changed(prepare(), epochs=[(0, 2)], may_wait=True, patience_us=patience_us)
+    second = changed(first, id=(1, 8))
+    participant.step(first)
+    participant.step(second)
+    participant.tick(participant.now_us + patience_us)
+    if is_repeated:
+        participant.step(second)
+    participant.tick(participant.now_us + participant.resolve_after_us)
+    assert [*participant.two_phase.prepared] == [second.id]
+    participant.tick(participant.now_us + participant.resolve_after_us)
+    assert [*participant.two_phase.prepared] == [second.id] * is_repeated
 
 
 def test_all_frozen_means_aborted() -> None:
