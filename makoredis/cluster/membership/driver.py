@@ -212,4 +212,6 @@ def _is_steady(status: Status) -> bool:
 
 
 def _caught_up(status: Status) -> list[NodeId]:
-    return [node for node, peer in status.peers.items() if peer.is_caught_up]
+    """They also have the current configuration: a voter that failed and was demoted counts as caught up for a while."""
+    index = status.configuration_index
+    return [node for node, peer in status.peers.items() if peer.is_caught_up and peer.match_index >= index]

@@ -13,6 +13,8 @@ FOUND = {
     "a restarted node dropped the commands of a client that had shut down its side": ("placed-foretold", 2004),
     "a new metadata leader founded a shard on dead nodes": ("placed-replicas", 3006),
     "a restarted node served nobody after a failed leadership transfer": ("listening", 7011),
+    "abandoned attempts in a lock queue blocked a shard for ten seconds each": ("crowd", 20003),
+    "a demoted voter got its vote back without having answered since": ("placed-replicas", 20002),
 }
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.cluster.membership import driver
 from makoredis.consensus.progress import Progress
 from tests.sim.cluster import placed
 
@@ -31,6 +32,7 @@ class MovesToCrashedNodes(placed.Crowd):
 
 def test_removing_a_replica_before_its_replacement_has_caught_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Progress, "is_caught_up", lambda *arguments: True)
+    monkeypatch.setattr(driver, "_caught_up", lambda status: [*status.peers])
     with pytest.raises(AssertionError, match="before it has caught up"):
         for seed in range(1, 8):
             MovesToCrashedNodes(seed, 2, size=4).run(3000)
