@@ -67,8 +67,9 @@ class Loading:
         return self
 
     def __exit__(self, *error: object) -> None:
-        self._stop_writer.close()
+        self._stop_writer.shutdown(socket.SHUT_WR)  # closing does nothing while a forked process has a copy
         self._thread.join()
+        self._stop_writer.close()
         self._stop_reader.close()
 
     def hand_over(self, doors: Doors) -> None:

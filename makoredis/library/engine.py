@@ -119,6 +119,15 @@ class _Connection(redis.UnixDomainSocketConnection):
         return sock
 
 
+class _NodeEnd(socket.socket):
+    """The node's end of such a pair. Closing it ends the connection, even if a forked process has a copy."""
+
+    def close(self) -> None:
+        with suppress(OSError):
+            self.shutdown(socket.SHUT_RDWR)
+        super().close()
+
+
 class _LockWhileAwake(trio.abc.Instrument):
     """Releases a lock for as long as a trio loop sleeps."""
 
@@ -174,7 +183,8 @@ class Engine(CommandTransport):
         """Raises: OSError if the node has stopped."""
         if self._pid != os.getpid():
             raise DatabaseError("the database was opened before fork(); a child process has to connect() to a port")
-        ours, theirs = socket.socketpair()
+        ours, other = socket.socketpair()
+        theirs = _NodeEnd(fileno=other.detach())
         try:
             self._token.result().run_sync_soon(self._adopt, theirs)
         except trio.RunFinishedError:

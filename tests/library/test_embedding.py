@@ -143,6 +143,35 @@ def test_a_node_logs_to_the_logger_and_may_be_shut_down(tmp_path, caplog, capfd)
     assert capfd.readouterr().out == ""
 
 
+def test_a_forked_child_holds_up_neither_opening_nor_stopping(tmp_path):
+    """A child inherits every socket, so closing one does not end its connection."""
+    source = """
+import faulthandler, os, socket
+import redis
+import makoredis
+
+reader, writer = os.pipe()
+socketpair = socket.socketpair
+
+def shared_with_a_child():
+    pair = socketpair()
+    if not os.fork():
+        os.close(writer)
+        os.read(reader, 1)  # until the program ends
+        os._exit(0)
+    return pair
+
+socket.socketpair = shared_with_a_child
+faulthandler.dump_traceback_later(60, exit=True)
+with makoredis.open("data") as db:
+    try:
+        db.redis().execute_command("SHUTDOWN")
+    except redis.ConnectionError:
+        print("disconnected")
+"""
+    assert "disconnected" in python(tmp_path, source)
+
+
 def test_get_needs_no_request_and_never_goes_back_in_time(embedded, monkeypatch):
     embedded.put(b"n", b"0")
     acknowledged, requests, get = [0], [], CommandTransport.get
