@@ -54,14 +54,16 @@ endif
 # `make test` in three lanes. Tests of real processes wait much of the time, so two clusters run at once. The lane without
 # servers yields to the others. Tests start Python hundreds of times, so its bytecode is always cached.
 unexport PYTHONDONTWRITEBYTECODE
+# A test that hangs ends its process after ten minutes, with the stacks of all threads.
+LANE := $(RUN) -m pytest -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true
 SIMULATIONS := tests/sim tests/golden tests/unit tests/test_tidy.py
 lane-clusters:
-	$(RUN) -m pytest -n 2 --dist loadfile tests/cluster
+	$(LANE) -n 2 --dist loadfile tests/cluster
 lane-servers:
-	$(RUN) -m pytest $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
-	$(THROUGH_SHARDS) $(RUN) -m pytest tests/compat
+	$(LANE) $(addprefix --ignore ,tests/cluster $(SIMULATIONS))
+	$(THROUGH_SHARDS) $(LANE) tests/compat
 lane-simulations:
-	nice -n 8 $(RUN) -m pytest -n 2 --dist loadfile $(SIMULATIONS)
+	nice -n 8 $(LANE) -n 2 --dist loadfile $(SIMULATIONS)
 
 test-quick: $(VENV)/.packages ## Runs the unit tests and a few of every other kind, in under three minutes; no build
 	$(RUN) -m pytest -n 2 $(QUICK) $(ARGS)
