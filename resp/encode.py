@@ -68,28 +68,28 @@ def encoder_table(protocol: int) -> EncoderTable:
 
 def encode_all(replies: Sequence[Any], protocol: int) -> list[bytes]:
     """Encodes several replies, each by itself."""
-    kinds = set(map(type, replies))
-    if kinds == {bytes} and max(map(len, replies)) < 1024:
+    kind = _common_type(replies)
+    if kind is bytes and max(map(len, replies)) < 1024:
         headers = _BULK_HEADERS
         return [headers[len(reply)] + reply + b"\r\n" for reply in replies]
-    if kinds == {Simple} and replies.count(replies[0]) == len(replies):
+    if kind is Simple and replies.count(replies[0]) == len(replies):
         return [replies[0].encoded] * len(replies)
-    if kinds == {int} and min(replies) >= 0 and max(replies) < len(_INTEGERS):
-        return [_INTEGERS[reply] for reply in replies]
+    if kind is int:
+        return [_integer(reply) for reply in replies]
     encoders = encoder_table(protocol)
     return [encoders[type(reply)](reply) for reply in replies]
 
 
 def encode_runs(replies: Sequence[Any], counts: Sequence[int], protocol: int) -> list[bytes]:
     """Encodes several replies, as many at a time in one piece as `counts` says."""
-    if replies[0] is replies[-1] and len(set(map(id, replies))) == 1:
-        data = encode(replies[0], protocol)
+    same = replies[0]
+    if all(reply is same for reply in replies):
+        data = encode(same, protocol)
         return [data] * len(counts) if len(counts) == len(replies) else [data * count for count in counts]
     if len(counts) == len(replies):
         return encode_all(replies, protocol)
     ends = list(accumulate(counts))
-    kinds = set(map(type, replies))
-    if kinds == {bytes}:
+    if _common_type(replies) is bytes:
         lengths = set(map(len, replies))
         if len(lengths) == 1 and (length := lengths.pop()) < len(_BULK_HEADERS):
             separator = _BULK_HEADERS_INNER[length]
@@ -99,6 +99,11 @@ def encode_runs(replies: Sequence[Any], counts: Sequence[int], protocol: int) ->
             ]
     pieces = encode_all(replies, protocol)
     return [b"".join(pieces[end - count : end]) for count, end in zip(counts, ends)]
+
+
+def _common_type(replies: Sequence[Any]) -> type | None:
+    kind = type(replies[0]) if replies else None
+    return kind if all(type(reply) is kind for reply in replies) else None
 
 
 def encode_command(arguments: Sequence[bytes]) -> bytes:

@@ -6,7 +6,7 @@ happen outside the keyspace (notifications, published messages) is noted here to
 transaction is final, not before.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
 from typing import Final
 
@@ -116,10 +116,11 @@ class Access:
         if self.notes_misses or database.hash_deadlines.by_name or (expires and not expires.keys().isdisjoint(keys)):
             return [self.get(key) for key in keys]
         distinct = self.use_all(keys)
-        found = [database.get(key) for key in distinct]
-        return found if len(found) == len(keys) else list(map(dict(zip(distinct, found)).__getitem__, keys))
+        if 2 * len(distinct) > len(keys):
+            return [database.get(key) for key in keys]
+        return list(map({key: database.get(key) for key in distinct}.__getitem__, keys))
 
-    def use_all(self, keys: Iterable[bytes]) -> Iterable[bytes]:
+    def use_all(self, keys: Iterable[bytes]) -> Collection[bytes]:
         """Notes that keys are used. Returns each of them once, in the order of their first use."""
         database = self.database
         distinct = dict.fromkeys(keys, self.now_ms)

@@ -72,7 +72,7 @@ class _NoKeys(dict[bytes, Value]):
         raise TypeError("this slot is shared")
 
 
-_NO_KEYS = _NoKeys()
+_NO_KEYS: Final = _NoKeys()
 _BLANK: list[Slot] = [_NO_KEYS] * SLOT_COUNT
 _HEAP_SLACK: Final = 64
 """Outdated deadlines that the heap may hold, beyond as many as there are live ones, before it is rebuilt."""
@@ -101,6 +101,13 @@ _DATABASE_SLOTS: Final = (
     "touched",
     "touched_max",
 )
+
+
+def value_in(slot: Slot, key: bytes) -> Value | None:
+    """`slot.get`. Compiled, each branch is a direct call; on the union it would look the method up by its name."""
+    if isinstance(slot, dict):
+        return slot.get(key)
+    return slot.get(key)
 
 
 class Database:
@@ -159,7 +166,7 @@ class Database:
 
     def get(self, key: bytes) -> Value | None:
         """The value of a key, whether past its deadline or not."""
-        return self.slots[slot_of(key)].get(key)
+        return value_in(self.slots[slot_of(key)], key)
 
     def is_expired(self, key: bytes, now_ms: int) -> bool:
         """Whether a key's deadline has passed."""
@@ -183,7 +190,7 @@ class Database:
         slot = self.slots[number]
         if slot is _NO_KEYS:
             slot = self.slots[number] = {}
-        old = slot.get(key)
+        old = value_in(slot, key)
         slot[key] = value
         if old is None:
             self._size += 1

@@ -3,7 +3,7 @@
 from typing import Final
 
 from makoredis.data.effects.base import Forget, PutBack, Undo
-from makoredis.data.keyspace import Database
+from makoredis.data.keyspace import Database, value_in
 from makoredis.data.slots import slot_of
 
 KEEP_DEADLINE: Final = -1
@@ -14,7 +14,7 @@ def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -
     deadline = database.expires.get(key, 0) if database.expires else 0
     number = slot_of(key)
     slot = database.slots[number]
-    old = slot.get(key)
+    old = value_in(slot, key)
     if type(old) is not bytes:
         database.put_in(number, key, value)
     else:

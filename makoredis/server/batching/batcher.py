@@ -136,7 +136,7 @@ class Batcher:
         may_spread = not table.sole_shard and self._may_spread(session, caution)
         is_spread = is_in_multi = is_watch = False
         shard = size = step_count = whole = 0
-        name = b""
+        name, size_max = b"", REQUEST_BYTES_MAX
         each: Route | None = None
         for place in range(at, min(at + COMMANDS_MAX, len(commands))):
             argv = commands[place]
@@ -146,7 +146,7 @@ class Batcher:
                 break
             for word in argv:
                 size += len(word)
-            if step_count and size > REQUEST_BYTES_MAX:
+            if step_count and size > size_max:
                 break
             kind, own, keys = each.kind, shard, _NO_KEYS
             if kind == MESSAGE:
