@@ -77,7 +77,7 @@ def encode_all(replies: Sequence[Any], protocol: int) -> list[bytes]:
     if kind is int:
         return [_integer(reply) for reply in replies]
     encoders = encoder_table(protocol)
-    return [encoders[type(reply)](reply) for reply in replies]
+    return [_bulk(reply) if type(reply) is bytes else encoders[type(reply)](reply) for reply in replies]
 
 
 def encode_runs(replies: Sequence[Any], counts: Sequence[int], protocol: int) -> list[bytes]:

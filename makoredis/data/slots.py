@@ -1,10 +1,11 @@
 """Key → hash slot, as Redis Cluster specifies: CRC16/XMODEM of the key, or of its `{tag}`, modulo 16384."""
 
-from binascii import crc_hqx
+import binascii
 from typing import Final
 
 from makoredis.base.ids import SLOT_COUNT
 
+_crc16: Final = binascii.crc_hqx
 _MASK: Final = SLOT_COUNT - 1
 _OPENING_BRACE: Final = ord("{")
 """As an integer, since `b"{" in key` costs 0.24 µs and this 0.05 µs."""
@@ -16,8 +17,8 @@ def slot_of(key: bytes) -> int:
         start = key.index(b"{") + 1
         end = key.find(b"}", start)
         if end > start:
-            return crc_hqx(key[start:end], 0) & _MASK
-    return crc_hqx(key, 0) & _MASK
+            return _crc16(key[start:end], 0) & _MASK
+    return _crc16(key, 0) & _MASK
 
 
 def tag_start(key: bytes) -> bytes:

@@ -55,6 +55,7 @@ BACKLOG_COMMANDS_MAX: Final = 1024
 """While more of a client's commands wait behind its request, the rest stays in its socket."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
+_WRITABLE: Final[int] = select.EPOLLOUT
 
 
 class Stages(Protocol):
@@ -183,9 +184,9 @@ class Reactor:
             if session is None:
                 self._other_event(fd, event)
                 continue
-            if event & ~select.EPOLLOUT and not is_congested:
+            if event & ~_WRITABLE and not is_congested:
                 self._readable(session, work)
-            if event & select.EPOLLOUT:
+            if event & _WRITABLE:
                 session.want_flush()
         if work:
             self._gathered = []
@@ -230,9 +231,9 @@ class Reactor:
                 if fd in self.doors:
                     self._other_event(fd, event)
             elif session is not running:
-                if event & ~select.EPOLLOUT:
+                if event & ~_WRITABLE:
                     self._readable(session, work)
-                if event & select.EPOLLOUT:
+                if event & _WRITABLE:
                     session.want_flush()
         caller = self.dispatcher.running
         self._execute(work)
@@ -522,7 +523,7 @@ class Reactor:
             return  # its descriptor may be another connection's by now
         is_paused = session.close_after_reply or session.is_full or session.has_ended or session.is_ahead
         reading = 0 if is_paused else select.EPOLLIN
-        self.epoll.modify(session.fd, reading | (select.EPOLLOUT if session.writable_wanted else 0))
+        self.epoll.modify(session.fd, reading | (_WRITABLE if session.writable_wanted else 0))
 
     # -- connections
 
