@@ -222,9 +222,11 @@ class Connection:
 
     def __init__(self, socket: ClientSocket) -> None:
         self.socket: Any = socket
+        running = System.current  # a client may connect during the turn in which another node closes its connection
         self.process = System.current = socket.process
         self.session = self.process.server.new_session(socket, "client:1", "node:1")
         self.process.server.reactor.begin(self.session)
+        System.current = running
 
     def say(self, *requests: Words) -> None:
         """Without any: it shuts down its side."""
