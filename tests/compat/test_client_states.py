@@ -73,6 +73,18 @@ def test_the_slow_log_hides_passwords(makoredis_server: ServerProcess) -> None:
         client.config_set("masterauth", "")
 
 
+def test_the_slow_log_shows_the_sha1_of_an_unknown_script(makoredis_server: ServerProcess) -> None:
+    client = makoredis_server.client()
+    before = client.config_get("slowlog-log-slower-than")["slowlog-log-slower-than"]
+    client.config_set("slowlog-log-slower-than", 0)
+    try:
+        with pytest.raises(redis.exceptions.NoScriptError):
+            client.evalsha("a" * 40, 1, "key")
+        assert client.slowlog_get(1)[0]["command"] == b"EVALSHA %b 1 key" % (b"a" * 40)
+    finally:
+        client.config_set("slowlog-log-slower-than", before)
+
+
 def test_wait_is_over_when_its_time_is(makoredis_server: ServerProcess) -> None:
     client = makoredis_server.client()
     client.set("k", 1)

@@ -63,6 +63,8 @@ class Request:
         """See `BatchedRequest`."""
         self.scripts = _NO_SCRIPTS
         """See `SubmitBatch.scripts`."""
+        self.unknown_scripts: list[int] | None = None
+        """The commands that get NOSCRIPT from the client's node. Other nodes are sent a SHA1 that no script has."""
         self.shards: list[int] | None = None
         """By command, if they are for several shards."""
         self.is_recorded = False
@@ -96,7 +98,10 @@ class Request:
 
     def to_message(self) -> BatchedRequest:
         id, context = (self.session, self.sequence), (self.database, self.protocol)
-        return BatchedRequest(*id, *context, self.commands, self.watches, self.no_touch, self.switches)
+        commands = self.commands[:] if self.unknown_scripts else self.commands
+        for at in self.unknown_scripts or ():
+            commands[at] = [commands[at][0], b"-" * len(commands[at][1]), *commands[at][2:]]
+        return BatchedRequest(*id, *context, commands, self.watches, self.no_touch, self.switches)
 
     def add(self, route: Route, argv: list[bytes], keys: list[bytes]) -> None:
         """Appends a command. `keys` are needed unless it has an `only_key`."""

@@ -222,9 +222,11 @@ class Jobs:
 
     def _attach_scripts(self, request: Request) -> None:
         """Prepares a request for a leader, which may know other scripts than this node."""
-        for at, (route, argv) in enumerate(zip(request.routes, request.commands)):
-            if route.kind == SCRIPT and not attach_script(self.scripting, request, route, argv):
-                request.commands[at] = [argv[0], b"-" * len(argv[1]), *argv[2:]]  # which no leader knows either
+        request.unknown_scripts = [
+            at
+            for at, (route, argv) in enumerate(zip(request.routes, request.commands))
+            if route.kind == SCRIPT and not attach_script(self.scripting, request, route, argv)
+        ]
 
     def again(self, job: Job) -> None:
         """Some keys are in other shards than was thought. Nothing was done."""
