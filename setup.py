@@ -39,10 +39,10 @@ HOT = {
     "makoredis/cluster": "node shards directory/leaders directory/slot_migration directory/slots group/batched_disk "
     "group/commit_delay group/log_owner group/log_size group/replica net/inbound net/inbox net/outbox net/transport "
     "net/long_values state/definitions watermark/announcer",
-    "makoredis/server": "clock conditions routes server timer info/latencies info/stats net/clients net/reactor "
-    "net/session notify/feed notify/monitors notify/source notify/stream request/accounts request/dispatch "
-    "request/handlers request/in_flight request/keys request/oversize request/recovery request/router scripts/bounds "
-    "scripts/scripting",
+    "makoredis/server": "server turn/clock turn/timer lookup/routes lookup/keys state/conditions state/monitors "
+    "state/oversize stats/latencies stats/counters sessions/clients sessions/session net/reactor notify/feed "
+    "notify/source notify/stream request/accounts request/dispatch request/handlers request/in_flight "
+    "request/recovery request/router scripts/bounds scripts/scripting",
     "makoredis/server/batching": "batcher execute leader multi_shard request waiters waiting",
     "makoredis/server/jobs": "definitions job jobs performing snapshot_reads transactions",
     "makoredis/server/crossshard": "combining delta_fetch group_commit parts solo workspace",

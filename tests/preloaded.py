@@ -4,7 +4,7 @@ import gc
 
 import makoredis.command_line  # noqa: F401
 from makoredis.commands.lua.interpreter import Interpreter
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
 
 Routes()  # imports all commands
 Interpreter()  # compiles the Lua library

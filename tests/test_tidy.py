@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -61,7 +61,7 @@ FILE_LINES_MAX = 800
 FUNCTION_LINES_MAX = 70
 LONG_FUNCTIONS = {
     "makoredis/consensus/state.py:__init__": "declares every field of a replica's state, each with what it means",
-    "makoredis/server/net/session.py:__init__": "declares every field of a connection's state, likewise",
+    "makoredis/server/sessions/session.py:__init__": "declares every field of a connection's state, likewise",
 }
 """Functions that may be longer, each with its reason."""
 

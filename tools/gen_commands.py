@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from makoredis.commands.table import TABLE, CommandRow
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "commands.md"
 

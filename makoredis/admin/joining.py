@@ -48,7 +48,7 @@ from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.server.net.listeners import Places
+from makoredis.server.config.places import Places
 from makoredis.storage.directory import DataDirectory, worker_directories
 from makoredis.storage.layout import FORMAT_VERSION
 

@@ -34,10 +34,11 @@ from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node, open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
+from makoredis.server.config.places import Places
 from makoredis.server.info.cluster import warnings
 from makoredis.server.memory.meter import MemoryMeter, release_free_pages
 from makoredis.server.net.admission import room_for_clients
-from makoredis.server.net.listeners import Listeners, Places
+from makoredis.server.net.listeners import Listeners
 from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory
 from makoredis.version import VERSION

@@ -42,9 +42,9 @@ from makoredis.library.views import Stored
 from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.parameters import BadValue
+from makoredis.server.config.places import Places
 from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.net.admission import room_for_clients
-from makoredis.server.net.listeners import Places
 from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory, worker_directories
 

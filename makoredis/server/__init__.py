@@ -1,8 +1,6 @@
 """Serves clients: from the bytes of a connection to a reply (docs/architecture.md).
 
-`server` builds the stages and lists their order. All of them may use `clock` (the time of the turn), `timer`,
-`routes` (each command's handler), `conditions` (what refuses requests) and `topology` (the cluster as clients are shown
-it).
+`server` builds the stages and lists their order. All of them may use `turn`, `lookup` and `state`.
 
 The folders, in the order of a request:
 
@@ -13,5 +11,5 @@ The folders, in the order of a request:
 * `scripts`: the server's side of Lua
 * `commands`: handlers of the commands on the connection and the server
 
-Beside that path: `acl`, `notify`, `config`, `settings`, `memory`, `transfer` and `info`.
+Beside that path: `sessions`, `stats`, `users`, `acl`, `notify`, `config`, `settings`, `memory`, `transfer` and `info`.
 """

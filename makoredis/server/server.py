@@ -14,29 +14,20 @@ from makoredis.cluster.node import Node
 from makoredis.cluster.state.snapshots import INSTALL_PAUSE_MS
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
-from makoredis.server.acl.user import User
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.config.hooks import install_hooks
 from makoredis.server.config.persistence import Persistence
 from makoredis.server.info.client_info import ClientInfo
-from makoredis.server.info.latency import LatencyMonitor
-from makoredis.server.info.rates import Rates
-from makoredis.server.info.slowlog import SlowLog
-from makoredis.server.info.stats import Stats
 from makoredis.server.jobs.indexing import Indexing
+from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
 from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.reclaimer import Reclaimer
-from makoredis.server.net.clients import ClientTable
+from makoredis.server.net.hooks import install_hooks
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.net.reactor import Reactor
-from makoredis.server.net.session import Session, Wait
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.interests import OWN_EVENTS
-from makoredis.server.notify.monitors import Monitors
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.switches import Switches
 from makoredis.server.notify.tracking import TrackingTable
@@ -48,15 +39,24 @@ from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
 from makoredis.server.request.waits import Waits
-from makoredis.server.routes import Routes
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.settings.admission import Admission
 from makoredis.server.settings.replication import SharedSettings
-from makoredis.server.timer import IDLE_TICK_SECONDS, Timer
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.monitors import Monitors
+from makoredis.server.stats.counters import Stats
+from makoredis.server.stats.latency import LatencyMonitor
+from makoredis.server.stats.rates import Rates
+from makoredis.server.stats.slowlog import SlowLog
 from makoredis.server.transfer.backups import Backups
 from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import IDLE_TICK_SECONDS, Timer
+from makoredis.server.users.user import User
 from makoredis.storage.disk import Durability
 
 

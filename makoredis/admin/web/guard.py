@@ -9,7 +9,7 @@ from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 from makoredis.admin.web.protocol import HttpError, Request
-from makoredis.server.net.listeners import Places
+from makoredis.server.config.places import Places
 
 
 def check_site(request: Request) -> None:

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, cast
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from makoredis.server.info.cluster import unserved_groups
-from makoredis.server.info.latencies import Latencies, upper_us
 from makoredis.server.info.sections import section
 from makoredis.server.info.shards import Lines, watermark_lags_us
+from makoredis.server.stats.latencies import Latencies, upper_us
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server

@@ -15,10 +15,10 @@ from makoredis.consensus.core import Status
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import HASH_BITS
 from makoredis.placement.model import Labels
-from makoredis.server.info.latencies import Latencies
 from makoredis.server.info.shards import member_status, watermark_lags_us
-from makoredis.server.routes import FLUSHES
+from makoredis.server.lookup.routes import FLUSHES
 from makoredis.server.server import Server
+from makoredis.server.stats.latencies import Latencies
 from makoredis.storage.layout import shard_range
 from makoredis.txn.shard.slot_migration import runs_left
 from makoredis.version import VERSION

@@ -17,11 +17,11 @@ from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.server.acl import unnamed as acl_unnamed
 from makoredis.server.acl.log import AclLog
-from makoredis.server.acl.selector import BadRule, has_spaces
-from makoredis.server.acl.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 from makoredis.server.config.config import Config
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.users.selector import BadRule, has_spaces
+from makoredis.server.users.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 
 REFUSALS = {
     Denied.COMMAND: "User {user} has no permissions to run the '{command}' command",

@@ -4,10 +4,10 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
-from makoredis.server.info.stats import Stats
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
 
 SAME_SECONDS = 60.0
 COMPARED = 10

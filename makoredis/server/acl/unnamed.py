@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING, Final
 from makoredis.base.errors import ClientError
 from makoredis.commands.table import CommandRow
 from makoredis.search.catalog import find_definition
-from makoredis.server.acl.selector import READ
-from makoredis.server.jobs.ranges import ranges_of
+from makoredis.server.lookup.keys import ranges_of
+from makoredis.server.users.selector import READ
 
 if TYPE_CHECKING:
-    from makoredis.server.acl.user import User
+    from makoredis.server.users.user import User
 
 _SHOW_SERIES: Final = frozenset(("TS.MGET", "TS.MRANGE", "TS.MREVRANGE"))
 _NO_SERIES: Final = ClientError(

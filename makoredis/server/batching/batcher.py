@@ -18,18 +18,18 @@ from makoredis.server.batching.fast_path import FastPath
 from makoredis.server.batching.leader import Batch, Leader, message_of
 from makoredis.server.batching.multi_shard import MultiShard
 from makoredis.server.batching.request import COMMANDS_MAX, REQUEST_BYTES_MAX, Request
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import MESSAGE_KEY
+from makoredis.server.lookup.reach import BLOCKING, EXEC, KEYLESS, MESSAGE, MULTI, OTHER, PLAIN, SCRIPT, WATCH, Reach
+from makoredis.server.lookup.routes import Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.in_flight import SEVERAL, Outstanding, Requests
-from makoredis.server.request.keys import MESSAGE_KEY
-from makoredis.server.request.reach import BLOCKING, EXEC, KEYLESS, MESSAGE, MULTI, OTHER, PLAIN, SCRIPT, WATCH, Reach
-from makoredis.server.routes import Route
 from makoredis.server.scripts.bounds import attach_script
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
 from makoredis.txn.commit.messages import WatchedKey
 
 CAUTION_SECONDS = 1.0

@@ -21,10 +21,10 @@ from makoredis.server.batching import request as limits
 from makoredis.server.batching.request import NO_STOP, Request
 from makoredis.server.batching.waiters import Waiter, Waiters
 from makoredis.server.crossshard.parts import Undeclared
+from makoredis.server.lookup.keys import Name
+from makoredis.server.lookup.reach import BLOCKING, EXEC, MULTI, SCRIPT, TIED, WATCH
 from makoredis.server.request.constants import ARGUMENTS_MANY, INTERNAL_ERROR
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import Name
-from makoredis.server.request.reach import BLOCKING, EXEC, MULTI, SCRIPT, TIED, WATCH
 from makoredis.server.scripts.bounds import BY_SHA1, Bounds
 from makoredis.server.scripts.scripting import ServerStops
 from makoredis.txn.gate import Gate

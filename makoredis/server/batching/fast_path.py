@@ -16,8 +16,8 @@ from makoredis.fastpath.quorum import VOTERS_MIN, Tally, fast_quorum
 from makoredis.server.batching import request as limits
 from makoredis.server.batching.leader import Batch, Send
 from makoredis.server.batching.replayable import is_eligible, record_of
-from makoredis.server.conditions import Conditions
 from makoredis.server.request.in_flight import Outstanding, Requests
+from makoredis.server.state.conditions import Conditions
 
 
 class _Choice:

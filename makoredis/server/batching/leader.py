@@ -30,16 +30,16 @@ from makoredis.server.batching.execute import Execution
 from makoredis.server.batching.replayable import is_independent, is_whole, record_of
 from makoredis.server.batching.request import Request
 from makoredis.server.batching.waiters import Waiter, Waiters, queue_of
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
 from makoredis.server.jobs.operations import RunRequest
+from makoredis.server.lookup.keys import Name, locks_on
+from makoredis.server.lookup.reach import SCRIPT
+from makoredis.server.lookup.routes import Routes
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import Name, locks_on
-from makoredis.server.request.reach import SCRIPT
-from makoredis.server.routes import Routes
 from makoredis.server.scripts.bounds import library_digests
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate

@@ -19,8 +19,8 @@ from makoredis.data.effects import Effect
 from makoredis.server.batching.leader import message_alone
 from makoredis.server.batching.request import Request, split_replies
 from makoredis.server.jobs.operations import RunPart, decode_ran
+from makoredis.server.lookup.keys import Name, locks_on
 from makoredis.server.request.in_flight import Outstanding, Requests, SharedTicket
-from makoredis.server.request.keys import Name, locks_on
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.commit.messages import Part
 

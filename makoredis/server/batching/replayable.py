@@ -11,8 +11,8 @@ from makoredis.data.values import Hash
 from makoredis.fastpath.pool import Record
 from makoredis.server.batching.execute import UNLIMITED, Execution
 from makoredis.server.batching.request import Request
+from makoredis.server.lookup.keys import Name
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import Name
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.participant import Participant
 

@@ -10,10 +10,10 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.cluster.net.batch_messages import BatchedRequest, Result, Stop
-from makoredis.server.net.session import Session
-from makoredis.server.request.keys import MESSAGE_KEY, Name
-from makoredis.server.request.reach import EXEC, MULTI
-from makoredis.server.routes import Route, Routes
+from makoredis.server.lookup.keys import MESSAGE_KEY, Name
+from makoredis.server.lookup.reach import EXEC, MULTI
+from makoredis.server.lookup.routes import Route, Routes
+from makoredis.server.sessions.session import Session
 from makoredis.txn.commit.messages import WatchedKey
 from resp.replies import OK, QUEUED
 

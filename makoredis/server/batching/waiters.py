@@ -20,7 +20,7 @@ from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
 from makoredis.commands.table import CommandRow
 from makoredis.data.values import List, SortedSet, Stream
 from makoredis.server.batching.request import Request
-from makoredis.server.request.keys import Name
+from makoredis.server.lookup.keys import Name
 from makoredis.txn.dedup.records import Origin
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.participant import Participant

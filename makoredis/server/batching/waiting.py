@@ -19,24 +19,24 @@ from makoredis.base.record import changed
 from makoredis.cluster.net.batch_messages import AwaitKeys, Blocked, ForgetWaiter, Result, Stop, WakeWaiter
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.acl.user import User
 from makoredis.server.batching.batcher import Batcher
 from makoredis.server.batching.leader import Send
 from makoredis.server.batching.waiters import is_exact, queue_of
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
-from makoredis.server.info.stats import Stats
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.operations import WAS_IT_EXECUTED
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
+from makoredis.server.lookup.keys import Name, divide, lacks_leader
+from makoredis.server.lookup.routes import Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.in_flight import Outstanding, Requests
-from makoredis.server.request.keys import Name, divide, lacks_leader
 from makoredis.server.request.outage import blocking_seconds, failover_seconds
 from makoredis.server.request.waits import UNBLOCKED
-from makoredis.server.routes import Route
-from makoredis.server.timer import Timer
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
+from makoredis.server.users.user import User
 from resp.encode import encode
 
 _PAUSED_MS = 100

@@ -7,14 +7,14 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import int64, wrong_arity
 from makoredis.commands.table import TABLE
-from makoredis.server.acl.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
 from makoredis.server.acl.control import user_name
 from makoredis.server.acl.log import LogEntry
-from makoredis.server.acl.selector import CONTAINERS, Selector
-from makoredis.server.acl.user import DEFAULT, Denied, User, hashed_rule, join_selectors
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
 from makoredis.server.settings.model import USER, Edit, digest
+from makoredis.server.users.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
+from makoredis.server.users.selector import CONTAINERS, Selector
+from makoredis.server.users.user import DEFAULT, Denied, User, hashed_rule, join_selectors
 from resp.replies import OK, Double, Map, Reply, SetReply
 
 if TYPE_CHECKING:

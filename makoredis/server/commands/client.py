@@ -8,8 +8,8 @@ from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, int64, ranged,
 from makoredis.server.acl.control import user_name
 from makoredis.server.commands.connection import checked_name
 from makoredis.server.info.client_info import client_type
-from makoredis.server.net.session import Session
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
 from resp.replies import OK, Reply, Verbatim
 
 if TYPE_CHECKING:

@@ -8,9 +8,9 @@ from makoredis.base.ids import SLOT_COUNT, NodeId
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.data.slots import slot_of
-from makoredis.server.net.session import Session
-from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.topology import (
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.topology import (
     ShownShard,
     alive_nodes,
     applied_index,

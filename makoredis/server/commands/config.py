@@ -7,8 +7,8 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.server.config import redis_conf
 from makoredis.server.config.config_file import rewrite
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
 from makoredis.server.settings.model import SHARED_PARAMETERS
 from resp.replies import OK, Map, Reply
 

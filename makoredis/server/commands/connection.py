@@ -6,9 +6,9 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number, each_option, int64
 from makoredis.server.commands.modules import built_in
 from makoredis.server.info.cluster import is_slave
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
-from makoredis.server.topology import shows_cluster
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.topology import shows_cluster
 from resp.replies import OK, Map, Reply, Simple
 
 if TYPE_CHECKING:

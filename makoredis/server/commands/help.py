@@ -3,8 +3,8 @@
 from functools import partial
 
 from makoredis.commands.help import help_reply
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
 from resp.replies import Reply
 
 _TEXTS = {

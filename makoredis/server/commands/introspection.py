@@ -7,9 +7,9 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR
 from makoredis.commands.glob import matches
 from makoredis.commands.table import TABLE, CommandRow, KeyPositions, KeySpec, documents
-from makoredis.server.acl.categories import ALL_CATEGORIES, categories_of
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
+from makoredis.server.users.categories import ALL_CATEGORIES, categories_of
 from resp.replies import Map, Reply, SetReply, Simple
 
 if TYPE_CHECKING:

@@ -37,8 +37,8 @@ from makoredis.placement.planner import check_removal, even_leaders, outlook, pl
 from makoredis.server.info.cluster import reaches, warnings
 from makoredis.server.info.placement import PlacementView
 from makoredis.server.info.shards import member_status, shards_status
-from makoredis.server.net.session import Session
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Map, Reply
 

@@ -26,8 +26,8 @@ from makoredis.cluster.node import Node
 from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels
-from makoredis.server.net.session import Session
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
 from makoredis.storage.layout import FORMAT_VERSION
 from resp.replies import Reply

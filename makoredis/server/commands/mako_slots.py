@@ -14,8 +14,8 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.commands.arguments import unsigned
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import SlotTable
-from makoredis.server.net.session import Session
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
 from makoredis.txn.commit.coordinator import Finished
 from makoredis.txn.shard.slot_migration import aim, decode_described, describe
 from resp.encode import encode

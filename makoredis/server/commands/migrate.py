@@ -4,8 +4,8 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import each_option, int64, unsigned
-from makoredis.server.net.session import Session, Wait
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.transfer.migration import Migration, Order
 from resp.replies import Reply
 

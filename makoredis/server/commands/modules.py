@@ -3,8 +3,8 @@
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
 from makoredis.version import MODULES
 from resp.replies import Map, Reply
 

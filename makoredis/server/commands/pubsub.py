@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any
 
 from makoredis.base.errors import ClientError, SubcommandError
 from makoredis.commands.glob import matcher
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL
 from makoredis.server.notify.pubsub import subscriptions
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
 from resp.encode import encode
 from resp.replies import Push, Raw, Reply
 

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.info.cluster import is_slave
-from makoredis.server.net.session import Session, Wait
+from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.request.waits import Waiting
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Reply

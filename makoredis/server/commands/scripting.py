@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 from makoredis.base.errors import ClientError
 from makoredis.commands.lua.function_libraries import ENGINE_NAME
 from makoredis.commands.lua.run import RunKind
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
 from makoredis.server.scripts.scripting import BUSY_WITH_SCRIPT
+from makoredis.server.sessions.session import Session
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.search.words import MISSING, NOT_CONVERTIBLE, OUT_OF_BOUNDS
 from makoredis.server.config.parameters import PARAMETERS
-from makoredis.server.net.session import Session
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.session import Session
 from resp.numbers import parse_integer
 from resp.replies import Map, Reply, Simple
 

@@ -15,9 +15,9 @@ from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.cluster.net.own_address import announced
 from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
-from makoredis.server.net.session import Session
-from makoredis.server.routes import NO_REPLY, session_command
-from makoredis.server.topology import alive_nodes, shown_leader, shown_shard, shows_cluster
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.topology import alive_nodes, shown_leader, shown_shard, shows_cluster
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 
 if TYPE_CHECKING:

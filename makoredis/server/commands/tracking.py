@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, each_option, int64
-from makoredis.server.net.session import Session
-from makoredis.server.notify.caching import Tracking
-from makoredis.server.routes import session_command
+from makoredis.server.lookup.routes import session_command
+from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.session import Session
 from resp.replies import OK, Map, Reply, SetReply
 
 if TYPE_CHECKING:

@@ -6,9 +6,9 @@ WATCH remembers a timestamp for each key, and the key's leader compares it with 
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
-from makoredis.server.net.session import Session
-from makoredis.server.request.oversize import TOO_LARGE
-from makoredis.server.routes import NO_REPLY, session_command
+from makoredis.server.lookup.routes import NO_REPLY, session_command
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.oversize import TOO_LARGE
 from resp.replies import OK, Reply
 
 if TYPE_CHECKING:

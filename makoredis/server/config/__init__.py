@@ -1,5 +1,6 @@
 """Redis's parameters.
 
-`parameters` is their table, and `config` the typed view that stages read. `hooks` and `persistence` apply CONFIG SET.
+`parameters` is their table, and `config` the typed view that stages read. `places` says where to listen.
+`persistence` applies CONFIG SET to the disk.
 `config_file` and `redis_conf` read and rewrite files; `directives` are accepted there without being parameters.
 """

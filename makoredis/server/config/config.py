@@ -12,7 +12,7 @@ from makoredis.commands.time_series.options import POLICIES, parse_compactions
 from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
 from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
-from makoredis.server.net.listeners import Places
+from makoredis.server.config.places import Places
 from resp.parser import RequestLimits
 
 OutputLimits = dict[str, tuple[int, int, int]]

@@ -18,7 +18,6 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.slot_table import SlotTable
-from makoredis.server.clock import TurnClock
 from makoredis.server.crossshard.delta_fetch import Borrowing, Values
 from makoredis.server.crossshard.escalation import LockedShards
 from makoredis.server.crossshard.group_commit import Bundle, Bundles, may_join
@@ -26,12 +25,13 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.operations import Fetch, Surveyed, decode_surveyed
+from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
+from makoredis.server.lookup.reach import EXEC, MULTI
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request import constants
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import Name, lock_on_all, locks_on
-from makoredis.server.request.oversize import TOO_LARGE, Oversize
-from makoredis.server.request.reach import EXEC, MULTI
+from makoredis.server.state.oversize import TOO_LARGE, Oversize
+from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.commit.coordinator import PATIENCE_MAX_US, Finished, Verdict
 from makoredis.txn.commit.messages import Part
 from resp.encode import encode

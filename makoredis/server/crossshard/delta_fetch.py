@@ -17,7 +17,7 @@ from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Value
 from makoredis.server.jobs.operations import Difference, Fetched, Surveyed
-from makoredis.server.request.keys import Name
+from makoredis.server.lookup.keys import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 

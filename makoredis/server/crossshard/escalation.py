@@ -13,7 +13,7 @@ from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.jobs.operations import Fetched, Surveyed
-from makoredis.server.request.keys import Name
+from makoredis.server.lookup.keys import Name
 
 
 class LockedShards:

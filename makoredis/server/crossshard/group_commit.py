@@ -25,8 +25,8 @@ from makoredis.server.crossshard.parts import Missing
 from makoredis.server.crossshard.solo import Solo, is_abandoned
 from makoredis.server.crossshard.workspace import Scratch
 from makoredis.server.jobs.job import Job
+from makoredis.server.lookup.keys import Name
 from makoredis.server.request.in_flight import SharedTicket
-from makoredis.server.request.keys import Name
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.commit.messages import TransactionId
 from makoredis.txn.shard.slot_migration import decode_moved

@@ -13,8 +13,7 @@ from dataclasses import dataclass, field
 from makoredis.data.keyspace import Database, Slot
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Value
-from makoredis.server.jobs.ranges import Wanted
-from makoredis.server.request.keys import Name
+from makoredis.server.lookup.keys import Name, Wanted
 
 
 class Undeclared(Exception):

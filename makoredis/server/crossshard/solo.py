@@ -15,8 +15,8 @@ from collections.abc import Callable
 from functools import partial
 
 from makoredis.server.jobs.job import Job
-from makoredis.server.request.keys import Name
-from makoredis.server.request.reach import BLOCKING
+from makoredis.server.lookup.keys import Name
+from makoredis.server.lookup.reach import BLOCKING
 from makoredis.txn.commit.coordinator import Coordinator
 
 RUNNING_MAX = 8

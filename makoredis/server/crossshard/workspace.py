@@ -33,9 +33,9 @@ from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.operations import Surveyed
 from makoredis.server.jobs.performing import NAMED_VALUES
 from makoredis.server.jobs.ranges import Ranges, is_building, merged_range
+from makoredis.server.lookup.keys import Name
 from makoredis.server.request import constants
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import Name
 
 NAMES_MAX = 30_000
 """About how many keys a command locks one by one if it does not name them all; with more it locks whole shards."""

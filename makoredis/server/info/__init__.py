@@ -1,6 +1,4 @@
-"""What the server measures and reports.
+"""What the server reports.
 
-* INFO: `sections`, `cluster`, `shards`; MAKO STATUS: `placement`; CLIENT LIST: `client_info`
-* counters: `stats`, `rates`, `latencies` (histograms)
-* slow commands: `slowlog`, `latency` (spikes), `redaction` (passwords)
+INFO: `sections`, `cluster`, `shards`. MAKO STATUS: `placement`. CLIENT LIST: `client_info`.
 """

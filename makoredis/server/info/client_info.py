@@ -3,10 +3,10 @@
 import socket
 
 from makoredis.server.acl.control import user_name
-from makoredis.server.clock import TurnClock
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.routes import Routes
 from makoredis.server.request.router import Router
-from makoredis.server.routes import Routes
+from makoredis.server.sessions.session import Session
+from makoredis.server.turn.clock import TurnClock
 
 
 def client_type(session: Session) -> str:

@@ -11,7 +11,7 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.server.info.shards import Lines, shards
-from makoredis.server.topology import applied_index, shown_leader, shown_shard, shows_cluster
+from makoredis.server.state.topology import applied_index, shown_leader, shown_shard, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
 

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
-from makoredis.server.info.latencies import percentile
 from makoredis.server.info.shards import Lines
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
-from makoredis.server.topology import shows_cluster
+from makoredis.server.state.topology import shows_cluster
+from makoredis.server.stats.latencies import percentile
 from makoredis.version import MODULES, VERSION, build_kind
 
 if TYPE_CHECKING:

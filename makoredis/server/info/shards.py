@@ -9,7 +9,7 @@ from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import notes_of, wanted_group
 from makoredis.consensus.core import Status
 from makoredis.consensus.types import Configuration
-from makoredis.server.topology import applied_index
+from makoredis.server.state.topology import applied_index
 from resp.replies import Map
 
 if TYPE_CHECKING:

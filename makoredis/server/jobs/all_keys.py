@@ -27,18 +27,18 @@ from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.batching.leader import message_alone
 from makoredis.server.batching.request import Request
-from makoredis.server.clock import TurnClock
 from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.operations import Look, Looked, RunPart, decode_looked, decode_ran
 from makoredis.server.jobs.shares import Shares
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import lock_on_all
+from makoredis.server.lookup.reach import reads_range
+from makoredis.server.lookup.routes import FLUSHES, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.keys import lock_on_all
-from makoredis.server.request.reach import reads_range
-from makoredis.server.routes import FLUSHES, Route
+from makoredis.server.sessions.session import Session
+from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.commit.coordinator import Finished
 from makoredis.txn.commit.messages import Part
 from resp.encode import encode

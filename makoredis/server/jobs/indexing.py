@@ -12,8 +12,8 @@ from makoredis.commands.search.engine import engine_of
 from makoredis.data.access import Access
 from makoredis.search.catalog import definitions
 from makoredis.search.definition import Definition
-from makoredis.server.clock import TurnClock
-from makoredis.server.info.stats import Stats
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
 
 SECONDS_AT_ONCE = 0.003
 PAUSE_MS = 6

@@ -8,11 +8,10 @@ from makoredis.data.effects import Effect
 from makoredis.server.batching.request import Request
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.jobs.operations import Notice
-from makoredis.server.jobs.ranges import Wanted, ranges_of
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import Name, Wanted, names_of, ranges_of, wants_names
+from makoredis.server.lookup.reach import OTHER_DATABASES, Reach
 from makoredis.server.request.constants import INTERNAL_ERROR
-from makoredis.server.request.keys import Name, names_of, wants_names
-from makoredis.server.request.reach import OTHER_DATABASES, Reach
+from makoredis.server.sessions.session import Session
 from makoredis.txn.commit.messages import WatchedKey
 from resp.encode import encode
 from resp.replies import Error

@@ -21,8 +21,6 @@ from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.server.batching.leader import message_alone
 from makoredis.server.batching.request import Request
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.crossshard.combining import Combining
 from makoredis.server.crossshard.delta_fetch import Values
@@ -32,16 +30,18 @@ from makoredis.server.jobs.definitions import Propagation
 from makoredis.server.jobs.job import PIPELINE_NAMES_MAX, Job
 from makoredis.server.jobs.operations import Administer, Log, RunOnAll, RunOnDefinitions, decode_ran
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import MESSAGE_KEY, divide, lock_on_all, locks_on
+from makoredis.server.lookup.reach import OTHER, SCRIPT
+from makoredis.server.lookup.routes import Route
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Outstanding, Requests
-from makoredis.server.request.keys import MESSAGE_KEY, divide, lock_on_all, locks_on
-from makoredis.server.request.reach import OTHER, SCRIPT
-from makoredis.server.routes import Route
 from makoredis.server.scripts.bounds import attach_script, needs_caller
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.commit.messages import Part
 
 RUNS_MAX = 32

@@ -11,7 +11,8 @@ from makoredis.cluster.net.batch_messages import Result, SubmitBatch
 from makoredis.commands.time_series.selections import Found
 from makoredis.data.effects import Effect
 from makoredis.search.definition import Definition
-from makoredis.server.jobs.ranges import Rows, Wanted
+from makoredis.server.jobs.ranges import Rows
+from makoredis.server.lookup.keys import Wanted
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.history import Change
 

@@ -26,7 +26,6 @@ from makoredis.server.batching import request as limits
 from makoredis.server.batching.execute import UNLIMITED, Execution
 from makoredis.server.batching.leader import requests_in
 from makoredis.server.batching.request import Request
-from makoredis.server.conditions import Conditions
 from makoredis.server.crossshard.delta_fetch import difference
 from makoredis.server.jobs.definitions import apply_changes, lent
 from makoredis.server.jobs.operations import (
@@ -48,15 +47,17 @@ from makoredis.server.jobs.operations import (
     Surveyed,
     decode_operation,
 )
-from makoredis.server.jobs.ranges import Wanted, read_ranges
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
+from makoredis.server.jobs.ranges import read_ranges
+from makoredis.server.lookup.keys import Wanted
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.request import constants
 from makoredis.server.request.constants import INTERNAL_ERROR
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.scripts.libraries import SameLibraries
 from makoredis.server.scripts.scripting import ServerStops
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
 from makoredis.txn.shard.slot_migration import moved
 from resp.encode import encode
 from resp.replies import Error

@@ -11,15 +11,11 @@ one step of it per request, so the job that waits drives the build, and other cl
 from collections.abc import Mapping, Sequence
 from itertools import chain
 
-from makoredis.base.errors import ClientError
 from makoredis.base.record import changed
-from makoredis.commands.registry import COMMANDS
-from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.data.key_order import KeyRange, Row
+from makoredis.server.lookup.keys import Wanted
 
-Wanted = tuple[int, KeyRange]
-"""A database and a range of it."""
 Rows = list[Row] | None
 """What one shard has of a range; None: its index is incomplete."""
 Ranges = Mapping[Wanted, Sequence[Rows]]
@@ -28,17 +24,6 @@ Ranges = Mapping[Wanted, Sequence[Rows]]
 LIMIT_GROWTH = 8
 """The factor by which a limit grows when the job's own deletions leave too few rows."""
 LIMIT_MAX = 1 << 62
-
-
-def ranges_of(row: CommandRow, argv: Sequence[bytes], database: int) -> list[Wanted]:
-    """The range that a request reads, if any. With bad arguments there is none, and the command itself refuses."""
-    command = COMMANDS.get(row.name)
-    if command is None or command.key_range is None:
-        return []
-    try:
-        return [(database, command.key_range(argv[1 + row.name.count("|") :]))]
-    except ClientError:
-        return []
 
 
 def read_ranges(access: Access, ranges: Sequence[Wanted]) -> list[Rows]:

@@ -9,8 +9,8 @@ cursor, so leaders and slots may move during the scan.
 
 from makoredis.cluster.node import Node
 from makoredis.data.slot_table import POSITION_MAX
-from makoredis.server.net.session import Session
-from makoredis.server.topology import alive_nodes, shown_leader
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.topology import alive_nodes, shown_leader
 
 Ranges = tuple[tuple[int, int], ...]
 """First and last positions, in order."""

@@ -13,15 +13,15 @@ from makoredis.cluster.node import Node
 from makoredis.data.access import Access
 from makoredis.server.batching.execute import Execution
 from makoredis.server.batching.request import Request
-from makoredis.server.clock import TurnClock
 from makoredis.server.crossshard.delta_fetch import Stored, Values, stored_in
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.operations import Look, Looked
 from makoredis.server.jobs.performing import look, survey
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import Name
+from makoredis.server.lookup.routes import Route
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import Name
-from makoredis.server.routes import Route
+from makoredis.server.sessions.session import Session
+from makoredis.server.turn.clock import TurnClock
 
 
 class SnapshotReads:

@@ -16,13 +16,13 @@ from makoredis.server.batching.request import Request, split_replies
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.job import Job
 from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import divide, is_routed
+from makoredis.server.lookup.reach import Reach
+from makoredis.server.lookup.routes import FLUSHES, NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Outstanding, Requests
-from makoredis.server.request.keys import divide, is_routed
-from makoredis.server.request.reach import Reach
-from makoredis.server.routes import FLUSHES, NO_REPLY, Route
+from makoredis.server.sessions.session import Session
 from makoredis.txn.commit.messages import WatchedKey
 from resp.encode import encode
 from resp.replies import OK, Error

@@ -27,15 +27,15 @@ from makoredis.cluster.net.messages import EvictRequest, FullShards
 from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.info.latency import LatencyMonitor
 from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.pressure import Pressure
 from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
 from makoredis.server.request.router import Router
-from makoredis.server.timer import Timer
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.stats.latency import LatencyMonitor
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
 from makoredis.storage.disk import copies_bytes_max
 
 MEASURING_SHARE = 50

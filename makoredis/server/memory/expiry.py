@@ -5,12 +5,12 @@ from time import perf_counter
 
 from makoredis.base.record import wire_encode
 from makoredis.cluster.node import Node
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
-from makoredis.server.info.latency import LatencyMonitor
-from makoredis.server.info.stats import Stats
 from makoredis.server.jobs.operations import Expire
-from makoredis.server.request.keys import locks_on
+from makoredis.server.lookup.keys import locks_on
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.stats.counters import Stats
+from makoredis.server.stats.latency import LatencyMonitor
+from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.commit.messages import Part
 
 EXPIRE_KEYS_PER_TICK = 2000

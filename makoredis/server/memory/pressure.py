@@ -7,7 +7,7 @@
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.messages import EvictRequest, FullShards
 from makoredis.cluster.node import Node
-from makoredis.server.conditions import Conditions
+from makoredis.server.state.conditions import Conditions
 
 ASK_SECONDS = 0.02
 """Between two requests to a leader. Mostly it is as full as this node, and has evicted by then."""

@@ -20,10 +20,10 @@ from threading import Thread
 from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
-from makoredis.server.clock import TurnClock
-from makoredis.server.info.rates import Rates
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.meter import mapped_bytes, release_free_pages, release_mapped_pages, resident_bytes
+from makoredis.server.stats.rates import Rates
+from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
 
 LOOK_SECONDS = 1.0

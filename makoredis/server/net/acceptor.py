@@ -12,8 +12,8 @@ from makoredis.base.addresses import address_text
 from makoredis.base.tls import Greetings
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
-from makoredis.server.info.stats import Stats
 from makoredis.server.net.admission import refuse_connection
+from makoredis.server.stats.counters import Stats
 
 if TYPE_CHECKING:
     from makoredis.server.net.reactor import Reactor

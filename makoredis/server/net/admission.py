@@ -2,11 +2,11 @@
 
 import resource
 import socket
-from typing import Any
 
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
-from makoredis.server.info.stats import Stats
+from makoredis.server.sessions.session import is_local
+from makoredis.server.stats.counters import Stats
 
 OTHER_FILES = 512
 """Open files beside clients' connections: the store's, peers', and some to spare."""
@@ -56,11 +56,3 @@ def refuse_connection(
         stats.rejected_connections += 1
         return PROTECTED_MODE_TEXT
     return None
-
-
-def is_local(sock: socket.socket) -> bool:
-    """Whether a connection comes from this machine."""
-    if sock.family == socket.AF_UNIX:
-        return True
-    host: Any = sock.getpeername()[0]
-    return bool(host.startswith("127.") or host == "::1" or host.startswith("::ffff:127."))

@@ -11,7 +11,7 @@ from typing import Protocol
 
 from makoredis.base import console
 from makoredis.base.addresses import family_of, locate
-from makoredis.base.record import record
+from makoredis.server.config.places import Places
 
 
 class Acceptor(Protocol):
@@ -20,23 +20,6 @@ class Acceptor(Protocol):
     def add(self, listener: socket.socket, *, has_tls: bool) -> None: ...
 
     def remove(self, listener: socket.socket) -> None: ...
-
-
-@record
-class Places:
-    """What was asked for."""
-
-    hosts: Sequence[str]
-    """Addresses. One that begins with `-` may be missing on this machine."""
-    port: int
-    """0: any free one, or none if there is a port for TLS."""
-    tls_port: int = 0
-    """0: none."""
-    cluster_client_port: int = 0
-    cluster_client_tls_port: int = 0
-    """Each is open only while the ordinary port of its kind is. 0: none."""
-    workers: int = 0
-    """How many processes share the ordinary ports; 0: this one has them to itself."""
 
 
 Endpoint = tuple[str, int, bool]

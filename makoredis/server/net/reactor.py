@@ -22,17 +22,17 @@ from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import LONG_BYTES
 from makoredis.cluster.node import Node
 from makoredis.server.batching.request import COMMANDS_MAX
-from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
-from makoredis.server.info.stats import Stats
 from makoredis.server.net.acceptor import Doors
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import INTERNAL, Session, Wait, Work
 from makoredis.server.request.constants import INTERNAL_ERROR
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.waits import Waits
-from makoredis.server.timer import Timer
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import INTERNAL, Session, Wait, Work
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
 
 READ_BYTES: Final = 64 * 1024
 """Read from one connection per turn; more waits for the next turn, so that no client starves the others."""

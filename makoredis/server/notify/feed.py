@@ -31,16 +31,16 @@ from makoredis.cluster.net.feed_messages import (
 from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.node import Node
 from makoredis.cluster.watermark.recency import Recency
-from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
+from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.source import ChangeSource
 from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
-from makoredis.server.routes import Route, Routes
-from makoredis.server.timer import Timer
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
 from resp.replies import Error
 
 LOOK_SECONDS = 0.1

@@ -19,10 +19,10 @@ from makoredis.cluster.net.messages import Listeners
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
 
 _LITERAL_START = re.compile(rb"[^*?[\\]*")
 _KEYSPACE_PREFIX = b"__key"

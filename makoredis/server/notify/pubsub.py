@@ -10,11 +10,11 @@ from makoredis.cluster.net.feed_messages import Notices
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests, Subscribers
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
 from resp.encode import encode
 
 Message = tuple[bytes, bytes, bool]

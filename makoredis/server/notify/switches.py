@@ -3,7 +3,7 @@
 from makoredis.base.ids import NodeId
 from makoredis.cluster.node import Node
 from makoredis.server.notify.pubsub import PubSub
-from makoredis.server.topology import shown_leader, shows_cluster
+from makoredis.server.state.topology import shown_leader, shows_cluster
 
 CHANNEL = b"+switch-master"
 

@@ -18,10 +18,10 @@ from makoredis.cluster.net.feed_messages import Change
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.server.config.config import Config
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
-from makoredis.server.notify.caching import Tracking
-from makoredis.server.routes import Route
+from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
 from resp.encode import encode
 from resp.replies import Push
 

@@ -10,16 +10,16 @@ from contextlib import contextmanager
 
 from makoredis.cluster.net.batch_messages import Result
 from makoredis.server.batching.request import Request
-from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
 from makoredis.server.crossshard.parts import Missing
-from makoredis.server.info.latency import LatencyMonitor
-from makoredis.server.info.redaction import redacted
-from makoredis.server.info.slowlog import SlowLog
-from makoredis.server.info.stats import Stats
-from makoredis.server.net.session import Session
-from makoredis.server.routes import Route, Routes
+from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.session import Session
+from makoredis.server.stats.counters import Stats
+from makoredis.server.stats.latency import LatencyMonitor
+from makoredis.server.stats.redaction import redacted
+from makoredis.server.stats.slowlog import SlowLog
+from makoredis.server.turn.clock import TurnClock
 
 NULLS = frozenset((b"$-1\r\n", b"*-1\r\n", b"_\r\n"))
 LATE_US = 10_000

@@ -11,22 +11,21 @@ from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.batching.batcher import may_join
-from makoredis.server.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.info.stats import Stats
-from makoredis.server.net.admission import is_local
-from makoredis.server.net.session import Session, Work
+from makoredis.server.lookup.keys import is_routed, lacks_leader, names_of
+from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.feed import Feed
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.constants import ARGUMENTS_MANY
 from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.keys import is_routed, lacks_leader, names_of
 from makoredis.server.request.outage import OVERDUE
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
-from makoredis.server.routes import NO_REPLY, Route, Routes
+from makoredis.server.sessions.session import Session, Work, is_local
 from makoredis.server.settings.admission import Admission
+from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
+from makoredis.server.stats.counters import Stats
 from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))

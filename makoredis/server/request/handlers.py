@@ -7,12 +7,12 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.commands.arguments import wrong_arity
 from makoredis.data.access import Access
-from makoredis.server.conditions import Conditions
-from makoredis.server.info.stats import Stats
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.routes import Route, Routes
 from makoredis.server.request.constants import ARGUMENTS_MANY, INTERNAL_ERROR
-from makoredis.server.routes import Route, Routes
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.stats.counters import Stats
 from resp.replies import Error
 
 

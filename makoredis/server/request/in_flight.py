@@ -22,12 +22,12 @@ from makoredis.fastpath.quorum import Tally
 from makoredis.server.batching.leader import part_of
 from makoredis.server.batching.request import PARKED, Request
 from makoredis.server.config.config import Config
-from makoredis.server.info.latencies import no_latencies, record_latency
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.outage import UNKNOWN_OUTCOME, timeout_error
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.stats.latencies import no_latencies, record_latency
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.output import Reply

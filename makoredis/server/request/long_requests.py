@@ -6,10 +6,10 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.long_values import Ahead
 from makoredis.cluster.node import Node
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
-from makoredis.server.request.reach import BLOCKING, PLAIN
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.reach import BLOCKING, PLAIN
+from makoredis.server.lookup.routes import Routes
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
 
 
 class LongRequests:

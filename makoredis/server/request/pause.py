@@ -3,13 +3,13 @@
 from makoredis.base.errors import ClientError
 from makoredis.commands.lua.function_libraries import Function
 from makoredis.commands.lua.scripts import Script
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
-from makoredis.server.routes import Route
+from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
-from makoredis.server.timer import Timer
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
 
 _MAY_WRITE = frozenset(("PUBLISH", "SPUBLISH", "PFCOUNT"))
 """PFCOUNT keeps its result in the key; messages are replicated."""

@@ -6,10 +6,10 @@ client would be told that a function or an index does not exist, although the ke
 
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
-from makoredis.server.request.reach import Reach
-from makoredis.server.routes import Route
+from makoredis.server.lookup.reach import Reach
+from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
 
 _USERS = ("FCALL", "FT.", "FLUSH")
 """Prefixes of the commands on keys that read definitions."""

@@ -32,8 +32,6 @@ from makoredis.server.batching.batcher import Batcher
 from makoredis.server.batching.leader import Leader
 from makoredis.server.batching.replayable import Replay
 from makoredis.server.batching.waiting import Waiting
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.all_keys import AllKeys
 from makoredis.server.jobs.definition_copy import DefinitionCopy
@@ -41,19 +39,21 @@ from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.jobs.performing import Performer
 from makoredis.server.jobs.snapshot_reads import SnapshotReads
 from makoredis.server.jobs.transactions import Transactions
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import divide, names_of
+from makoredis.server.lookup.reach import Reach
+from makoredis.server.lookup.routes import Route
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.keys import divide, names_of
-from makoredis.server.request.reach import Reach
-from makoredis.server.routes import Route
-from makoredis.server.timer import Timer
-from makoredis.server.topology import moved
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.topology import moved
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
 
 
 class Router:

@@ -9,11 +9,11 @@ from typing import Any
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
-from makoredis.server.clock import TurnClock
-from makoredis.server.info.stats import Stats
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
-from makoredis.server.timer import Timer
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
 from makoredis.storage.disk import Durability
 from resp.replies import Reply
 

@@ -20,12 +20,12 @@ from makoredis.commands.lua.run import RunEnded
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
 from makoredis.server.batching.request import Request
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.keys import Name, names_of
+from makoredis.server.lookup.reach import BLOCKING, MESSAGE, PLAIN
+from makoredis.server.lookup.routes import Route
 from makoredis.server.request import constants
-from makoredis.server.request.keys import Name, names_of
-from makoredis.server.request.reach import BLOCKING, MESSAGE, PLAIN
-from makoredis.server.routes import Route
 from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.session import Session
 from makoredis.txn.shard.participant import Participant
 
 BY_SHA1: Final = {"EVALSHA": "EVAL", "EVALSHA_RO": "EVAL_RO"}

@@ -12,7 +12,7 @@ from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.data.access import Access
 from makoredis.data.rdb.payload import restore_libraries
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
 
 SAME_SECONDS = 60.0
 """So long after the first a request through another node is taken for the same client's."""

@@ -21,13 +21,13 @@ from makoredis.commands.lua.run import RunEnded, RunKind, ScriptRun, Surrounding
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.access import Access
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.info.stats import Stats
-from makoredis.server.net.session import INTERNAL, Session
+from makoredis.server.lookup.routes import NO_REPLY, Routes
 from makoredis.server.notify.tracking import TrackingTable
-from makoredis.server.routes import NO_REPLY, Routes
+from makoredis.server.sessions.session import INTERNAL, Session
+from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
 from resp.replies import OK, Error, Reply
 
 if TYPE_CHECKING:

@@ -7,13 +7,12 @@
 
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.acl.user import DEFAULT
 from makoredis.server.config.config import Config
-from makoredis.server.net.admission import is_local
-from makoredis.server.net.clients import ClientTable
-from makoredis.server.net.session import Session, Wait
-from makoredis.server.routes import Route
+from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session, Wait, is_local
 from makoredis.server.settings.replication import SharedSettings
+from makoredis.server.users.user import DEFAULT
 
 _FOR_ANYONE = frozenset((
     *("PING", "ECHO", "QUIT", "RESET", "SELECT", "MULTI", "DISCARD", "READONLY", "READWRITE", "TIME", "INFO", "ROLE"),

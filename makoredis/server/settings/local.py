@@ -15,7 +15,6 @@ from makoredis.base.files import replace_file
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.acl.user import DEFAULT, User
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES
 from makoredis.server.settings.model import (
@@ -30,6 +29,7 @@ from makoredis.server.settings.model import (
     digest,
     edited,
 )
+from makoredis.server.users.user import DEFAULT, User
 from makoredis.storage.errors import Damaged
 
 FILE = "settings"

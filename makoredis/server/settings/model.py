@@ -6,8 +6,8 @@ from enum import IntEnum
 from hashlib import sha256
 
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
-from makoredis.server.acl.selector import BadRule
-from makoredis.server.acl.user import DEFAULT, User, password_rules, user_from
+from makoredis.server.users.selector import BadRule
+from makoredis.server.users.user import DEFAULT, User, password_rules, user_from
 
 ENCODING_LIMITS = (
     *("hash-max-listpack-entries", "hash-max-listpack-value", "list-max-listpack-size", "hll-sparse-max-bytes"),

@@ -22,10 +22,10 @@ from makoredis.data.effects import SetString
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.jobs.definitions import PATIENCE_SECONDS
-from makoredis.server.net.session import Session
+from makoredis.server.lookup.routes import NO_REPLY
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.outage import UNKNOWN_OUTCOME
-from makoredis.server.routes import NO_REPLY
+from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.model import (
     Edit,

@@ -27,8 +27,8 @@ from makoredis.cluster.state.backup import (
     beginning,
 )
 from makoredis.cluster.state.frames import ending
-from makoredis.server.net.session import Session
 from makoredis.server.request.router import Router
+from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.version import VERSION
 from resp.encode import encode

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
 from resp.decode import ReplyError, ReplyParser
 from resp.encode import encode_command
 from resp.replies import Error, Reply

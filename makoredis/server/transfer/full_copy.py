@@ -21,7 +21,7 @@ from makoredis.commands.arguments import DATABASE_OUT_OF_RANGE
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.search.rdb.encode import sections
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, checked
 from resp.replies import Error, Reply
 

@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from makoredis.base.record import record
-from makoredis.server.net.session import Wait
+from makoredis.server.sessions.session import Wait
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, Words, checked
 from resp.replies import OK, Error, Reply, Simple
 

@@ -24,11 +24,11 @@ from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.types import HASH_DEADLINES
 from makoredis.data.values import Hash, Value
 from makoredis.search.rdb.encode import sections
-from makoredis.server.clock import TurnClock
-from makoredis.server.conditions import Conditions
 from makoredis.server.config.config import Config
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
+from makoredis.server.state.conditions import Conditions
 from makoredis.server.transfer.redis_files import RedisFiles, fingerprint, is_known, read_known, write_known
+from makoredis.server.turn.clock import TurnClock
 from makoredis.version import VERSION
 from resp.replies import OK, Error, Reply
 

@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.data.slots import slot_of
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World
 

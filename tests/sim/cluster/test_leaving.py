@@ -4,7 +4,7 @@ import gc
 
 import pytest
 
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
 from tests.sim.cluster.world import Client, ShardsWorld, World
 
 

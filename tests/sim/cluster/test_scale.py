@@ -4,7 +4,7 @@ import pytest
 
 from makoredis.cluster.membership.connectivity import REPORT_SECONDS, SILENT_SECONDS_MIN
 from makoredis.cluster.node import LOOK_SECONDS
-from makoredis.server.timer import IDLE_TICK_SECONDS
+from makoredis.server.turn.timer import IDLE_TICK_SECONDS
 from tests.sim.cluster.scale import ScaleWorld
 from tests.sim.cluster.world import Client, replies
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import NodeId
-from makoredis.server.acl.user import hash_of
+from makoredis.server.users.user import hash_of
 from tests.sim.cluster.world import World, ask, replies
 
 NODES = (1, 2, 3)

@@ -1,7 +1,7 @@
 """ACL categories: those of modules' types are there besides those of Redis 7."""
 
 from makoredis.commands.table import TABLE
-from makoredis.server.acl.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
+from makoredis.server.users.categories import ALL_CATEGORIES, LISTED_CATEGORIES, categories_of
 
 
 def test_the_categories_of_all_commands_exist() -> None:

@@ -6,7 +6,7 @@ from typing import Any, cast
 import pytest
 
 from makoredis.server.commands.introspection import command, command_docs
-from makoredis.server.routes import Route, Routes
+from makoredis.server.lookup.routes import Route, Routes
 
 
 class Counted(dict[str, Route]):

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 import pytest
 
 from makoredis.server.net.reactor import REQUESTS_PER_LOOK
-from makoredis.server.net.session import Session, Work
 from makoredis.server.server import Server
+from makoredis.server.sessions.session import Session, Work
 from makoredis.txn.commit.messages import KeyLock
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.server.info.redaction import redacted
+from makoredis.server.stats.redaction import redacted
 
 
 @pytest.mark.parametrize(

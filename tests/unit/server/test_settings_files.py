@@ -1,7 +1,7 @@
 """The precedence between a node's files and what was set at run time."""
 
-from makoredis.server.acl.user import User, user_from
 from makoredis.server.settings.model import DEFAULT_USER, Edit, Settings, Source, edited, is_open, with_files
+from makoredis.server.users.user import User, user_from
 
 OPEN = [b"on", b"nopass", b"~*", b"+@all"]
 

@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from makoredis.server.server import Server
-from makoredis.server.timer import TICK_SECONDS
+from makoredis.server.turn.timer import TICK_SECONDS
 
 
 async def test_who_is_awake_runs_what_is_due_once(server: Server, mock_clock: MockClock) -> None:

@@ -1,7 +1,7 @@
 """docs/commands.md says what the server has."""
 
 from makoredis.commands.table import TABLE
-from makoredis.server.routes import Routes
+from makoredis.server.lookup.routes import Routes
 from tools import gen_commands
 
 

@@ -8,8 +8,9 @@ from makoredis.base.tls import BadTls
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config, format_notify, parse_notify, set_log_level
 from makoredis.server.config.parameters import BadValue
+from makoredis.server.config.places import Places
 from makoredis.server.net.admission import room_for_clients
-from makoredis.server.net.listeners import Listeners, Places
+from makoredis.server.net.listeners import Listeners
 
 HZ_MAX = 500
 """As Redis has it, whatever is asked for."""

@@ -12,9 +12,9 @@ from itertools import islice
 from typing import Any, Final
 
 from makoredis.base.tls import TlsSocket
-from makoredis.server.acl.user import User
-from makoredis.server.notify.caching import Tracking
-from makoredis.server.routes import Route
+from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.caching import Tracking
+from makoredis.server.users.user import User
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
 
@@ -399,3 +399,11 @@ class Session:
 
 Work = tuple[Session, Sequence[list[bytes]]]
 """What a session has sent: requests to be run, in their order."""
+
+
+def is_local(sock: socket.socket) -> bool:
+    """Whether a connection comes from this machine."""
+    if sock.family == socket.AF_UNIX:
+        return True
+    host: Any = sock.getpeername()[0]
+    return bool(host.startswith("127.") or host == "::1" or host.startswith("::ffff:127."))

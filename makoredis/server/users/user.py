@@ -7,8 +7,8 @@ from enum import IntEnum
 
 from makoredis.base.errors import printable
 from makoredis.commands.table import CommandRow
-from makoredis.server.acl.arguments import channels_of, keys_of, sort_options_by_other_keys
-from makoredis.server.acl.selector import READ, BadRule, Selector
+from makoredis.server.users.arguments import channels_of, keys_of, sort_options_by_other_keys
+from makoredis.server.users.selector import READ, BadRule, Selector
 
 DEFAULT = b"default"
 _HASH_LETTERS = frozenset(b"0123456789abcdef")

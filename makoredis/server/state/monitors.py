@@ -5,8 +5,8 @@ import time
 from collections.abc import Sequence
 
 from makoredis.commands.table import CommandRow
-from makoredis.server.info.redaction import redacted
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
+from makoredis.server.stats.redaction import redacted
 from resp.inline import quote_word
 
 

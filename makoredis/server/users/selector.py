@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.commands.table import TABLE, CommandRow
-from makoredis.server.acl.categories import ALL_CATEGORIES, categories_of
+from makoredis.server.users.categories import ALL_CATEGORIES, categories_of
 
 READ, WRITE = 1, 2
 _PREFIXES = {READ: b"%R~", WRITE: b"%W~", READ | WRITE: b"~"}

@@ -16,9 +16,9 @@ from makoredis.commands.counters import Counters
 from makoredis.commands.registry import COMMANDS, SERIES, load
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.server import commands
-from makoredis.server.info.latencies import no_latencies, record_latency
-from makoredis.server.info.stats import Stats
-from makoredis.server.request.reach import MESSAGE, OTHER, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
+from makoredis.server.lookup.reach import MESSAGE, OTHER, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
+from makoredis.server.stats.counters import Stats
+from makoredis.server.stats.latencies import no_latencies, record_latency
 from resp.replies import Raw, Reply
 
 NO_REPLY: Final = Raw(b"")

@@ -6,7 +6,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
 
 
 def shows_cluster(node: Node) -> bool:

@@ -12,13 +12,13 @@ from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.data import events
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.clock import TurnClock
 from makoredis.server.config.config import Config
-from makoredis.server.net.session import Session
-from makoredis.server.notify.monitors import Monitors
-from makoredis.server.request.oversize import Oversize
-from makoredis.server.routes import Route
-from makoredis.server.topology import live_peers
+from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.monitors import Monitors
+from makoredis.server.state.oversize import Oversize
+from makoredis.server.state.topology import live_peers
+from makoredis.server.turn.clock import TurnClock
 
 OUT_OF_MEMORY: Final = ClientError("OOM command not allowed when used memory > 'maxmemory'.")
 NO_REPLICAS: Final = ClientError("NOREPLICAS Not enough good replicas to write.")

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import trio
 
 from makoredis.base import console
-from makoredis.server.net.session import Session
+from makoredis.server.sessions.session import Session
 
 
 class ClientTable:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from makoredis.commands.table import CommandRow
-from makoredis.server.acl.selector import READ, WRITE
+from makoredis.server.users.selector import READ, WRITE
 
 _ACCESS = {"ACCESS": READ, "INSERT": WRITE, "UPDATE": WRITE, "DELETE": WRITE}
 

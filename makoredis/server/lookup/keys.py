@@ -9,15 +9,19 @@ from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
 from makoredis.commands.arguments import database_number
+from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
+from makoredis.commands.table import CommandRow
 from makoredis.commands.time_series.selections import SELECTIONS
-from makoredis.server.request.reach import OTHER_DATABASES, Reach
-from makoredis.server.routes import Route
+from makoredis.data.key_order import KeyRange
+from makoredis.server.lookup.reach import OTHER_DATABASES, Reach
+from makoredis.server.lookup.routes import Route
 from makoredis.txn.commit.messages import KeyLock
 
 Name = tuple[int, bytes]
 """Database and key."""
-
+Wanted = tuple[int, KeyRange]
+"""A database and a range of it."""
 
 MESSAGE_KEY = b""
 """A message goes to the shard of its transaction. Without keys it goes to this key's shard."""
@@ -50,6 +54,17 @@ def _other_databases(name: str, argv: Sequence[bytes]) -> list[bytes]:
     if name == "MOVE":
         return [argv[2]]
     return [after for word, after in pairwise(argv[3:]) if word.upper() == b"DB"]
+
+
+def ranges_of(row: CommandRow, argv: Sequence[bytes], database: int) -> list[Wanted]:
+    """The range that a request reads, if any. With bad arguments there is none, and the command itself refuses."""
+    command = COMMANDS.get(row.name)
+    if command is None or command.key_range is None:
+        return []
+    try:
+        return [(database, command.key_range(argv[1 + row.name.count("|") :]))]
+    except ClientError:
+        return []
 
 
 def divide(slots: SlotMap, names: Iterable[Name]) -> dict[int, list[Name]]:

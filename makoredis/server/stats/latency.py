@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from makoredis.server.clock import TurnClock
+from makoredis.server.turn.clock import TurnClock
 
 SAMPLES_PER_EVENT = 160
 

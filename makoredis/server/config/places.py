@@ -1,0 +1,22 @@
+"""The addresses and ports on which the server is to listen."""
+
+from collections.abc import Sequence
+
+from makoredis.base.record import record
+
+
+@record
+class Places:
+    """What was asked for."""
+
+    hosts: Sequence[str]
+    """Addresses. One that begins with `-` may be missing on this machine."""
+    port: int
+    """0: any free one, or none if there is a port for TLS."""
+    tls_port: int = 0
+    """0: none."""
+    cluster_client_port: int = 0
+    cluster_client_tls_port: int = 0
+    """Each is open only while the ordinary port of its kind is. 0: none."""
+    workers: int = 0
+    """How many processes share the ordinary ports; 0: this one has them to itself."""

@@ -1,0 +1,5 @@
+"""The state of the node that stages consult.
+
+`conditions` refuse requests, and `oversize` those that are too large for the log. `monitors` is MONITOR. `topology` is
+the cluster as clients are shown it.
+"""

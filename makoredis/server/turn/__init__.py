@@ -1,0 +1,1 @@
+"""The time of a turn (`clock`), and the turns that no input causes (`timer`)."""
