@@ -133,15 +133,17 @@ class Jobs:
         is_change: bool,
         then: Callable[[], None] | None = None,
         again: Callable[[], None] | None = None,
+        is_final: Callable[[bytes], bool] | None = None,
     ) -> None:
         """Has the leader of a group run a MAKO subcommand. Its reply follows, or `then` unless it is an error.
 
         Args:
             again: called if the group is removed first; by default the metadata group's leader is asked.
+            is_final: whether a reply goes to the client in spite of `then`.
         """
 
         def answered(results: bytes, ts: int) -> None:
-            if then is None or results.startswith(b"-"):
+            if then is None or results.startswith(b"-") or (is_final is not None and is_final(results)):
                 self.requests.reply(session, results)
             else:
                 then()

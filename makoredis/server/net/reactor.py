@@ -124,6 +124,10 @@ class Reactor:
         if self._watched.pop(fd, None) is not None:
             self.epoll.unregister(fd)
 
+    def descriptors(self) -> list[int]:
+        """The epoll and all that it watches."""
+        return [self.epoll.fileno(), *self.sessions, *self._watched]
+
     async def run(self) -> None:
         """Serves until cancelled."""
         disk_fd = self.node.disk_fd
