@@ -72,11 +72,16 @@ class Web:
 
     def close(self) -> None:
         """Ends all connections and the thread."""
-        self._stop_writer.close()
+        self._stop_writer.shutdown(socket.SHUT_WR)  # closing does nothing while a forked process has a copy
         self._thread.join()
+        self._stop_writer.close()
         self._stop_reader.close()
         if self._bridge is not None:
             self._bridge.close()
+
+    def descriptors(self) -> list[int]:
+        """The listeners and the pair that stops the thread."""
+        return [each.fileno() for each in (*self._listeners, self._stop_reader, self._stop_writer)]
 
     async def _run(self) -> None:
         listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in self._listeners]
