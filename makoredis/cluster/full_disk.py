@@ -1,15 +1,18 @@
 """What a node with a full disk does and says: it refuses writes, once says why, and hands leaderships away.
 
+Below `disk_free_bytes_min`, commands that only delete still run, as long as the disk has room for their log entries.
+
 Whether the others' disks are full too nobody tells it. So it asks those first whom it has not asked yet, and ever more
 rarely: while a leadership is being handed over nobody is served, and with all disks full that must not be all the time.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.reports import group_name
+from makoredis.commands.table import CommandRow
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.space import DiskSpace, SpaceState
@@ -18,10 +21,32 @@ DISK_FULL_TEXT = (
     "MISCONF Errors writing to the log: no space left on the disk. Commands that may modify the data set are refused "
     "until there is space again; reads go on."
 )
+DISK_LOW_TEXT = (
+    "MISCONF Errors writing to the log: too little space left on the disk. Commands that may add data are refused "
+    "until there is space again; reads and deletions go on."
+)
+DELETING = frozenset(
+    {"DEL", "UNLINK", "GETDEL", "DELEX", "DELIFEQ", "FLUSHDB", "FLUSHALL", "HDEL", "HGETDEL", "LREM", "LTRIM", "SREM"}
+    | {"ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "XDEL", "XDELEX", "XTRIM"}
+    | {"JSON.DEL", "JSON.FORGET", "TS.DEL", "VREM"}
+)
+DELETING_FREE_BYTES_MIN = 1 << 20
+"""With less free space, deletions are refused too: a write that finds the disk full waits until there is space."""
 REPORT_SECONDS = 10.0
 """No more than one line in this time, however often space comes and goes."""
 ASK_SECONDS_MAX = 16.0
 """Between two attempts to hand one leadership over. The first two are two seconds apart, then four, and so on."""
+
+
+def refusal_for(refusal: str | None, rows: Iterable[CommandRow]) -> str | None:
+    """The error for the writes of one transaction, given the reason why its leader refuses writes.
+
+    A transaction runs whole or not at all, so it is exempt only if none of its commands may do more than delete.
+    """
+    if refusal != DISK_LOW_TEXT:
+        return refusal
+    may_add = any(row.name not in DELETING and (row.is_write or row.group == "scripting") for row in rows)
+    return refusal if may_add else None
 
 
 class Successors:
@@ -83,7 +108,7 @@ class FullDisk:
             log: is given level and text.
         """
         self.refusal: str | None = None
-        """The error for every write while the disk cannot take one."""
+        """The error for writes while space is short. `refusal_for` says which are exempt."""
         self._disk = disk
         self._space = space
         self._durability = durability
@@ -98,9 +123,13 @@ class FullDisk:
         if self._disk.state is DiskState.FULL and not is_low:
             self._disk.recover()
         refuses = (is_low or self._disk.state is DiskState.FULL) and self._durability is not Durability.MEMORY
-        self.refusal = DISK_FULL_TEXT if refuses else None
         if not refuses:
+            self.refusal = None
             self._successors.clear()
+        elif self._disk.state is DiskState.RUNNING and self._space.free_bytes() >= DELETING_FREE_BYTES_MIN:
+            self.refusal = DISK_LOW_TEXT
+        else:
+            self.refusal = DISK_FULL_TEXT
         report = self._reports.look(self._space.shortage() if refuses else None, now)
         if report is not None:
             self._log(*report)

@@ -62,6 +62,13 @@ class DiskSpace:
         wanted = self._free_bytes_min + (0 if self._ballast_in_place else self._ballast_bytes)
         return f"{self.free_bytes():,} bytes are free below {self._directory}, {wanted:,} are needed"
 
+    def make_room(self, size: int) -> bool:
+        """Whether so many bytes are free. Releases the ballast if that makes the difference."""
+        missing = size - self.free_bytes()
+        if self._ballast_in_place and 0 < missing <= self._ballast_bytes:
+            self.release_ballast()
+        return self.free_bytes() >= size
+
     def has_ballast(self) -> bool:
         """Whether the ballast is in place, in full."""
         try:

@@ -13,6 +13,8 @@ class Keepers:
     def __init__(self) -> None:
         self.of: dict[ShardId, Snapshots] = {}
         """By group; each has the group's checkpointer."""
+        self.has_room = False
+        """Whether a checkpoint fits on the disk although writes are refused. The reclaimer sets it."""
         self._finished_at = 0.0
         self._budget = Budget()
 
@@ -28,11 +30,11 @@ class Keepers:
         """Goes on with what is under way, and begins a checkpoint of each group whose log is longer than that.
 
         Args:
-            is_refusing: writes are refused because there is no room, so no checkpoint begins.
+            is_refusing: writes are refused because space is short, so a checkpoint begins only with `has_room`.
         """
         log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
         self.finished_at()
-        is_full = disk is DiskState.FULL or is_refusing
+        is_full = disk is DiskState.FULL or (is_refusing and not self.has_room)
         for snapshots in self.of.values():
             snapshots.tick()
             checkpointer = snapshots.checkpointer
@@ -96,6 +98,19 @@ class Keepers:
     def log_bytes(self) -> int:
         """How much log a start has to replay."""
         return sum(each.replica.log_size.bytes for each in self.checkpointers())
+
+    def next_checkpoints_bytes(self, data_bytes: int) -> int:
+        """About how much the next checkpoints write: what a group's log has changed, or else its part of the data."""
+        keys = {each: sum(database.size for database in each.state().space.by_id) for each in self.checkpointers()}
+        total, all_keys = 0, max(1, sum(keys.values()))
+        for each, count in keys.items():
+            is_incremental = bool(each.state().written.changed_keys()) or not each.changes()
+            total += min(data_bytes * count // all_keys, each.replica.log_size.bytes if is_incremental else data_bytes)
+        return total
+
+    def is_requested(self) -> bool:
+        """Whether a checkpoint that was asked for has yet to begin."""
+        return any(each.is_requested for each in self.checkpointers())
 
     def count(self) -> int:
         """Checkpoints since start."""

@@ -9,6 +9,9 @@ load writes in `HORIZON_SECONDS`: a busy node would fill the space again at once
 
 Clients come first. While they keep the node busy, a reclaim neither begins nor goes on to its next stage, until it has
 been due for `HORIZON_SECONDS`.
+
+While writes are refused for lack of disk space, `EXCESS_BYTES_MIN` is enough. A reclaim needs space before it frees
+any, so it then begins only if that space is there, or the ballast provides it.
 """
 
 import errno
@@ -17,6 +20,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from threading import Thread
 
+from makoredis.cluster.full_disk import DISK_LOW_TEXT
 from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
@@ -25,6 +29,7 @@ from makoredis.server.memory.meter import mapped_bytes, release_free_pages, rele
 from makoredis.server.stats.rates import Rates
 from makoredis.server.turn.clock import TurnClock
 from makoredis.storage.disk import Durability
+from makoredis.storage.engine import COMPACTION_STEP_BYTES, WRITE_BUFFER_BYTES
 
 LOOK_SECONDS = 1.0
 EXCESS_BYTES_MIN = 4 << 20
@@ -105,14 +110,18 @@ class Reclaimer:
             self._look(now)
         budget = budget_for(self.eviction.limit, self._data_bytes, len(node.spaces()))
         node.keepers.set_budget(budget)
+        node.keepers.has_room = False
         if not self._may_use_store():
             return
+        if self._steps is not None and self._is_short():
+            # A checkpoint that is given up is requested again, as a full one.
+            node.keepers.has_room = not node.keepers.is_requested() or self._has_room_for_checkpoints()
         if self._steps is not None and not self._yields(now):
             try:
                 next(self._steps)
             except StopIteration:
                 self._steps = self._yields_until = None
-        if self.eviction.limit:
+        if self.eviction.limit and not self._is_short():
             self._limit_buffer(budget.buffer_bytes)
         self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
 
@@ -145,9 +154,20 @@ class Reclaimer:
         self._mapped_least = mapped_bytes()
 
     def _may_use_store(self) -> bool:
-        """Checkpoints and compactions need space before they free any."""
         node = self.node
-        return node.store.is_open and node.full_disk.refusal is None
+        return node.store.is_open and node.full_disk.refusal in (None, DISK_LOW_TEXT)
+
+    def _is_short(self) -> bool:
+        return self.node.full_disk.refusal is not None
+
+    def _has_room_for_checkpoints(self) -> bool:
+        return self._make_room(self.node.keepers.next_checkpoints_bytes(self._data_bytes))
+
+    def _make_room(self, written_bytes: int) -> bool:
+        """Whether the store can take so many bytes, and then flush its write buffer and compact one step."""
+        store = self.node.store
+        work_bytes = min(store.disk_bytes()[0] + written_bytes, WRITE_BUFFER_BYTES + COMPACTION_STEP_BYTES)
+        return store.space.make_room(written_bytes + work_bytes)
 
     def _look(self, now: float) -> None:
         node = self.node
@@ -166,12 +186,13 @@ class Reclaimer:
             return  # the sizes would be compared with data of another time
         if self._steps is not None:
             return
-        enough = max(EXCESS_BYTES_MIN, self._data_bytes // 2, HORIZON_SECONDS * max(self._rates))
+        share = 0 if self._is_short() else self._data_bytes // 2
+        enough = max(EXCESS_BYTES_MIN, share, HORIZON_SECONDS * max(self._rates))
         is_memory_due = self._memory.growth(resident_bytes(), self._data_bytes) > enough
         is_disk_due = self._disk.growth(node.store.disk_bytes()[0], self._data_bytes) > enough
         if not (is_memory_due or is_disk_due or self._is_requested):
             self._yields_until = None
-        elif not self._yields(now):
+        elif not self._yields(now) and (not self._is_short() or self._has_room_for_checkpoints()):
             self._steps = self._reclaim(compacts=is_disk_due)
             self._is_requested = False
 
@@ -192,6 +213,8 @@ class Reclaimer:
         for space in node.spaces():
             for database in space.by_id:
                 database.shrink(self.clock.now_ms)
+            yield
+        while self._is_short() and not self._make_room(0):
             yield
         yield from _run(release_free_pages, node.store.engine.flush)
         if compacts:
