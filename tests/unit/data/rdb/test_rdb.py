@@ -65,7 +65,7 @@ def same(value: Value) -> bytes:
 
 
 @pytest.mark.parametrize("size", [0, 1, 9, 2047, 2048, 5000, 262_143, 300_001])
-def test_checksum_in_lanes_is_the_one_byte_by_byte(size: int) -> None:
+def test_checksum_in_pieces_is_that_of_the_whole(size: int) -> None:
     data = Random(size).randbytes(size)
     assert crc64(b"123456789") == 0xE9C6D914C4B8D9CA
     byte_by_byte = 0
