@@ -1,6 +1,6 @@
 """The ordered store below everything that is kept on disk: an interface, and LevelDB (by plyvel) behind it.
 
-Another ordered store is one more class here; nothing else in makoredis imports plyvel.
+Another ordered store is one more class here; nothing else in makoredis calls plyvel.
 
 What LevelDB and plyvel need to be trusted (each point is held by a test):
 
@@ -29,13 +29,15 @@ from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice, pairwise
 from pathlib import Path
-from typing import Protocol, cast
-
-import plyvel
+from typing import TYPE_CHECKING, Protocol, cast
 
 from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
+from makoredis.storage.leveldb import binding
 from makoredis.storage.wal import WriteAheadLog
+
+if TYPE_CHECKING:
+    import plyvel
 
 Op = tuple[bytes, bytes | None]
 """One change: key and value, or key and None to delete it."""
@@ -160,9 +162,9 @@ class _MappedErrors:
         if error is None:
             return
         place = self._place
-        if isinstance(error, plyvel.CorruptionError):
+        if isinstance(error, binding().CorruptionError):
             raise Damaged(place, _text(error)) from error
-        if isinstance(error, plyvel.Error):
+        if isinstance(error, binding().Error):
             text = _text(error)
             if os.strerror(errno.ENOSPC) in text or os.strerror(errno.EDQUOT) in text:
                 raise DiskFull(f"{place}: the disk is full ({text}); free some space to continue") from error
@@ -171,7 +173,7 @@ class _MappedErrors:
             raise StorageError(f"{place}: {error}; it was closed, probably after an earlier failure") from error
 
 
-def _text(error: plyvel.Error) -> str:
+def _text(error: BaseException) -> str:
     """LevelDB's own words, which plyvel hands over as bytes."""
     detail = error.args[0] if error.args else error
     return detail.decode(errors="replace") if isinstance(detail, bytes) else str(detail)
@@ -224,7 +226,7 @@ class _LevelDbView:
     All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread.
     """
 
-    def __init__(self, db: plyvel.DB, place: str, pins: _Pins) -> None:
+    def __init__(self, db: "plyvel.DB", place: str, pins: _Pins) -> None:
         self.place = place
         self.is_open = True
         self._errors = _MappedErrors(place)
@@ -285,7 +287,7 @@ class LevelDbEngine:
             # LevelDB would say so too, but leave an empty directory behind.
             raise Damaged(place, "the database is missing (no CURRENT file)")
         with _MappedErrors(place), _refused_if_locked(place):
-            self._db = plyvel.DB(
+            self._db: plyvel.DB = binding().DB(
                 place,
                 create_if_missing=create,
                 error_if_exists=create,
@@ -496,7 +498,7 @@ def _refused_if_locked(place: str) -> Iterator[None]:
     """A clear line for LevelDB's own lock, the second line of defence behind the directory's."""
     try:
         yield
-    except plyvel.IOError as error:
+    except binding().IOError as error:
         if "lock" not in _text(error).lower():
             raise
         raise DirectoryRefused(f"{place}: another process has this database open; stop it first") from error

@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import plyvel
 import pytest
 
 from makoredis.base.errors import StorageError
 from makoredis.storage import engine as engine_module
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.errors import Damaged
+from makoredis.storage.leveldb import binding
 
 TABLE_BYTES = 2 << 20
 """LevelDB ends a table after the block that takes it past this size."""
@@ -54,7 +54,7 @@ def test_a_row_deleted_under_a_view_stays_deleted(engine: LevelDbEngine) -> None
 
 
 def test_a_row_deleted_under_a_snapshot_of_an_earlier_release_stays_deleted(tmp_path: Path) -> None:
-    db = plyvel.DB(str(tmp_path / "db"), create_if_missing=True, compression=None)
+    db = binding().DB(str(tmp_path / "db"), create_if_missing=True, compression=None)
     delete_under_a_view(db, db.snapshot)
     db.close()
     engine = LevelDbEngine(tmp_path / "db", create=False)

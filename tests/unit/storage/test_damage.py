@@ -17,6 +17,7 @@ from makoredis.base.ids import Index, ShardId, Slot, Term
 from makoredis.consensus.types import Configuration, Entry, EntryKind, SnapshotMetadata
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.errors import Damaged
+from makoredis.storage.leveldb import binding
 from makoredis.storage.log import load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store
@@ -113,11 +114,9 @@ def test_without_our_options_leveldb_opens_a_damaged_log_and_says_nothing(
     with_log: Path, copied: Callable[[Path], Path]
 ) -> None:
     """The reason for all this. When LevelDB gets better, this test tells."""
-    import plyvel
-
     path = copied(with_log)
     flip(files(path, "*.log")[-1], 50_000)
-    database = plyvel.DB(str(path / "db"))
+    database = binding().DB(str(path / "db"))
     assert 0 < sum(1 for _ in database.iterator(start=b"l", stop=b"m")) < LAST
     database.close()
 
@@ -277,14 +276,12 @@ def test_damage_in_the_last_block_does_not_look_like_the_end(
     with_tables: Path, copied: Callable[[Path], Path]
 ) -> None:
     """With nothing behind the damage plyvel's iterator ends as if all were read."""
-    import plyvel
-
     path = copied(with_tables)
     table = max(files(path, "*.ldb"), key=lambda file: file.stat().st_size)
     content = table.read_bytes()
     last_value = content.rindex(state_value(ROWS - 1)[-64:])
     flip(table, last_value)
-    database = plyvel.DB(str(path / "db"), paranoid_checks=True)
+    database = binding().DB(str(path / "db"), paranoid_checks=True)
     seen = sum(1 for _ in database.iterator(start=b"s", stop=b"t", verify_checksums=True))
     database.close()
     assert 0 < seen < ROWS

@@ -14,6 +14,7 @@ from makoredis.base.ids import NodeId
 from makoredis.storage.directory import PROCESSES_MAX, Identity
 from makoredis.storage.errors import Damaged, DirectoryRefused
 from makoredis.storage.layout import FORMAT_VERSION
+from makoredis.storage.leveldb import binding
 from makoredis.storage.store import Store, open_store
 
 from .conftest import open_test_store
@@ -49,10 +50,8 @@ def test_a_second_process_is_refused_with_directory_and_process_id(data_path: Pa
 
 
 def test_a_database_locked_by_something_else_is_refused(data_path: Path) -> None:
-    import plyvel
-
     open_as(data_path).close()
-    other = plyvel.DB(str(data_path / "db"))
+    other = binding().DB(str(data_path / "db"))
     with pytest.raises(DirectoryRefused, match="another process has this database open"):
         open_as(data_path)
     other.close()
