@@ -6,6 +6,8 @@ The names of the Python library (docs/library.md) are imported at their first us
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from makoredis.version import VERSION
+
 if TYPE_CHECKING:
     from makoredis.library import (
         Conflict,
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
     )
     from makoredis.library import open as open  # not in `__all__`: a star import would hide the builtin
 
+__version__ = VERSION
 __all__ = [
     "Conflict",
     "Database",

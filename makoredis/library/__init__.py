@@ -3,7 +3,7 @@
 There is one implementation, which sends ordinary commands. `open` and `connect` differ only in the transport.
 
 Reading order: `errors`, `views` (keys, tables and the methods that all objects share), `transport`, `database`,
-`transaction` with `commit.lua`, `snapshot`, `engine` (a node in a thread of this process).
+`transaction` with `commit.lua`, `snapshot`, `engine` (a node in a thread of this process) with `forking`.
 """
 
 from makoredis.library.database import Database, Table, connect, open

@@ -2,7 +2,8 @@
 --
 -- KEYS: the keys that were read, those to delete, those to put.
 -- ARGV: the numbers of reads, scans, range deletes and deletes; the state of each read key; start, end, row count and
--- rows of each scan; start and end of each range delete; the values to put. An empty end is open.
+-- rows of each scan; start and end of each range delete; the value and TTL of each put. An empty end is open.
+-- A TTL is in milliseconds; 0: none.
 local reads, scans, clears, deletes = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[4])
 local at, is_unchanged, doomed = 4, true, {}
 
@@ -56,7 +57,8 @@ for i = first_put, #KEYS do check('SET', KEYS[i], '') end
 -- Puts go first, so that `maxmemory` refuses the whole transaction.
 local is_put = {}
 for i = first_put, #KEYS do
-    redis.call('SET', KEYS[i], take())
+    local value, ttl = take(), take()
+    if ttl == '0' then redis.call('SET', KEYS[i], value) else redis.call('SET', KEYS[i], value, 'PX', ttl) end
     is_put[KEYS[i]] = true
 end
 for _, key in ipairs(doomed) do

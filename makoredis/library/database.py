@@ -1,10 +1,13 @@
 """`open` and `connect`, and the database that they return."""
 
+import inspect
 import os
+import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from itertools import count
 from random import Random
+from types import EllipsisType
 from typing import Any, Final, Literal, Self, TypeVar
 
 from redis import Redis
@@ -34,6 +37,7 @@ CONNECT_SECONDS: Final = 5.0
 BACKOFF_SECONDS_FIRST: Final = 0.001
 BACKOFF_SECONDS_MAX: Final = 0.1
 """After a conflict `run` pauses for a random time, whose bound doubles from the first value to this one."""
+_NEEDED_UNPATCHED: Final = ("select", "socket", "thread", "threading")
 _JITTER: Final = Random()
 """The program's own random sequence is left alone."""
 
@@ -67,14 +71,17 @@ class Table(ReadView, WriteView):
 
         Args:
             attempts: after so many, `Conflict` is raised; None: no limit.
+        Raises: TypeError for an `async` function or a generator, whose body would not run.
         """
+        if inspect.isgeneratorfunction(function):
+            raise TypeError("run() needs an ordinary function, not a generator")
         if attempts is not None and attempts < 1:
             raise ValueError("attempts must be at least 1")
         pause_max = BACKOFF_SECONDS_FIRST
         for attempt in count(1):
             try:
                 with self.transaction() as txn:
-                    return _attempt(function, txn)
+                    return _finished(_attempt(function, txn))
             except Conflict:
                 if attempt == attempts:
                     raise
@@ -97,8 +104,11 @@ class Table(ReadView, WriteView):
     def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]:
         return self._transport.scan(span, reverse=reverse)
 
-    def _write(self, key: bytes, value: bytes | None) -> None:
-        self._transport.call(*(("DEL", key) if value is None else ("SET", key, value)), is_write=True)
+    def _write(self, key: bytes, value: bytes | None, ttl_ms: int = 0) -> None:
+        if value is None:
+            self._transport.call("DEL", key, is_write=True)
+        else:
+            self._transport.call("SET", key, value, *(("PX", ttl_ms) if ttl_ms else ()), is_write=True)
 
     def _clear(self, spans: list[Span]) -> None:
         changes = Changes(self._transport)
@@ -113,6 +123,15 @@ def _attempt(function: Callable[[Transaction], T], txn: Transaction) -> T:
         if txn.is_open and not isinstance(error, Conflict | Unavailable | UnknownOutcome) and txn.has_conflict():
             raise Conflict("something that the transaction read has changed") from error
         raise
+
+
+def _finished(result: T) -> T:
+    """Raises: TypeError if the function has only made a coroutine."""
+    if inspect.iscoroutine(result):
+        result.close()
+    elif not inspect.isasyncgen(result):
+        return result
+    raise TypeError("run() cannot await; pass an ordinary function, as in `await asyncio.to_thread(db.run, function)`")
 
 
 class Database(Table):
@@ -177,7 +196,7 @@ def connect(*urls: str, timeout: float | None = 60.0, **options: Any) -> Databas
 
 
 def open(
-    path: str | os.PathLike[str] | None = None,
+    path: str | os.PathLike[str] | EllipsisType | None = ...,
     *,
     config: str | os.PathLike[str] | None = None,
     node: str | None = None,
@@ -188,15 +207,30 @@ def open(
     """Runs a node in a thread of this process, and returns when it has loaded its data.
 
     Args:
-        path: the data directory, created if necessary. Default: the one that `config` names.
+        path: the data directory, created if necessary. Default: the one that `config` names. Without either, the
+            database is temporary. None is refused then, so that an unset variable does not discard a program's data.
         config: a YAML configuration file of the server. A node that it lists listens on its ports.
         node: which node of the file to run, if it has several.
         port: also serve Redis clients there; 0: on any free port (`Database.url`).
-        durability: in place of the file's; `sync` by default.
+        durability: in place of the file's; `sync` by default, and `memory` for a temporary database.
         parameters: Redis parameters, as for CONFIG SET.
 
     Raises: DatabaseError if the directory is in use or damaged, or the configuration is invalid.
     """
-    from makoredis.library.engine import Engine, configured  # `connect` need not load the server
+    _refuse_green_threads()
+    from makoredis.library.engine import Engine, configured, temporary_engine  # `connect` need not load the server
 
-    return Database(Engine(*configured(path, config, node, port, durability, parameters or {})))
+    if path is ... and config is None:
+        return Database(temporary_engine(node, port, durability, parameters or {}))
+    directory = None if path is ... else path
+    return Database(Engine(*configured(directory, config, node, port, durability, parameters or {})))
+
+
+def _refuse_green_threads() -> None:
+    """Raises: DatabaseError."""
+    for name, is_patched in (("gevent.monkey", "is_module_patched"), ("eventlet.patcher", "is_monkey_patched")):
+        if name in sys.modules and any(map(getattr(sys.modules[name], is_patched), _NEEDED_UNPATCHED)):
+            raise DatabaseError(
+                f"open() needs real threads and epoll, which {name.partition('.')[0]}'s monkey patching has replaced; "
+                "run makoredis as a server and use connect()"
+            )

@@ -11,7 +11,9 @@ limit on open files, CPU affinity, the pid file, and writing the log to standard
 import atexit
 import logging
 import os
+import shutil
 import socket
+import tempfile
 import time
 from argparse import Namespace
 from collections.abc import Iterator, Mapping
@@ -19,7 +21,8 @@ from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Lock, Thread
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakSet
 
 import numpy
 import redis
@@ -34,9 +37,11 @@ from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_conf
 from makoredis.base.console import Console
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import ShardId
+from makoredis.base.uptime import uptime_seconds
 from makoredis.cluster.settings import NodeSettings
 from makoredis.data.access import Access
 from makoredis.library.errors import DatabaseError
+from makoredis.library.forking import kept_from_children, open_files
 from makoredis.library.transport import CommandTransport
 from makoredis.library.views import Stored
 from makoredis.server.config.config import Config
@@ -48,6 +53,9 @@ from makoredis.server.net.admission import room_for_clients
 from makoredis.server.server import Server
 from makoredis.storage.directory import DataDirectory, worker_directories
 
+if TYPE_CHECKING:
+    from makoredis.admin.web.listener import Web
+
 StrPath = str | os.PathLike[str]
 
 YIELDS_MAX: Final = 8
@@ -56,6 +64,8 @@ _LOG: Final = logging.getLogger("makoredis")
 _LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _OF_THE_PROCESS: Final = ("daemonize", "logfile", "pidfile", "server_cpulist")
 """Parameters that only the `makoredis` command follows."""
+_HELD_FILES: Final = ("lock", "synced", "db")
+"""What a node keeps open in its directory (`storage.layout`)."""
 
 
 def configured(
@@ -69,6 +79,8 @@ def configured(
     """The node that the arguments of `open` describe. Raises: DatabaseError."""
     try:
         file = FileConfig(path=Path("makoredis.open")) if file_path is None else load_config(Path(file_path))
+        if file_path is None:
+            file.disk_ballast_bytes = 0
         node = _pick_node(file, name)
         if path is not None:
             node.dir = os.fspath(path)
@@ -141,16 +153,37 @@ class _LockWhileAwake(trio.abc.Instrument):
         self._lock.acquire()
 
 
+class _UptimeClock(trio.abc.Clock):
+    """The clock of the node's leases, for its timers too. freezegun would stop trio's own, and with it elections."""
+
+    def start_clock(self) -> None:
+        """It runs already."""
+
+    def current_time(self) -> float:
+        return uptime_seconds()
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        return deadline - uptime_seconds()
+
+
 class Engine(CommandTransport):
     """The transport to a node of this process, which it starts and stops."""
 
-    def __init__(self, config: Config, settings: NodeSettings) -> None:
-        """Returns when the data is loaded. Raises: DatabaseError."""
+    def __init__(self, config: Config, settings: NodeSettings, *, is_temporary: bool = False) -> None:
+        """Returns when the data is loaded. Raises: DatabaseError.
+
+        Args:
+            is_temporary: the directory is deleted when the node stops.
+        """
         options = {"connection_class": _Connection, "engine": self, "path": config.directory, "socket_timeout": None}
         super().__init__([options])
         self._awake = Lock()
         self._server: Server | None = None
         """None unless the node's loop is running."""
+        self._web: Web | None = None
+        self._session_ends: WeakSet[socket.socket] = WeakSet()
+        self._directory = os.path.realpath(config.directory)
+        self._is_temporary = is_temporary
         self._pid = os.getpid()
         self._is_stopping = False
         self._token: Future[trio.lowlevel.TrioToken] = Future()
@@ -191,6 +224,7 @@ class Engine(CommandTransport):
             ours.close()
             theirs.close()
             raise ConnectionError(f"the node has stopped: {self._failure or 'it was shut down'}") from None
+        self._session_ends.add(ours)
         return ours
 
     def close(self) -> None:
@@ -212,21 +246,37 @@ class Engine(CommandTransport):
                 self._token.result().run_sync_soon(server.stop_event.set)
         self._thread.join()
 
+    def _descriptors(self) -> Iterator[int]:
+        """In a forked child: those that belong to the node."""
+        yield from open_files(tuple(os.path.join(self._directory, name) for name in _HELD_FILES))
+        yield from (sock.fileno() for sock in self._session_ends)
+        if self._server is not None:
+            yield from self._server.reactor.descriptors()
+            if self._web is not None:
+                yield from self._web.descriptors()
+
     # -- in the node's thread
 
     def _run(self, config: Config, settings: NodeSettings) -> None:
         try:
             # numpy's setting belongs to this thread. Vectors may hold any value, and that is no reason for a warning.
             with self._awake, _logged(), numpy.errstate(all="ignore"), ExitStack() as stack:
+                stack.enter_context(kept_from_children(self._descriptors))
+                if self._is_temporary:
+                    stack.callback(shutil.rmtree, self._directory, ignore_errors=True)
                 DataDirectory(Path(config.directory)).close()
                 server, web = start(config, settings)
+                self._web = web
+                if self._is_temporary:
+                    server.saves_at_stop = False
                 stack.callback(server.close)
                 recorder = Recorder(server)
                 if web is not None:
                     stack.callback(web.close)
                     web.attach(server, recorder)
+                instruments = [_LockWhileAwake(self._awake)]
                 try:
-                    trio.run(self._serve, server, recorder, instruments=[_LockWhileAwake(self._awake)])
+                    trio.run(self._serve, server, recorder, clock=_UptimeClock(), instruments=instruments)
                 except BaseException:
                     server.saves_at_stop = False
                     raise
@@ -260,6 +310,19 @@ class Engine(CommandTransport):
             sock.close()
         else:
             self._server.reactor.adopt(sock, 0)
+
+
+def temporary_engine(
+    name: str | None, port: int | None, durability: str | None, parameters: Mapping[str, str | int]
+) -> Engine:
+    """An empty node whose directory ends with it. Raises: DatabaseError."""
+    path = tempfile.mkdtemp(prefix="makoredis-")
+    try:
+        config, settings = configured(path, None, name, port, durability or "memory", parameters)
+    except BaseException:
+        os.rmdir(path)
+        raise
+    return Engine(config, settings, is_temporary=True)
 
 
 _NOT_NOW: Final = object()

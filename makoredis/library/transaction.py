@@ -49,11 +49,16 @@ class Changes:
         self.cleared: list[Span] = []
         self.writes: dict[bytes, bytes | None] = {}
         """They come after `cleared`; None deletes."""
+        self.ttls_ms: dict[bytes, int] = {}
+        """Of each key's last write; 0: none."""
         self.is_over = False
 
     def check_open(self) -> None:
         if self.is_over:
             raise DatabaseError("the transaction has ended")
+
+    def write(self, key: bytes, value: bytes | None, ttl_ms: int) -> None:
+        self.writes[key], self.ttls_ms[key] = value, ttl_ms
 
     def clear(self, spans: list[Span]) -> None:
         for key in [key for key in self.writes if any(span.includes(key) for span in spans)]:
@@ -78,7 +83,8 @@ class Changes:
             words += (scan.span.start, scan.span.end or b"", len(scan.rows), rows)
         for span in self.cleared:
             words += (span.start, span.end or b"")
-        words += puts.values()
+        for key, value in puts.items():
+            words += (value, self.ttls_ms[key])
         name = "EVAL" if is_write else "EVAL_RO"
         if not self.transport.call(name, _COMMIT, len(keys), *keys, *words, is_write=is_write):
             raise Conflict("something that the transaction read has changed")
@@ -107,6 +113,7 @@ class WriteBatch(WriteView):
     def clear(self) -> None:
         """Drops all writes."""
         self._changes.writes.clear()
+        self._changes.ttls_ms.clear()
         self._changes.cleared.clear()
 
     def __len__(self) -> int:
@@ -122,8 +129,8 @@ class WriteBatch(WriteView):
         else:
             self.clear()
 
-    def _write(self, key: bytes, value: bytes | None) -> None:
-        self._changes.writes[key] = value
+    def _write(self, key: bytes, value: bytes | None, ttl_ms: int = 0) -> None:
+        self._changes.write(key, value, ttl_ms)
 
     def _clear(self, spans: list[Span]) -> None:
         self._changes.clear(spans)
@@ -187,9 +194,9 @@ class Transaction(ReadView, WriteView):
             self.commit()
         self.rollback()
 
-    def _write(self, key: bytes, value: bytes | None) -> None:
+    def _write(self, key: bytes, value: bytes | None, ttl_ms: int = 0) -> None:
         self._changes.check_open()
-        self._changes.writes[key] = value
+        self._changes.write(key, value, ttl_ms)
 
     def _clear(self, spans: list[Span]) -> None:
         self._changes.check_open()

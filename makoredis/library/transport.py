@@ -25,7 +25,6 @@ PAGE_BYTES: Final = 1024 * 1024
 REDIRECTIONS_MAX: Final = 8
 _CONNECTIONS_MAX: Final = 1 << 30
 """In place of redis-py's limit: each thread needs at most one."""
-_NOT_RUN: Final = (exceptions.ClusterDownError, exceptions.TryAgainError)
 
 
 class _NotRun(Exception):
@@ -39,7 +38,7 @@ class CommandTransport:
         self.url: str | None = None
         self._nodes = nodes
         self._current = 0
-        """The node that has answered last."""
+        """The node that is tried first."""
         self._pools: dict[object, redis.ConnectionPool] = {}
         self._lock = Lock()
         self._is_closed = False
@@ -73,12 +72,17 @@ class CommandTransport:
     def call(self, *words: Word, is_write: bool) -> Any:
         """A command's reply. Raises: DatabaseError, Unavailable, UnknownOutcome."""
         first = self._current
-        for attempt in range(len(self._nodes) + 1):  # the first node twice: it may have restarted
-            node = (first + attempt) % len(self._nodes)
+        order = [(first + step) % len(self._nodes) for step in range(len(self._nodes))]
+        for attempt, node in enumerate(order):
             try:
                 reply = self._call_node(node, words, is_write=is_write)
             except _NotRun as error:
                 failure = error
+                if attempt == 0 and not isinstance(error.__cause__, exceptions.ClusterDownError):
+                    order.append(first)  # it may have restarted
+            except UnknownOutcome:
+                self._current = (node + 1) % len(self._nodes)  # it may hang, or be cut off
+                raise
             else:
                 self._current = node
                 return reply
@@ -92,6 +96,8 @@ class CommandTransport:
                 return _exchange(pool, words, is_write=is_write)
             except exceptions.MovedError as moved:
                 address = {"host": moved.host, "port": moved.port}
+            except exceptions.ClusterDownError as error:
+                raise _NotRun(str(error)) from error
             except (exceptions.AuthenticationError, exceptions.ResponseError) as error:
                 raise _translated(error) from error
         raise _NotRun("the nodes do not agree on the key's leader")
@@ -148,4 +154,5 @@ def _translated(error: Exception) -> DatabaseError:
     text = str(error)
     if text.startswith("UNKNOWN "):
         return UnknownOutcome(text.removeprefix("UNKNOWN "))
-    return Unavailable(text) if isinstance(error, _NOT_RUN) or text.startswith("BUSY ") else DatabaseError(text)
+    is_retryable = isinstance(error, exceptions.TryAgainError) or text.startswith("BUSY ")
+    return Unavailable(text) if is_retryable else DatabaseError(text)

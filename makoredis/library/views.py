@@ -4,14 +4,18 @@ The keys of the default table are Redis keys as they are. Those of a named table
 table's name, and the default table skips that part of the key order. Below this module all keys are stored keys.
 """
 
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from copy import copy
+from datetime import timedelta
 from enum import Enum
-from typing import Final, NamedTuple, Self
+from itertools import islice
+from typing import Final, NamedTuple, Self, TypeVar, overload
 
 from makoredis.library.errors import DatabaseError
 
+T = TypeVar("T")
 Data = bytes | bytearray | memoryview | str
 """A key or a value. Text is stored as UTF-8."""
 Row = tuple[bytes, bytes | None]
@@ -19,6 +23,8 @@ Row = tuple[bytes, bytes | None]
 
 TABLES: Final = b"__table__:"
 TABLES_END: Final = b"__table__;"
+TTL_SECONDS_MAX: Final = 10**12
+"""Far below what SET refuses, which in a commit would come after other writes."""
 
 
 class Other(Enum):
@@ -70,6 +76,24 @@ def table_prefix(name: str) -> bytes:
     return b"%s%s:" % (TABLES, name.encode())
 
 
+def _ttl_ms(ttl: float | timedelta) -> int:
+    """Raises: TypeError, ValueError."""
+    seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"ttl must be a number of seconds or a timedelta, not {type(ttl).__name__}")
+    if not 0 < seconds <= TTL_SECONDS_MAX:
+        raise ValueError(f"ttl must be above 0 and at most {TTL_SECONDS_MAX:,} seconds, not {ttl!r}")
+    return math.ceil(seconds * 1000)
+
+
+def _narrowed(start: Data | None, end: Data | None, prefix: bytes) -> tuple[bytes, bytes | None]:
+    """The bounds of the keys in a range that begin with a prefix."""
+    ends = [] if end is None else [as_bytes(end, "key")]
+    if stem := prefix.rstrip(b"\xff"):
+        ends.append(stem[:-1] + bytes([stem[-1] + 1]))
+    return prefix if start is None else max(prefix, as_bytes(start, "key")), min(ends, default=None)
+
+
 class View:
     """Something that is about the keys of one table."""
 
@@ -115,52 +139,75 @@ class ReadView(View, ABC):
     @abstractmethod
     def _rows(self, span: Span, *, reverse: bool) -> Iterator[Row]: ...
 
-    def get(self, key: Data) -> bytes | None:
-        """A key's value; None if it does not exist. Raises: DatabaseError if it holds another type than a string."""
+    @overload
+    def get(self, key: Data) -> bytes | None: ...
+
+    @overload
+    def get(self, key: Data, default: T) -> bytes | T: ...
+
+    def get(self, key: Data, default: object = None) -> object:
+        """A key's value, or `default` if it does not exist. Raises: DatabaseError if it is not a string."""
         value = self._read(self._stored(key))
         if value is Other.TYPE:
             raise DatabaseError(f"WRONGTYPE the value of {key!r} is not a string; use redis() for other types")
-        return value
+        return default if value is None else value
 
     def exists(self, key: Data) -> bool:
         """Whether a key exists, whatever its type."""
         return self._read(self._stored(key)) is not None
 
     def scan(
-        self, start: Data | None = None, end: Data | None = None, *, reverse: bool = False
+        self,
+        start: Data | None = None,
+        end: Data | None = None,
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
     ) -> Iterator[tuple[bytes, bytes]]:
         """Keys and values from `start` up to, but not including, `end`, in byte order; None is an open end.
 
         Rows are fetched as they are needed. Keys that do not hold strings are skipped.
 
         Args:
+            prefix: only the keys of the range that begin with it.
+            limit: at most so many rows.
             reverse: the same range, last key first.
         """
+        if limit is not None and (not isinstance(limit, int) or limit < 0):
+            raise ValueError(f"limit must be None or an integer of at least 0, not {limit!r}")
+        if prefix := as_bytes(prefix, "prefix"):
+            start, end = _narrowed(start, end, prefix)
         spans, skipped = self._spans(start, end), len(self._prefix)
-        return (
+        rows = (
             (key[skipped:], value)
             for span in (spans[::-1] if reverse else spans)
             for key, value in self._rows(span, reverse=reverse)
             if value is not None
         )
+        return rows if limit is None else islice(rows, limit)
 
-    def count(self, start: Data | None = None, end: Data | None = None) -> int:
+    def count(self, start: Data | None = None, end: Data | None = None, *, prefix: Data = b"") -> int:
         """How many rows `scan` returns; it costs as much."""
-        return sum(1 for _ in self.scan(start, end))
+        return sum(1 for _ in self.scan(start, end, prefix=prefix))
 
 
 class WriteView(View, ABC):
     """Writes one table."""
 
     @abstractmethod
-    def _write(self, key: bytes, value: bytes | None) -> None: ...
+    def _write(self, key: bytes, value: bytes | None, ttl_ms: int = 0) -> None: ...
 
     @abstractmethod
     def _clear(self, spans: list[Span]) -> None: ...
 
-    def put(self, key: Data, value: Data) -> None:
-        """Sets a key's value. As with SET, it replaces a value of any type, and the key no longer expires."""
-        self._write(self._stored(key), as_bytes(value, "value"))
+    def put(self, key: Data, value: Data, *, ttl: float | timedelta | None = None) -> None:
+        """Sets a key's value. As with SET, it replaces a value of any type, and its deadline.
+
+        Args:
+            ttl: seconds after which the key expires, counted from the commit; None: never.
+        """
+        self._write(self._stored(key), as_bytes(value, "value"), 0 if ttl is None else _ttl_ms(ttl))
 
     def delete(self, key: Data) -> None:
         """Deletes a key, if it exists."""

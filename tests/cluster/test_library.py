@@ -178,3 +178,28 @@ def test_a_program_is_killed_while_it_commits(tmp_path, kills):
             assert number in (acknowledged, acknowledged + 1)
             assert db.table("log").count() == number
             assert list(db.table("token").scan()) == [(b"%06d" % number, b"")]
+
+
+def test_a_connection_leaves_a_node_that_is_cut_off(tmp_path):
+    """Its first write may have reached the old leader. All others go through another node."""
+    settings = {"disk_ballast_bytes": 0, "parameters": {"request-timeout-ms": 3000}}
+    with Cluster(tmp_path, proxied=True, **settings).start() as cluster:
+        leader = cluster.leader()
+        urls = [f"redis://{node.host}:{node.port}" for node in (leader, *cluster.followers(leader))]
+        with makoredis.connect(*urls) as early, makoredis.connect(*urls) as late:
+            early.put(b"k", b"v")
+            cluster.cut(leader)
+            outcome(early)
+            with makoredis.connect(*urls[1:]) as other:
+                wait_for(lambda: not isinstance(outcome(other), FAILURES), "the others have a leader")
+            for number in range(5):
+                for db in (early, late):
+                    db.put(b"k", b"%d" % number)
+            assert early.get(b"k") == b"4"
+
+
+def outcome(db):
+    try:
+        return db.put(b"probe", b"")
+    except FAILURES as error:
+        return error

@@ -1,6 +1,8 @@
 """What the interface does, over both transports."""
 
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from functools import partial
 from itertools import islice
 from random import Random
 
@@ -44,6 +46,12 @@ def test_single_keys(db):
         (lambda db: db.table("a:b"), ValueError),
         (lambda db: db.table(""), ValueError),
         (lambda db: db.run(print, attempts=0), ValueError),
+        (lambda db: db.scan(prefix=1), TypeError),
+        (lambda db: db.scan(limit=-1), ValueError),
+        (lambda db: db.put(b"a", b"", ttl="1"), TypeError),
+        (lambda db: db.put(b"a", b"", ttl=0), ValueError),
+        (lambda db: db.put(b"a", b"", ttl=float("nan")), ValueError),
+        (lambda db: db.write_batch().put(b"a", b"", ttl=1e18), ValueError),
     ],
 )
 def test_bad_arguments(embedded, call, error):
@@ -275,3 +283,61 @@ def test_large_transactions(db):
     db.run(lambda txn: txn.put(b"count", b"%d" % txn.count(None, b"099000")))
     db.delete_range(b"0", b"2")
     assert list(db.scan()) == [(b"count", b"99000")]
+
+
+def test_get_with_a_default(db):
+    db.put(b"empty", b"")
+    with db.transaction() as txn, db.snapshot() as snapshot:
+        for view in (db, txn, snapshot):
+            assert (view.get(b"missing", 7), view.get(b"empty", 7), view.get(b"missing", default=b"")) == (7, b"", b"")
+
+
+@pytest.mark.parametrize("name", [None, "t"])
+def test_scan_by_prefix_and_limit(db, name):
+    keys = [b"", b"_", b"a", b"a\0", b"ab", b"a\xff", b"a\xff\xff", b"b", b"\xff", b"\xff\xff", b"\xff\xff1"]
+    fill(db.table("u"), keys)
+    table = db if name is None else db.table(name)
+    fill(table, keys)
+    with table.transaction() as txn, table.snapshot() as snapshot:
+        for view in (table, txn, snapshot):
+            for prefix in keys:
+                expected = [key for key in keys if key.startswith(prefix)]
+                assert keys_of(view.scan(prefix=prefix)) == expected
+                assert keys_of(view.scan(prefix=prefix, limit=2, reverse=True)) == expected[::-1][:2]
+            assert keys_of(view.scan(b"aa", b"a\xff\0", prefix="a")) == [b"ab", b"a\xff"]
+            assert keys_of(view.scan(b"c", prefix="a")) == keys_of(view.scan(limit=0)) == []
+            assert view.count(prefix="a") == 5
+
+
+def test_put_with_a_ttl(db):
+    db.put(b"a", b"1", ttl=1000)
+    with db.transaction() as txn, db.write_batch() as batch:
+        txn.put(b"b", b"2", ttl=timedelta(seconds=2000))
+        txn.put(b"lasting", b"", ttl=1)
+        txn.put(b"lasting", b"3")
+        batch.put(b"c", b"4", ttl=3000.0)
+        batch.put(b"brief", b"5", ttl=0.0001)
+    assert [round(db.redis().ttl(key), -3) for key in "abc"] == [1000, 2000, 3000]
+    assert db.redis().ttl("lasting") == -1
+    wait_for(lambda: not db.exists(b"brief"), "the key has expired")
+    assert [value for _, value in db.scan()] == [b"1", b"2", b"4", b"3"]
+
+
+def test_run_refuses_functions_whose_body_would_not_run(db):
+    async def coroutine(txn):
+        txn.put(b"a", b"1")
+
+    async def async_generator(txn):
+        yield txn.put(b"a", b"1")
+
+    def generator(txn):
+        yield txn.put(b"a", b"1")
+
+    def wrapper(txn):
+        txn.put(b"a", b"1")
+        return coroutine(txn)
+
+    for function in (coroutine, async_generator, generator, partial(generator), wrapper):
+        with pytest.raises(TypeError, match="ordinary function"):
+            db.run(function)
+    assert not db.exists(b"a")
