@@ -2,6 +2,7 @@
 
 import base64
 import re
+from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Annotated, Any
@@ -9,12 +10,13 @@ from urllib.parse import unquote_to_bytes, urlencode
 
 import msgspec
 import trio
+from xxhash import xxh3_64_hexdigest
 
 from makoredis.admin.makoctl import RETRY_SECONDS, Status, members, voters
 from makoredis.admin.web import guard
 from makoredis.admin.web.bridge import Bridge
-from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, json_response
-from makoredis.admin.web.session import CommandError, Session, open_session
+from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, etag_header, json_response
+from makoredis.admin.web.session import REPLY_BYTES_MAX, CommandError, Session, open_session
 from makoredis.admin.wire import plain
 from makoredis.base.addresses import read_address
 from makoredis.base.ids import NODE_ID_MAX
@@ -26,6 +28,8 @@ VALUE_BYTES_MAX = 16 * 1024 * 1024
 JSON_BYTES_MAX = 4096
 LIMIT_DEFAULT = 100
 LIMIT_MAX = 1000
+ROW_OVERHEAD_BYTES = 64
+"""More than the framing of a key and its value in a reply."""
 REQUEST_SECONDS = 60.0
 """For the upload and all commands of a request."""
 CHANGE_SECONDS = 20.0
@@ -85,6 +89,8 @@ class Api:
         with trio.move_on_after(REQUEST_SECONDS):
             async with open_session(self._server, self._bridge, connection, request) as session:
                 body = await connection.read_body(value_bytes_max if request.method == "PUT" else JSON_BYTES_MAX)
+                if collection != "kv":
+                    request.check_conditions("")
                 return await handlers[request.method](Call(session, request, name, body))
         raise CommandError("UNKNOWN the request timed out; it may or may not have taken effect")
 
@@ -130,33 +136,95 @@ async def _get(call: Call) -> Response:
     value = await call.session.call(b"GET", _key(call))
     if value is None:
         raise HttpError(404, "no such key")
-    return Response(200, "application/octet-stream", value, [("Content-Disposition", "attachment")])
+    tag = xxh3_64_hexdigest(value)
+    call.request.check_conditions(tag)
+    return Response(200, "application/octet-stream", value, [("Content-Disposition", "attachment"), *etag_header(tag)])
 
 
 async def _put(call: Call) -> Response:
-    await call.session.call(b"SET", _key(call), call.body)
-    return Response(204)
+    key = _key(call)
+    if "content-range" in call.request.headers:  # RFC 9110, 14.5
+        raise HttpError(400, "PUT replaces the whole value, so Content-Range is not allowed")
+    while not await call.session.call(b"SET", key, call.body, *await _condition(call, key)):
+        pass
+    return Response(204, headers=etag_header(xxh3_64_hexdigest(call.body)))
 
 
 async def _delete(call: Call) -> Response:
-    if not await call.session.call(b"DEL", _key(call)):
+    key = _key(call)
+    while condition := await _condition(call, key):
+        if await call.session.call(b"DELEX", key, *condition):
+            return Response(204)
+    if not await call.session.call(b"DEL", key):
         raise HttpError(404, "no such key")
     return Response(204)
 
 
+async def _condition(call: Call, key: bytes) -> tuple[bytes, ...]:
+    """Checks a request's conditions against the key's digest, which is its entity tag.
+
+    Returns: the arguments that let a write take effect only while the key is as it was checked. If the write is then
+        refused, the check has to be repeated. Empty for a request without conditions.
+    Raises: HttpError.
+    """
+    if not call.request.is_conditional:
+        return ()
+    digest = await call.session.call(b"DIGEST", key)
+    if digest is None and call.request.method == "DELETE":  # it goes before the conditions (RFC 9110, 13.2.1)
+        raise HttpError(404, "no such key")
+    call.request.check_conditions(None if digest is None else digest.decode())
+    return (b"NX",) if digest is None else (b"IFDEQ", digest)
+
+
 async def _scan(call: Call) -> Response:
+    """Reads the keys and their sizes first, so that the node never builds more than a page. The page is one read."""
     query = call.request.query("start", "end", "limit")
     start, end = query.get("start", b""), query.get("end", b"")
     limit = _number(query.get("limit") or b"%d" % LIMIT_DEFAULT, "limit", LIMIT_MAX)
-    # One more than the page: its key is where the next page starts.
-    pairs = await call.session.call(
-        b"MAKO", b"RANGE", start, end, b"LIMIT", b"%d" % (limit + 1), b"WITHVALUES", b"LITERAL"
-    )
-    items = [_field("key", key) | _field("value", value) for key, value in pairs[:limit]]
-    following = None
-    if len(pairs) > limit:
-        following = "/kv?" + urlencode({"start": pairs[limit][0], "end": end, "limit": limit})
-    return json_response(200, {"items": items, "next": following})
+
+    async def read(end: bytes, *options: bytes) -> Any:
+        """One more than the page: its key is where the next page starts."""
+        words = (b"RANGE", start, end, b"LIMIT", b"%d" % (limit + 1), b"LITERAL", *options)
+        return await call.session.call(b"MAKO", *words)
+
+    def path(key: bytes | None) -> str | None:
+        return None if key is None else "/kv?" + urlencode({"start": key, "end": end, "limit": limit})
+
+    keys = await read(end)
+    call.request.check_conditions("")
+    count = await _fitting(call.session, keys[:limit])
+    if keys and not count:
+        beyond = path(keys[0] + b"\0")
+        raise HttpError(422, f"the first value is too long; read it on the Redis port, and go on at {beyond}")
+    stop = keys[count] if count < len(keys) else None
+    rows = deque(await read(stop or end, b"WITHVALUES"))
+    body = _encode_items(rows, limit)
+    body += b',"next":%b}\n' % msgspec.json.encode(path(rows[0][0] if rows else stop))
+    return Response(200, "application/json", body)
+
+
+async def _fitting(session: Session, keys: list[bytes]) -> int:
+    """How many of these keys fit into one reply with their values. STRLEN's error for another type counts as 0."""
+    room = REPLY_BYTES_MAX
+    for count, (key, length) in enumerate(zip(keys, await session.call_all([(b"STRLEN", key) for key in keys]))):
+        room -= ROW_OVERHEAD_BYTES + len(key) + (length if isinstance(length, int) else 0)
+        if room < 0:
+            return count
+    return len(keys)
+
+
+def _encode_items(rows: deque[list[Any]], limit: int) -> bytearray:
+    """The beginning of a page. It takes its rows off the queue, and ends early if escapes make it too long."""
+    body = bytearray(b'{"items":[')
+    for count in range(min(limit, len(rows))):
+        item = msgspec.json.encode(_field("key", rows[0][0]) | _field("value", rows[0][1]))
+        if count and len(body) + len(item) > REPLY_BYTES_MAX:
+            break
+        body += b"," if count else b""
+        body += item
+        rows.popleft()
+    body += b"]"
+    return body
 
 
 def _field(name: str, data: bytes | None) -> dict[str, str | None]:

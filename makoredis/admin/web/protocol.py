@@ -1,5 +1,6 @@
 """HTTP/1.1 on a stream: requests, responses and their size limits. h11 does the parsing."""
 
+import re
 from collections.abc import Sequence
 from http import HTTPStatus
 from urllib.parse import unquote_to_bytes
@@ -13,7 +14,7 @@ from makoredis.base.record import record
 HEAD_BYTES_MAX = 32 * 1024
 """Of the request line and all headers."""
 HEAD_READ_BYTES = 4096
-BODY_READ_BYTES = 256 * 1024
+BODY_READ_BYTES = BODY_WRITE_BYTES = 256 * 1024
 
 Headers = Sequence[tuple[str, str]]
 
@@ -23,6 +24,8 @@ _COMMON_HEADERS = (
     ("Cross-Origin-Resource-Policy", "same-origin"),
 )
 _INERT = "default-src 'none'; frame-ancestors 'none'; sandbox"
+_ENTITY_TAG = re.compile(r'(W/)?"([\x21\x23-\x7e\x80-\xff]*)"')
+_ENTITY_TAGS = re.compile(rf"[ \t,]*+({_ENTITY_TAG.pattern}[ \t]*+(,[ \t,]*+|$))*+")
 
 
 @record
@@ -51,6 +54,39 @@ class Request:
             found[name] = unquote_to_bytes(value.replace("+", " "))
         return found
 
+    @property
+    def is_conditional(self) -> bool:
+        """Conditions on dates do not count: nothing here has a time of modification (RFC 9110, 13.1.3 and 13.1.4)."""
+        return "if-match" in self.headers or "if-none-match" in self.headers
+
+    def check_conditions(self, tag: str | None) -> None:
+        """Evaluates If-Match and If-None-Match (RFC 9110, 13.2.2).
+
+        Args:
+            tag: the target's entity tag, without quotes; empty if it has none, and None if it does not exist.
+        Raises: HttpError with 304, 400 or 412.
+        """
+        if self._matches("if-match", tag, allows_weak=False) is False:
+            raise HttpError(412, "the condition of If-Match is false")
+        if self._matches("if-none-match", tag, allows_weak=True):
+            status = 304 if self.method in ("GET", "HEAD") else 412
+            raise HttpError(status, "the condition of If-None-Match is false", etag_header(tag) if tag else ())
+
+    def _matches(self, name: str, tag: str | None, *, allows_weak: bool) -> bool | None:
+        """None without that header. Raises: HttpError."""
+        text = self.headers.get(name)
+        if text is None:
+            return None
+        if text == "*":
+            return tag is not None
+        if not _ENTITY_TAGS.fullmatch(text):
+            raise HttpError(400, f"{name.title()} must be *, or a list of entity tags in double quotes")
+        return bool(tag) and any(each == tag and (allows_weak or not weak) for weak, each in _ENTITY_TAG.findall(text))
+
+
+def etag_header(tag: str) -> Headers:
+    return [("ETag", f'"{tag}"')]
+
 
 @record
 class Response:
@@ -58,7 +94,7 @@ class Response:
 
     status: int
     content_type: str = ""
-    body: bytes = b""
+    body: bytes | bytearray = b""
     headers: Headers = ()
     policy: str = _INERT
     """The Content-Security-Policy. By default a browser may load and run nothing."""
@@ -126,13 +162,18 @@ class Connection:
         """Sends a response. Returns whether another request may follow."""
         stays_open = may_stay_open and self._parser.their_state is h11.DONE
         headers = [*_COMMON_HEADERS, ("Content-Security-Policy", response.policy), *response.headers]
-        if response.status != HTTPStatus.NO_CONTENT:
+        has_content = response.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+        if has_content:
             headers += [("Content-Type", response.content_type), ("Content-Length", str(len(response.body)))]
         if not stays_open:
             headers.append(("Connection", "close"))
         head = h11.Response(status_code=response.status, headers=headers, reason=HTTPStatus(response.status).phrase)
         is_head = self._request is not None and self._request.method == "HEAD"
-        await self._send(head, h11.Data(b"" if is_head else response.body), h11.EndOfMessage())
+        body = memoryview(response.body if has_content and not is_head else b"")
+        await self._send(head, h11.Data(bytes(body[:BODY_WRITE_BYTES])))
+        for at in range(BODY_WRITE_BYTES, len(body), BODY_WRITE_BYTES):
+            await self._send(h11.Data(bytes(body[at : at + BODY_WRITE_BYTES])))
+        self._parser.send(h11.EndOfMessage())  # no bytes, since the length was given
         if stays_open:
             self._parser.start_next_cycle()
         return stays_open

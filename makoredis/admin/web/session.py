@@ -6,7 +6,7 @@ and logs in with the request's credentials, so protected mode, `maxclients` and 
 
 import base64
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, cast
@@ -59,17 +59,24 @@ class Session:
 
     async def call(self, *words: bytes) -> Any:
         """A command's reply, in RESP3. Raises: HttpError."""
+        (reply,) = await self.call_all([words])
+        if isinstance(reply, Error):
+            raise CommandError(error_text(reply))
+        return reply
+
+    async def call_all(self, commands: Sequence[Sequence[bytes]]) -> list[Any]:
+        """The replies of a pipeline, errors included. Raises: HttpError."""
+        replies: list[Any] = []
         size = 0
         try:
-            await self._stream.send_all(encode_command(words))
-            while data := await self._stream.receive_some(READ_BYTES):
+            await self._stream.send_all(b"".join(map(encode_command, commands)))
+            while len(replies) < len(commands) and (data := await self._stream.receive_some(READ_BYTES)):
                 size += len(data)
                 if size > REPLY_BYTES_MAX:
                     raise HttpError(422, f"the result is longer than {REPLY_BYTES_MAX} bytes; use the Redis port")
-                for reply in self._parser.parse(data):
-                    if isinstance(reply, Error):
-                        raise CommandError(error_text(reply))
-                    return reply
+                replies += self._parser.parse(data)
+            if len(replies) == len(commands):
+                return replies
         except trio.BrokenResourceError:
             pass
         raise CommandError("UNKNOWN the node closed the session; the command may or may not have taken effect")
