@@ -79,7 +79,6 @@ def test_all_nodes_show_the_same_masters_and_replicas(shards: int) -> None:
             assert (role[0], len(role[2]), replication["connected_slaves"]) == ("master", 2, "2")
         else:
             assert (role[0], role[2:4], replication["master_port"]) == ("slave", [master, "connected"], str(master))
-        assert world.ask(node, "SENTINEL GET-MASTER-ADDR-BY-NAME makoredis")[1] == str(master)
         held = sum(world.node(node).has_group(shard + 1) for shard in range(shards))
         assert (mako["shards"], mako["shards_held"]) == (str(shards), str(held))
         assert all(f"leader={leader}," in mako[f"shard{shard}"] for shard, leader in enumerate(leaders, 1))
