@@ -4,7 +4,9 @@ from dataclasses import asdict
 
 import yaml
 
+from makoredis.admin.process import processors
 from makoredis.base.config import OWN_KEYS, SECRET_PARAMETERS, FileConfig, NodeConfig
+from makoredis.server.acl.control import check_users
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES
 
@@ -12,8 +14,14 @@ MASK = "********"
 
 
 def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
-    """Every key, and the parameters that were given. `node` is shown with what the command line overrides."""
+    """Every key, and the parameters that were given. `node` is shown with what the command line overrides.
+
+    Raises: Fatal for what a start would refuse only once it builds the server.
+    """
     table = config.table
+    check_users(config)
+    if table["server_cpulist"]:
+        processors(table["server_cpulist"])
     nodes = {each.name: asdict(each) for each in file.nodes or [node]}
     nodes[node.name] |= {
         "host": table["bind"] if len(nodes) == 1 else node.host,

@@ -431,6 +431,11 @@ def _check_labels(config: FileConfig) -> None:
     for node in config.nodes:
         if node.witness and node.observer:
             raise ConfigError(f"{config.path}: nodes.{node.name}: is a witness or an observer, not both")
+    if not config.nodes:  # its nodes come by --join, and have their labels on the command line
+        if config.preferred_leader:
+            advice = "list the nodes, or run `makoctl set preferred_leader ID`"
+            raise ConfigError(f"{config.path}: preferred_leader: names a node of this file; {advice}")
+        return
     if config.preferred_leader and all(node.name != config.preferred_leader for node in voters):
         names = ", ".join(node.name for node in voters)
         raise ConfigError(f"{config.path}: preferred_leader: {config.preferred_leader!r} is not one of: {names}")

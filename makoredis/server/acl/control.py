@@ -57,12 +57,11 @@ class AccessControl:
 
     def allows_all_channels(self) -> bool:
         """What users begin with."""
-        return self.config.table["acl-pubsub-default"] == "allchannels"
+        return _allows_all_channels(self.config)
 
     def file(self) -> Path | None:
         """The file of users, relative to the configuration file. None without one."""
-        name = self.config.table["aclfile"]
-        return Path(self.config.file or "").parent / name if name else None
+        return _file(self.config)
 
     def is_open(self) -> bool:
         """Whether a new connection needs no password."""
@@ -87,21 +86,7 @@ class AccessControl:
 
     def set_user(self, name: bytes, rules: list[bytes]) -> None:
         """ACL SETUSER: all rules or none. Raises: ClientError."""
-        if has_spaces(name):
-            raise ClientError("ERR Usernames can't contain spaces or null characters")
-        user = self.users.get(name)
-        changed = User(name, allows_all_channels=self.allows_all_channels()) if user is None else deepcopy(user)
-        try:
-            words = join_selectors(rules)
-        except BadRule as error:
-            raise ClientError(f"ERR {error}") from None
-        for word in words:
-            try:
-                changed.apply(word, allows_all_channels=self.allows_all_channels())
-            except BadRule as error:
-                shown = printable(word)
-                raise ClientError(f"ERR Error in ACL SETUSER modifier '{shown}': {error}") from None
-        self._install(changed)
+        self._install(_changed(self.users.get(name), name, rules, self.config))
 
     def put_user(self, name: bytes, rules: list[bytes] | None) -> None:
         """Replaces a user by the cluster's; None deletes it."""
@@ -159,19 +144,7 @@ class AccessControl:
 
         Raises: ClientError with all that is wrong.
         """
-        path = self.file()
-        assert path is not None
-        name = self.config.table["aclfile"]
-        try:
-            text = as_utf8(path.read_bytes())
-        except OSError as error:
-            raise ClientError(f"ERR Error loading ACLs, opening file '{name}': {error.strerror}") from None
-        users, errors = self._parse(text, name)
-        if errors:
-            raise ClientError(
-                f"ERR {''.join(errors)}WARNING: ACL errors detected, no change to the previously active ACL rules was "
-                "performed"
-            )
+        users = _read_users(self.config)
         named = list(users)
         self.default.take_over(users.pop(DEFAULT, _default_user()))
         self._refresh_sessions(self.default)
@@ -180,44 +153,6 @@ class AccessControl:
             if user is not self.default:
                 self._close_connections(present, user)
         return named
-
-    def _parse(self, text: bytes, name: str) -> tuple[dict[bytes, User], list[str]]:
-        users: dict[bytes, User] = {}
-        errors: list[str] = []
-        for number, line in enumerate(text.split(b"\n"), 1):
-            words = line.strip(b" \t\r\n").split(b" ")
-            if words == [b""]:
-                continue
-            if words[0] != b"user" or len(words) < 2:
-                errors.append(f"{name}:{number} should start with user keyword followed by the username. ")
-                continue
-            shown = printable(words[1])
-            if has_spaces(words[1]):
-                errors.append(f"'{name}:{number}: username '{shown}' contains invalid characters. ")
-            elif words[1] in users:
-                errors.append(f"WARNING: Duplicate user '{shown}' found on line {number}. ")
-            else:
-                users[words[1]] = user = User(words[1], allows_all_channels=self.allows_all_channels())
-                errors += self._apply_line(user, words[2:], f"{name}:{number}")
-        return users, errors
-
-    def _apply_line(self, user: User, rules: list[bytes], place: str) -> list[str]:
-        try:
-            words = join_selectors(rules)
-        except BadRule:
-            return [f"{place}: Unmatched parenthesis in selector definition."]
-        errors: list[str] = []
-        has_syntax_error = False
-        for word in words:
-            try:
-                user.apply(word.strip(b"\t\r\n"), allows_all_channels=self.allows_all_channels())
-            except BadRule as error:
-                if str(error).startswith("Unknown command"):
-                    errors.append(f"{place}: Error in applying operation '{printable(word)}': {error}. ")
-                elif not has_syntax_error:
-                    has_syntax_error = True
-                    errors.append(f"{place}: {error}. ")
-        return errors
 
     def save(self) -> None:
         """ACL SAVE. Raises: OSError."""
@@ -313,6 +248,101 @@ class AccessControl:
     def has_passwords(self) -> bool:
         """Whether the default user needs one."""
         return not self.default.needs_no_password
+
+
+def check_users(config: Config) -> None:
+    """Reads the configured users as a start does. Raises: Fatal."""
+    try:
+        users = {} if _file(config) is None else _read_users(config)
+        for name, *rules in config.users:
+            users[name] = _changed(users.get(name), name, rules, config)
+    except ClientError as error:
+        raise Fatal(error.text.removeprefix("ERR ")) from None
+
+
+def _allows_all_channels(config: Config) -> bool:
+    return config.table["acl-pubsub-default"] == "allchannels"
+
+
+def _file(config: Config) -> Path | None:
+    name = config.table["aclfile"]
+    return Path(config.file or "").parent / name if name else None
+
+
+def _changed(user: User | None, name: bytes, rules: list[bytes], config: Config) -> User:
+    """A copy of a user, or a new one, with these rules applied. Raises: ClientError."""
+    if has_spaces(name):
+        raise ClientError("ERR Usernames can't contain spaces or null characters")
+    changed = User(name, allows_all_channels=_allows_all_channels(config)) if user is None else deepcopy(user)
+    try:
+        words = join_selectors(rules)
+    except BadRule as error:
+        raise ClientError(f"ERR {error}") from None
+    for word in words:
+        try:
+            changed.apply(word, allows_all_channels=_allows_all_channels(config))
+        except BadRule as error:
+            shown = printable(word)
+            raise ClientError(f"ERR Error in ACL SETUSER modifier '{shown}': {error}") from None
+    return changed
+
+
+def _read_users(config: Config) -> dict[bytes, User]:
+    """Those of `aclfile`. Raises: ClientError with all that is wrong."""
+    path = _file(config)
+    assert path is not None
+    name = config.table["aclfile"]
+    try:
+        text = as_utf8(path.read_bytes())
+    except OSError as error:
+        raise ClientError(f"ERR Error loading ACLs, opening file '{name}': {error.strerror}") from None
+    users, errors = _parse(text, name, config)
+    if errors:
+        raise ClientError(
+            f"ERR {''.join(errors)}WARNING: ACL errors detected, no change to the previously active ACL rules was "
+            "performed"
+        )
+    return users
+
+
+def _parse(text: bytes, name: str, config: Config) -> tuple[dict[bytes, User], list[str]]:
+    users: dict[bytes, User] = {}
+    errors: list[str] = []
+    for number, line in enumerate(text.split(b"\n"), 1):
+        words = line.strip(b" \t\r\n").split(b" ")
+        if words == [b""]:
+            continue
+        if words[0] != b"user" or len(words) < 2:
+            errors.append(f"{name}:{number} should start with user keyword followed by the username. ")
+            continue
+        shown = printable(words[1])
+        if has_spaces(words[1]):
+            errors.append(f"'{name}:{number}: username '{shown}' contains invalid characters. ")
+        elif words[1] in users:
+            errors.append(f"WARNING: Duplicate user '{shown}' found on line {number}. ")
+        else:
+            users[words[1]] = user = User(words[1], allows_all_channels=_allows_all_channels(config))
+            errors += _apply_line(user, words[2:], f"{name}:{number}", config)
+    return users, errors
+
+
+def _apply_line(user: User, rules: list[bytes], place: str, config: Config) -> list[str]:
+    try:
+        words = join_selectors(rules)
+    except BadRule:
+        return [f"{place}: Unmatched parenthesis in selector definition."]
+    errors: list[str] = []
+    has_syntax_error = False
+    for word in words:
+        try:
+            user.apply(word.strip(b"\t\r\n"), allows_all_channels=_allows_all_channels(config))
+        except BadRule as error:
+            if str(error).startswith("Unknown command"):
+                errors.append(f"{place}: Error in applying operation '{printable(word)}': {error}. ")
+            elif not has_syntax_error:
+                has_syntax_error = True
+                errors.append(f"{place}: {error}. ")
+    return errors
 
 
 def user_name(session: Session) -> bytes:
