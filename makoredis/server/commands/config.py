@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from makoredis.base.config import ConfigError
+from makoredis.base.config import SECRET_PARAMETERS, ConfigError
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.server.config import redis_conf
@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 
 @session_command("CONFIG|GET", "Returns the effective values of configuration parameters.")
 def config_get(server: "Server", session: Session, *patterns: bytes) -> Reply:
-    return Map([(name.encode(), _bytes(value)) for name, value in server.config.table.matching(patterns)])
+    hidden = () if server.admission.shows_secrets(session) else SECRET_PARAMETERS
+    found = server.config.table.matching(patterns)
+    return Map([(name.encode(), _bytes(value)) for name, value in found if not (value and name in hidden)])
 
 
 @session_command("CONFIG|SET", "Sets configuration parameters in-flight.")

@@ -5,6 +5,7 @@
 * A command that changes a user or a shared parameter is always held, so a node without a quorum refuses it unchanged.
 """
 
+from makoredis.base.config import SECRET_PARAMETERS
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
@@ -18,8 +19,12 @@ _FOR_ANYONE = frozenset((
     *("PING", "ECHO", "QUIT", "RESET", "SELECT", "MULTI", "DISCARD", "READONLY", "READWRITE", "TIME", "INFO", "ROLE"),
     *("COMMAND", "CLIENT|ID", "CLIENT|SETNAME", "CLIENT|GETNAME", "CLIENT|SETINFO", "CLIENT|INFO", "MAKO|STATUS"),
     *("CLUSTER|INFO", "CLUSTER|MYID", "CLUSTER|NODES", "CLUSTER|SHARDS", "CLUSTER|SLOTS", "MAKO|HELP"),
+    *("MAKO|HEALTH", "CLIENT|LIST", "CLIENT|HELP", "CONFIG|HELP", "SLOWLOG|GET", "SLOWLOG|LEN", "SLOWLOG|HELP"),
+    *("LATENCY|LATEST", "LATENCY|HISTORY", "LATENCY|HISTOGRAM", "LATENCY|DOCTOR", "LATENCY|GRAPH", "LATENCY|HELP"),
+    *("MEMORY|STATS", "MEMORY|DOCTOR", "MEMORY|HELP", "ACL|WHOAMI", "LASTSAVE", "MODULE|LIST"),
 ))  # fmt: skip
-_WITH_PASSWORD = ("CONFIG|", "CLIENT|LIST", "CLIENT|KILL", "ACL|", "LATENCY|", "SHUTDOWN", "SAVE", "BGSAVE")
+"""No command on keys has run before the confirmation, so the slow log shows no data."""
+_WITH_PASSWORD = ("CONFIG|", "CLIENT|KILL", "ACL|", "LATENCY|", "SLOWLOG|", "SHUTDOWN", "SAVE", "BGSAVE")
 """Prefixes of the commands on the node itself. The last known password is enough for them."""
 _TUNED = frozenset((b"request-timeout-ms", b"loglevel"))
 """A client on this machine may set these without a password, and stop the node."""
@@ -65,10 +70,20 @@ class Admission:
             return not self._is_refused_login(argv)
         if route.name in _FOR_ANYONE or route.name.startswith(("COMMAND|", "SENTINEL|")):
             return route.name != "SENTINEL|FAILOVER"
+        if route.name == "CONFIG|GET" and all(name.lower().decode("latin-1") not in SECRET_PARAMETERS for name in argv):
+            return True
+        if route.name == "MAKO|RECOVER" or (route.name == "MAKO|JOIN" and argv[2].upper() == b"FIND"):
+            # They are needed when no leader can confirm anything. Only then do the last known users decide.
+            leader = self._node.metadata.leader
+            return leader is None or not self._node.is_connected(leader)
         is_tuning = route.name == "CONFIG|SET" and _TUNED.issuperset(name.lower() for name in argv[2::2])
         if (is_tuning or route.name == "SHUTDOWN") and session.sock is not None and is_local(session.sock):
             return True
         return route.name.startswith(_WITH_PASSWORD) and self._acl.has_early_password(session)
+
+    def shows_secrets(self, session: Session) -> bool:
+        """Whether CONFIG GET may. The cluster may have a password that this node has yet to learn."""
+        return self.is_confirmed or session.is_internal or self._acl.has_early_password(session)
 
     def _is_refused_login(self, argv: list[bytes]) -> bool:
         """The cluster may know these credentials."""

@@ -28,6 +28,7 @@ from makoredis.server.settings.model import (
     Source,
     digest,
     edited,
+    is_open,
 )
 from makoredis.server.users.user import DEFAULT, User
 from makoredis.storage.errors import Damaged
@@ -88,6 +89,7 @@ class LocalSettings:
         if self._acl.has_passwords():
             self.stated |= self.users([DEFAULT])
         self._refresh()
+        self.restore_password()
         if self._stored() != (stored or Stored(Settings())):
             self.save()
         overridden = [key for key, value in self.stated.items() if self._in_force.get(key, value) != value]
@@ -100,6 +102,24 @@ class LocalSettings:
         new = {key: value for key, value in self.stated.items() if before.get(key) != self._digests[key]}
         removed = [key for key in before if key.startswith(USER) and key not in self.stated and key != DEFAULT_USER]
         return self.edits(new | dict.fromkeys(removed), Source.EDITED_FILE)
+
+    def restore_password(self) -> None:
+        """At a start, and again once the leader has answered: the files' password holds if the cluster has none."""
+        if DEFAULT_USER in self.stated and not is_open(self.stated[DEFAULT_USER]) and self._acl.is_open():
+            has_parameter = self.stated.get(REQUIREPASS, [b""]) != [b""]
+            key = REQUIREPASS if has_parameter else DEFAULT_USER
+            console.log("warning", "the password was removed at run time; the one in this node's configuration holds")
+            self.submit(self.edits({key: self.stated[key]}, Source.START_PASSWORD))
+
+    def _file_users(self) -> list[bytes]:
+        """The default user cannot be deleted."""
+        return sorted(key for key in self._digests if key.startswith(USER) and key != DEFAULT_USER)
+
+    def list_file_users(self) -> None:
+        """Tells the cluster which users this node's files have, unless it knows. It remembers only their deletion."""
+        own = self._node.settings.id
+        if edited(self.committed, own, self.pending).file_users.get(own, []) != self._file_users():
+            self.submit([Edit(b"", self._file_users(), source=Source.FILE_USERS)])
 
     # -- the values in force
 
@@ -124,6 +144,9 @@ class LocalSettings:
                 self._acl.put_user(key.removeprefix(USER), value)
             elif value is not None and key.decode() in SHARED_PARAMETERS:
                 parameters[key.decode()] = value[0].decode("utf-8", "surrogateescape")
+        for key in self._in_force.keys() - entries.keys():
+            if key.startswith(USER) and key != DEFAULT_USER:
+                self._acl.put_user(key.removeprefix(USER), None)
         self._in_force = entries
         if parameters:
             self._config.adopt(parameters)
@@ -140,7 +163,8 @@ class LocalSettings:
 
     def submit(self, edits: list[Edit]) -> None:
         """Records edits that a command has made on this node."""
-        self._enqueue(edits)
+        # A user of the cluster that is deleted meanwhile must not come back with its old passwords.
+        self._enqueue([changed(e, value=None) if e.rules is not None and e.key in self._in_force else e for e in edits])
         self._refresh()
         self.save()
 
@@ -152,13 +176,19 @@ class LocalSettings:
         """A command has read these from this node's files, or written them there, so they are no edit at a start."""
         if DEFAULT_USER in entries:
             self._digests = {key: known for key, known in self._digests.items() if not key.startswith(USER)}
+            self.stated = {key: old for key, old in self.stated.items() if entries.get(key) or not key.startswith(USER)}
         self._digests |= {key: digest(value) for key, value in entries.items() if value is not None}
 
     def adopt(self, settings: Settings) -> bool:
         """Takes over committed settings, if they are newer. Returns whether they are."""
         if settings.version <= self.committed.version:
             return False
+        # The cluster has forgotten these deletions before it heard of this node's files.
+        revived = [key for key in self._file_users() if key in self.committed.entries and key not in settings.entries]
         self.committed = settings
+        if revived:
+            listing = Edit(b"", self._file_users(), source=Source.FILE_USERS)
+            self._enqueue([listing, *self.edits(dict.fromkeys(revived))])
         is_own = settings.last_node == self._node.settings.id
         self._repeats_until = -inf if is_own else self._node.now() + REPEAT_SECONDS
         self._refresh()

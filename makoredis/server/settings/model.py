@@ -1,6 +1,6 @@
 """The cluster's users and shared parameters as a value, and the edits that change it. Passwords of users are hashes."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from enum import IntEnum
 from hashlib import sha256
@@ -25,7 +25,7 @@ DEFAULT_USER = USER + DEFAULT
 REQUIREPASS = b"requirepass"
 
 Value = list[bytes] | None
-"""A parameter's value as one word, or a user's rules; None for a deleted user, which hides the one of a file."""
+"""A parameter's value as one word, or a user's rules; None for a deleted user, while some node's file still has it."""
 Entries = dict[bytes, Value]
 
 
@@ -37,6 +37,10 @@ class Source(IntEnum):
     """Its files had another at its previous start."""
     SAVED_FILE = 2
     """ACL SAVE or CONFIG REWRITE has written it. Another node that reads the same file must not take it for an edit."""
+    START_PASSWORD = 3
+    """Its files have a password, and it has started. That counts only while the cluster has none."""
+    FILE_USERS = 4
+    """The value lists the keys of the users in its files."""
 
 
 class Edit(Wire):
@@ -63,7 +67,7 @@ class Settings(Wire):
 
     version: int = 0
     entries: Entries = field(default_factory=dict)
-    """They take precedence over the nodes' files, and are never removed."""
+    """They take precedence over the nodes' files."""
     applied: dict[int, int] = field(default_factory=dict)
     """By node, the number of its last edit."""
     saved: dict[bytes, bytes] = field(default_factory=dict)
@@ -73,6 +77,8 @@ class Settings(Wire):
     last_request: tuple[bytes, int] = (b"", 0)
     last_node: int = 0
     """Of the last edit."""
+    file_users: dict[int, list[bytes]] = field(default_factory=dict)
+    """By node, the keys of the users in its files, if there are any."""
 
 
 decode_settings: Callable[[bytes], Settings] = wire_decoder(Settings)
@@ -89,9 +95,15 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
     if not new:
         return settings
     entries, saved = dict(settings.entries), dict(settings.saved)
+    file_users = dict(settings.file_users)
     for edit in new:
         if edit.source is Source.SAVED_FILE:
             saved[edit.key] = digest(edit.value)
+            continue
+        if edit.source is Source.FILE_USERS:
+            file_users[node] = edit.value or []
+            continue
+        if edit.source is Source.START_PASSWORD and not is_open(entries.get(DEFAULT_USER)):
             continue
         changes = _changes(entries, edit)
         if edit.source is Source.EDITED_FILE:
@@ -101,7 +113,19 @@ def edited(settings: Settings, node: int, edits: Iterable[Edit]) -> Settings:
             saved.pop(edit.key, None)
         entries.update(changes)
     applied = {**settings.applied, node: new[-1].number}
-    return Settings(settings.version + 1, entries, applied, saved, settings.shares_files, new[-1].request, node)
+    version, request = settings.version + 1, new[-1].request
+    return Settings(version, entries, applied, saved, settings.shares_files, request, node, file_users)
+
+
+def pruned(settings: Settings, nodes: Collection[int]) -> Settings:
+    """Without what it says of other nodes, and without the deleted users that no file of these would bring back."""
+    file_users = {node: keys for node, keys in settings.file_users.items() if keys and node in nodes}
+    in_files = {key for keys in file_users.values() for key in keys}
+    entries = {key: value for key, value in settings.entries.items() if value is not None or key in in_files}
+    kept = {*in_files, *entries, DEFAULT_USER}
+    saved = {key: known for key, known in settings.saved.items() if key in kept or not key.startswith(USER)}
+    applied = {node: number for node, number in settings.applied.items() if node in nodes}
+    return changed(settings, entries=entries, applied=applied, saved=saved, file_users=file_users)
 
 
 def with_files(settings: Settings, stated: Entries) -> Settings:

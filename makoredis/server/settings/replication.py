@@ -36,6 +36,7 @@ from makoredis.server.settings.model import (
     decode_settings,
     digest,
     edited,
+    pruned,
     with_files,
 )
 from makoredis.txn.shard.participant import Participant
@@ -74,6 +75,8 @@ class SharedSettings:
         self.asked = 0
         self.answered = 0
         """The numbers of the last request that is wanted, and of the last one that a leader has answered."""
+        self._is_starting = node.is_replicated
+        """Whether the leader has yet to answer for the first time."""
         self._sent = (0, 0, 0)
         """Number, leader and term."""
         self._sent_at = -inf
@@ -109,6 +112,7 @@ class SharedSettings:
         """Replicates what a command has changed on this node. Returns what its handler returns. Raises: ClientError."""
         if not edits:
             return reply
+        self.local.list_file_users()
         self.local.submit(edits)
         self.ask()
         if not self._node.is_replicated:  # the file makes it durable
@@ -125,6 +129,7 @@ class SharedSettings:
         """A command has written these to this node's files."""
         local = self.local
         local.note_file(entries)
+        local.list_file_users()
         new = {key: value for key, value in entries.items() if local.committed.saved.get(key) != digest(value)}
         local.submit(local.edits(new, Source.SAVED_FILE) if self._node.is_replicated else [])
         if local.pending:
@@ -218,8 +223,14 @@ class SharedSettings:
             if message.wants_ack:
                 self._send(sender, HasSettings(self.local.committed.version))
             if message.incarnation == self._node.incarnation and message.number > self.answered:
+                if self._is_starting:
+                    self._is_starting = False
+                    self.local.restore_password()
+                self.local.list_file_users()
                 self.answered = message.number
                 self.on_answer()
+            if self.local.pending and self.answered == self.asked:
+                self.ask()
 
     def peer_connected(self, peer: NodeId) -> None:
         """Messages from or to that node may have been lost."""
@@ -257,7 +268,7 @@ class SharedSettings:
                 self._send(peer, SettingsNews(encoded, False, request.incarnation, request.number))
             elif self._node.full_disk.refusal is None:
                 self._proven[peer] = (request.incarnation, group.term)
-                self._write(participant, settings)
+                self._write(participant, pruned(settings, {peer, *group.core.status().configuration.members()}))
                 return
 
     def _write(self, participant: Participant, settings: Settings) -> None:

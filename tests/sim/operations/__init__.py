@@ -1,0 +1,1 @@
+"""What an operator does and sees, on the simulated cluster."""
