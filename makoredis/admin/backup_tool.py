@@ -10,7 +10,9 @@ import os
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
+from threading import Timer
 from typing import Any
 
 from makoredis.admin.backup_file import BackupFile, NotABackup
@@ -36,6 +38,10 @@ from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER,
 from resp.replies import Error
 
 RETRY_SECONDS = 0.2
+NOTICE_SECONDS = 4.0
+"""After so long, the user is told what the tool waits for."""
+CLOCK_MARGIN_MS = 60_000
+"""A key that expires within this time may have expired by the cluster's clock."""
 PIECE_SECONDS_MIN = 10.0
 """A node that hands out a backup has so long for each piece, however impatient whoever wants it is."""
 
@@ -63,6 +69,8 @@ def save(address: Address, path: Path, seconds: float) -> Outcome:
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             _download(wire, file)
             checked = BackupFile(file)
+        with suppress(Refused):  # the node only records the time, and the file is complete
+            wire.ask(b"MAKO", b"BACKUP", b"END")
     except NotABackup as error:
         raise Failed(f"the node sent an invalid backup: {error}") from None
     finally:
@@ -75,8 +83,9 @@ def save(address: Address, path: Path, seconds: float) -> Outcome:
 def _begin(wire: Wire, deadline: float) -> None:
     """Begins a backup of everything that is acknowledged by now, on a short log."""
     # Answered by the leaders: from then on this connection sees nothing older.
-    for words in ((b"DBSIZE",), (b"MAKO", b"SNAPSHOT"), (b"MAKO", b"BACKUP", b"BEGIN")):
-        _ask_patiently(wire, words, deadline)
+    _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
+    _ask_patiently(wire, (b"MAKO", b"SNAPSHOT"), deadline, "the node is writing a checkpoint")
+    _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
 
 
 def _left(deadline: float) -> float:
@@ -84,16 +93,27 @@ def _left(deadline: float) -> float:
     return max(0.1, deadline - time.monotonic())
 
 
-def _ask_patiently(wire: Wire, words: Words, deadline: float) -> None:
-    while True:
-        wire.set_timeout(_left(deadline))
-        try:
-            wire.ask(*words)
-            return
-        except Refused as error:
-            if not str(error).startswith(("TRYAGAIN", "CLUSTERDOWN")) or time.monotonic() > deadline:
-                raise
-        time.sleep(RETRY_SECONDS)
+def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> None:
+    """Retries while the cluster cannot take a request. If that takes long, the last reason is printed."""
+
+    def tell() -> None:
+        print(f"makoctl: {reason}; waiting for up to {_left(deadline):.0f} s (--timeout)", file=sys.stderr, flush=True)
+
+    notice = Timer(NOTICE_SECONDS, tell)
+    notice.start()
+    try:
+        while True:
+            wire.set_timeout(_left(deadline))
+            try:
+                wire.ask(*words)
+                return
+            except Refused as error:
+                reason = str(error)
+                if not reason.startswith(("TRYAGAIN", "CLUSTERDOWN")) or time.monotonic() > deadline:
+                    raise
+            time.sleep(RETRY_SECONDS)
+    finally:
+        notice.cancel()
 
 
 def _download(wire: Wire, file: Any) -> None:
@@ -110,7 +130,6 @@ def _download(wire: Wire, file: Any) -> None:
             progress.show(0, f"{size:,} bytes")
     finally:
         progress.end()
-    wire.ask(b"MAKO", b"BACKUP", b"END")
     file.flush()
     os.fsync(file.fileno())
 
@@ -140,6 +159,7 @@ def restore(address: Address, path: Path, *, replaces: bool) -> Outcome:
         limits = {key: value for key, value in head.settings.items() if key.decode("latin-1") in ENCODING_LIMITS}
         _write_settings(wire, limits, "no keys were restored")
         keys = _write_all(wire, space)
+        _check_kept(wire, space)
         # These may refuse writes, or end this connection.
         others = {key: value for key, value in head.settings.items() if key not in limits}
         _write_settings(wire, others, "all keys were restored")
@@ -151,6 +171,21 @@ def restore(address: Address, path: Path, *, replaces: bool) -> Outcome:
     text += f", with {users:,} users and {parameters:,} parameters" if head.settings else ""
     counts = {"keys": keys, "libraries": len(space.libraries), "users": users, "parameters": parameters}
     return {"file": str(path), **counts, **_facts(head), "text": text}
+
+
+def _check_kept(wire: Wire, space: Keyspace) -> None:
+    """Raises: Failed if the cluster has fewer keys than the backup has unexpired ones."""
+    found = database_sizes(wire)
+    later_ms = time.time_ns() // 1_000_000 + CLOCK_MARGIN_MS
+    missing = 0
+    for number, database in enumerate(space.databases):
+        expired = sum(deadline <= later_ms for deadline in database.expires.values())
+        missing += max(0, database.size - expired - found.get(number, 0))
+    if missing:
+        raise Failed(
+            f"{missing:,} restored keys are gone: they were evicted, or a client deleted them; raise maxmemory, and "
+            "run again with --replace"
+        )
 
 
 def _write_settings(wire: Wire, entries: Entries, consequence: str) -> None:

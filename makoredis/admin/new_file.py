@@ -3,11 +3,14 @@
 import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from makoredis.admin.wire import Failed
 from makoredis.base.files import sync_directory
+
+PRIVATE = 0o600
+"""Backups and exports have all the data."""
 
 
 @contextmanager
@@ -19,11 +22,13 @@ def written_beside(path: Path) -> Iterator[Path]:
     Raises: Failed, OSError.
     """
     temporary = path.with_name(path.name + ".new")
-    descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
+    descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE)
     try:
         if not _is_ours(descriptor, temporary):
             raise Failed(f"{path}: another process is writing it; wait for it to finish, or name another file")
         try:
+            with suppress(PermissionError):  # some network file systems have no modes
+                os.fchmod(descriptor, PRIVATE)  # an interrupted run may have left the file
             yield temporary
             os.replace(temporary, path)
             sync_directory(path.parent)

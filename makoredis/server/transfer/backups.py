@@ -12,7 +12,9 @@ from dataclasses import dataclass, field
 from itertools import count
 from zlib import crc32
 
+from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
+from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.cluster.net.messages import BackupRequest, BackupResponse
@@ -34,6 +36,7 @@ from makoredis.version import VERSION
 from resp.encode import encode
 from resp.replies import Map, Reply
 
+LAST_BACKUP_FILE = "last-backup"
 READ_BYTES = 256 * 1024
 """Read and sent within one turn: some milliseconds."""
 BACKUPS_MAX = 4
@@ -150,6 +153,23 @@ class Backups:
         else:
             backup.deadline = self._node.now() + self._router.config.request_timeout_seconds
             self._ask(backup, backup.sources[0], Read())
+
+    def end(self, session: Session) -> None:
+        """MAKO BACKUP END. A backup that was read to its end is recorded, for an alert on its age."""
+        backup = self._backups.get(session.id)
+        if backup is not None and backup.is_begun and not backup.sources:
+            try:
+                replace_file(self._node.store.directory.path / LAST_BACKUP_FILE, b"%d\n" % self._router.clock.now_ms)
+            except OSError as error:
+                console.log("warning", f"the time of the backup cannot be recorded: {error.strerror}")
+        self.close(session)
+
+    def last_ms(self) -> int:
+        """When the last complete backup through this node ended, in Unix milliseconds; 0 if none is known."""
+        try:
+            return int((self._node.store.directory.path / LAST_BACKUP_FILE).read_bytes())
+        except (OSError, ValueError):
+            return 0
 
     def close(self, session: Session) -> None:
         """Ends the session's backup, if it has one."""

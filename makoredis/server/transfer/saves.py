@@ -243,7 +243,7 @@ def _write(node: Node, config: Config, path: Path, server_pid: int) -> None:
     """Raises: OSError, also when the server has exited."""
     data, definitions = config.data, node.definitions()
     hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
-    with path.open("xb") as file:
+    with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         writer = FileWriter(file, data, any(type_of(value, data) == HASH_DEADLINES for value in hashes))
         writer.aux(b"redis-ver", config.redis_version.encode())
         writer.aux(b"makoredis-ver", VERSION.encode())
