@@ -3,7 +3,8 @@
 Every command is a `MAKO …` command; what this adds is patience (a change that cannot begin now is tried again, and one
 that was accepted is waited for), tables for people and `--json` for scripts. Any node of the cluster will do.
 
-Exit status: 0 done, 1 refused or failed, 2 the command line is wrong, 3 not done within `--timeout`; it may still be.
+Exit status: 0 done, 1 refused, failed or not healthy, 2 the command line is wrong, 3 not done within
+`--timeout`; it may still be.
 """
 
 import argparse
@@ -34,6 +35,8 @@ NOTICE_SECONDS = 4.0
 READ_BYTES = 64 * 1024
 LEADER_SECONDS = 3.0
 """For the leader of a shard to say how its shard is, and for a node to hear of the cluster's leader."""
+HEALTH_SECONDS = 3.5
+"""A node waits for up to three seconds for the report of a peer that hangs."""
 NO_PASSWORD = "the cluster requires a password: set MAKOREDIS_PASSWORD, and --user unless it is the default user"
 _ON_MEMBERS = ("remove", "drain", "undrain", "transfer", "promote")
 _PLANNED = ("add", "replace", "promote", "spread")
@@ -41,7 +44,7 @@ _PLANNED = ("add", "replace", "promote", "spread")
 _ON_FILES = ("backup", "check", "restore")
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
 _LAGGING = "not caught up"
-_LOOKS = ("STATUS", "SLOTS", "PLAN")
+_LOOKS = ("STATUS", "HEALTH", "SLOTS", "PLAN")
 """What MAKO commands change nothing."""
 
 Status = dict[str, Any]
@@ -66,7 +69,7 @@ class Client:
         self.address = address
         self.began = time.monotonic()
         self.deadline = self.began + seconds
-        self.has_told = False
+        self._told: set[str] = set()
         self._sock: socket.socket | None = None
         self._parser = ReplyParser()
         self._unanswered = 0
@@ -116,10 +119,10 @@ class Client:
         return max(0.1, min(NOTICE_SECONDS, self.deadline - time.monotonic()))
 
     def _tell(self, reason: str) -> None:
-        """Says once, on stderr, what is waited for, if it takes long."""
+        """Says on stderr what is waited for, if it takes long; each reason once."""
         now = time.monotonic()
-        if not self.has_told and now - self.began >= NOTICE_SECONDS:
-            self.has_told = True
+        if reason not in self._told and now - self.began >= NOTICE_SECONDS:
+            self._told.add(reason)
             limit = f"waiting for up to {self.deadline - now:.0f} s (--timeout)"
             print(f"makoctl: {self.address.place}: {reason}; {limit}", file=sys.stderr, flush=True)
 
@@ -141,6 +144,7 @@ class Client:
                 return status
             if time.monotonic() > self.deadline:
                 raise NotYet(f"the change was accepted and is still in progress: {what}; check with `makoctl status`")
+            self._tell(what)
             time.sleep(RETRY_SECONDS)
 
     def close(self) -> None:
@@ -204,7 +208,7 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     """Does what the command line says. Returns what is to be shown."""
     command: str = options.command
     if command == "status":
-        return with_leaders_view(client, _status(client))
+        return _with_health(client, with_leaders_view(client, _status(client)))
     if command == "each":
         return _each(client, options)
     if command in resharding.COMMANDS:
@@ -214,7 +218,12 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     before: Status = client.call("MAKO", "STATUS")
     _check_members(options, before)
     words = [command.upper(), *_arguments(options)]
+    if command == "remove" and "is_committed" in before:  # an earlier release does not wait, and has no such option
+        words.append("NOWAIT")
     answer = _request_change(client, words)
+    warnings = balancing.shortage(before, options.id) if command == "remove" else []
+    for text in warnings:
+        print(f"makoctl: warning: {text}", file=sys.stderr, flush=True)
     if command == "snapshot" or options.no_wait:
         return answer
     condition, what = _goal(options, before)
@@ -228,7 +237,16 @@ def run(client: Client, options: argparse.Namespace) -> Any:
     if command in _PLANNED and _is_planned(before):
         balancing.wait_until_settled(client, progress)
         status = client.call("MAKO", "STATUS")
-    return with_leaders_view(client, status)
+    status = with_leaders_view(client, status)
+    return {**status, "warnings": [*status.get("warnings", ()), *warnings]} if options.json else status
+
+
+def _with_health(client: Client, status: Status) -> Status:
+    """With the cluster's verdict, if the node gives one in time: an earlier release and a busy node do not."""
+    try:
+        return {**status, "health": _on_node(client, client.address.place, HEALTH_SECONDS, "MAKO", "HEALTH")}
+    except Failure:
+        return status
 
 
 def _is_planned(status: Status) -> bool:
@@ -359,7 +377,7 @@ def _goal(options: argparse.Namespace, before: Status) -> tuple[Callable[[Status
     if command == "promote":
         return lambda status: _votes_everywhere(status, node), f"node {node} is not a voter yet"
     if command == "remove":
-        return lambda status: node not in members(status) and not status["is_changing"], f"node {node} is leaving"
+        return lambda status: _has_left(status, node), f"node {node} is still a member"
     if command == "transfer" and options.shard is not None:
         shards = {options.shard, *(str(shard["id"]) for shard in before["shards"] if options.shard.lower() == "all")}
         return lambda status: _leads_all(status, node, shards), f"node {node} does not lead shard {options.shard} yet"
@@ -376,7 +394,15 @@ def _has_joined(status: Status, id: int) -> bool:
         node["id"] == id and node["role"] in ("member", "observer") and node["state"] == "replicate"
         for node in status["nodes"]
     )
-    return (id in voters(status) or (is_standing and not status["goal"])) and not status["is_changing"]
+    return (id in voters(status) or (is_standing and not status["goal"])) and resharding.is_committed(status)
+
+
+def _has_left(status: Status, id: int) -> bool:
+    """Raises: Failure if the removal was cancelled."""
+    is_current = status["leader"] == status["answered_by"] and status.get("is_committed")
+    if is_current and any(node["id"] == id and not node["leaving"] for node in status["nodes"]):
+        raise Failure(f"the removal of node {id} was cancelled")
+    return id not in members(status) and resharding.is_committed(status)
 
 
 def _votes_everywhere(status: Status, node: int) -> bool:
@@ -439,6 +465,8 @@ def table(status: Status) -> str:
         lines += ["", *_shard_lines(status)]
     if placement and (more := balancing.status_lines(placement)):
         lines += ["", *more]
+    if "health" in status:
+        lines += ["", *balancing.health_lines(status["health"])]
     for text in status.get("warnings", ()):
         lines += ["", f"warning: {text}"]
     goal = f", changing voters to {status['goal']}" if status["goal"] else ""
@@ -507,7 +535,8 @@ def main(arguments: list[str] | None = None) -> int:
     client = Client(address, options.timeout)
     try:
         result = _files(address, options) if options.command in _ON_FILES else run(client, options)
-        return _show(result, as_json=options.json)
+        is_unhealthy = options.command == "health" and result["verdict"] != "healthy"
+        return _show(result, as_json=options.json) or int(is_unhealthy)
     except (Failure, Failed, Refused) as failure:
         return _fail(str(failure), failure.status if isinstance(failure, Failure) else 1, as_json=options.json)
     except BrokenPipeError:

@@ -94,6 +94,7 @@ def run(client: Caller, options: argparse.Namespace) -> Facts:
         client.call("MAKO", "MOVE", *each)
     if not options.no_wait:
         facts = _wait(client, sum(move.count for move in moves), is_shown=not options.json)
+        _check_moved(facts, moves)
     return {**facts, "text": text(facts)}
 
 
@@ -135,9 +136,22 @@ def _wait_for_set(client: Caller, condition: Callable[[Facts], bool], what: str)
     """Waits until a shard set that meets a condition is committed."""
 
     def is_done(status: Facts) -> bool:
-        return not status["is_changing"] and status["shard_set"] is not None and condition(status["shard_set"])
+        return is_committed(status) and status["shard_set"] is not None and condition(status["shard_set"])
 
     client.wait_for(lambda: client.call("MAKO", "STATUS"), is_done, what)
+
+
+def is_committed(status: Facts) -> bool:
+    """Whether the members and shards of a MAKO STATUS will stay. An earlier release says so by `is_changing`."""
+    return bool(status.get("is_committed", not status["is_changing"]))
+
+
+def _check_moved(facts: Facts, moves: Iterable[Move]) -> None:
+    """Raises: Refused if another command has stopped or replaced a migration."""
+    left = [each for move in moves for each in plan_of(runs(facts), move.first, move.last, move.target)]
+    if left:
+        count = sum(move.count for move in left)
+        raise Refused(f"the migration was stopped or replaced, and {count} slots did not move; see `makoctl slots`")
 
 
 def _wait(client: Caller, total: int, *, is_shown: bool) -> Facts:

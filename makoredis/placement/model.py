@@ -4,6 +4,9 @@ from collections.abc import Callable, Collection, Sequence
 
 from makoredis.base.record import Wire, changed, field
 
+SETTABLE = ("replication_factor", "dead_after_ms", "leader_region", "preferred_leader")
+"""The keys of the configuration file that a running cluster can change. `preferred_leader` is an id; 0: none."""
+
 
 class Labels(Wire):
     """Where a node runs. An empty label is shared with no other node. Fields are a file format."""
@@ -29,6 +32,8 @@ class Placement(Wire):
     leaving: list[int] = field(default_factory=list)
     """Nodes that are removed once their replicas have moved."""
     is_balancing: bool = True
+    overrides: dict[str, int | str] = field(default_factory=dict)
+    """By key of `SETTABLE`, the value that was set at run time. It takes precedence over the nodes' files."""
 
     def among(self, nodes: Collection[int]) -> "Placement":
         """Without what it says of other nodes."""

@@ -44,6 +44,13 @@ def outlook(cluster: Cluster) -> tuple[list[Step], Cluster]:
     return [*steps, *transfers], completed(cluster, transfers)
 
 
+def healing(cluster: Cluster) -> list[Step]:
+    """The further steps if the nodes that are down stay so until they count as dead."""
+    if not cluster.placement.replication_factor or cluster.down <= cluster.dead:
+        return []
+    return outlook(replace(outlook(cluster)[1], dead=cluster.down))[0]
+
+
 def even_leaders(cluster: Cluster) -> list[Step]:
     """All transfers that spread the leaders, whether or not the balancer is on."""
     return _transfers(replace(cluster, placement=changed(cluster.placement, is_balancing=True)), UNLIMITED)

@@ -6,6 +6,7 @@ way are the callbacks here. Only command handlers and INFO take the `Server`.
 
 import secrets
 import socket
+from collections.abc import Callable
 
 import trio
 
@@ -55,9 +56,11 @@ from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
 from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.polls import Polls
 from makoredis.server.turn.timer import IDLE_TICK_SECONDS, Timer
 from makoredis.server.users.user import User
 from makoredis.storage.disk import Durability
+from resp.replies import Reply
 
 
 class Server:
@@ -80,6 +83,9 @@ class Server:
         self.migrations: set[ClientThread] = set()
         """Under way."""
         self.copies = FullCopies()
+        self.polls = Polls()
+        self.judge_health: Callable[[Callable[[Reply], None]], None] | None = None
+        """Passes the verdict on the cluster to a callback. The console's survey sets it."""
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
         self._build_shared(config, node)
@@ -260,6 +266,7 @@ class Server:
         self.expiry.run()
         self.eviction.tick()
         self.backups.tick()
+        self.polls.tick()
         self.answer_saves()
         self.reclaimer.tick()
         now = self.node.now()

@@ -1,5 +1,6 @@
 """What a node says over HTTP of the cluster around it."""
 
+import json
 import re
 import socket
 import urllib.error
@@ -68,7 +69,8 @@ def test_metrics_name_the_shard_whose_watermark_stands_still(tmp_path: Path) -> 
         """A leader may append an entry of its own just before it is paused; then its shard rightly lags too."""
         for node in (cluster[2], cluster[3]):
             node.pause()
-        if cluster[1].info("mako")["shard1"]["role"] == "leader" and lags() == {"1": 0, "2": 0, "3": 0}:
+        shards = json.loads(_get(port, "/status")[1])["status"]["shards"]  # a scrape would wait for the paused nodes
+        if shards[0]["leader"] == 1 and [shard["watermark_lag_us"] for shard in shards] == [0, 0, 0]:
             return True
         for node in (cluster[2], cluster[3]):
             node.resume()

@@ -2,8 +2,9 @@
 
 * `listener` accepts connections in a thread of its own, and `protocol` reads and writes them.
 * `bridge` is the only way from that thread to the node.
-* `pages` has the read-only routes; `metrics` is one of them.
+* `pages` has the read-only routes; `metrics` is one of them, and `readiness` decides another.
 * `api` turns requests into Redis commands of a `session`, after `guard` has checked where they come from.
 * The console: on every node the `recorder` keeps samples and `events`, which it reads with `probe`. A `survey` gathers
-  the nodes' `reports`; `overview` judges them, `history` merges them, and `static/` shows the result.
+  the nodes' `reports`; `overview` judges them, also for `/health`, the metrics and MAKO HEALTH;
+  `history` merges them, and `static/` shows the result.
 """

@@ -1,10 +1,12 @@
 """Derives events from the difference between two observations of a node, so the code that causes them pays nothing."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from dataclasses import field
 
 from makoredis.base.ids import ShardId
 from makoredis.base.record import record
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.reports import group_name
 from makoredis.data.slot_table import Run
 
@@ -29,6 +31,13 @@ class Observation:
     is_disk_full: bool
     flushes: dict[str, int]
     """By command, its successful calls by this node's clients."""
+    wanted: dict[int, frozenset[int]] = field(default_factory=dict)
+    """By group, the nodes that the placement assigns to it."""
+    voters: dict[int, frozenset[int]] = field(default_factory=dict)
+    """Of the groups that have a replica here."""
+    down: frozenset[int] = frozenset()
+    dead: frozenset[int] = frozenset()
+    """Silent nodes, and those of them whose replicas are rebuilt. Only a voter of the metadata group knows any."""
 
 
 class Observer:
@@ -45,7 +54,7 @@ class Observer:
         before, self._last = self._last, now
         found = [*self._elections(before, now), *self._local(before, now)]
         if before.is_current:
-            return [*found, *_membership(before, now), *self._moves(before, now)]
+            return [*found, *_membership(before, now), *self._moves(before, now), *self._replica_moves(before, now)]
         self._settled_slots = now.slots
         return found
 
@@ -75,6 +84,34 @@ class Observer:
             for (source, target), count in sorted(_moved(self._settled_slots, now.slots).items()):
                 yield "move", f"{count} slot{'s' * (count != 1)} moved from shard {source} to shard {target}"
             self._settled_slots = now.slots
+
+    def _replica_moves(self, before: Observation, now: Observation) -> Iterator[Finding]:
+        """The metadata leader reports what its planner orders, and each group's leader the completion."""
+        is_planner = now.leaders.get(METADATA, (0, 0))[0] == self._node
+        for node in sorted(now.dead - before.dead) if is_planner else ():
+            yield "heal", f"node {node} counts as dead"
+        for shard, wanted in now.wanted.items() if is_planner else ():
+            if (old := before.wanted.get(shard, wanted)) != wanted:
+                kind, text = _replica_order(old - wanted, wanted - old, now.down | before.down)
+                yield kind, f"{group_name(ShardId(shard))}: {text}"
+        for shard, voters in now.voters.items():
+            if voters != before.voters.get(shard, voters) and self._node == now.leaders[shard][0]:
+                yield "replicas", f"{group_name(ShardId(shard))} now has its voters on {_nodes(voters)}"
+
+
+def _replica_order(sources: frozenset[int], targets: frozenset[int], down: frozenset[int]) -> Finding:
+    if not targets:
+        return "replicas", f"removing the replica on {_nodes(sources)}"
+    if not sources:
+        return "replicas", f"adding a replica on {_nodes(targets)}"
+    if sources <= down:
+        return "heal", f"rebuilding the replica of {_nodes(sources)} on {_nodes(targets)}"
+    return "replicas", f"moving the replica on {_nodes(sources)} to {_nodes(targets)}"
+
+
+def _nodes(ids: Iterable[int]) -> str:
+    words = [str(id) for id in sorted(ids)]
+    return f"node{'s' * (len(words) > 1)} {', '.join(words)}"
 
 
 def _membership(before: Observation, now: Observation) -> Iterator[Finding]:

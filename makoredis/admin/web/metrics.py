@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, cast
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
+from makoredis.admin.web.overview import Facts
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import section
 from makoredis.server.info.shards import Lines, watermark_lags_us
@@ -91,6 +92,9 @@ class NodeMetrics:
         for name, fields in FIELDS.items():
             for field, metric in fields.items():
                 yield _one(metric, float(cast(float, sections[name][field])), f"`{field}` of INFO {name}")
+        yield _one("makoredis_disk_free_bytes_min", server.node.settings.disk_free_bytes_min, "Below it writes fail")
+        text = "When a backup was last read to its end through this node; 0: never"
+        yield _one("makoredis_last_backup_timestamp_seconds", server.backups.last_ms() / 1000, text)
         yield _instance(sections)
         yield from self._commands()
         yield from self._databases()
@@ -165,6 +169,24 @@ class NodeMetrics:
         for shard, lag_us in watermark_lags_us(self.server).items():
             behind.add_metric([str(shard)], lag_us / 1e6)
         return iter((*families.values(), behind))
+
+
+class HealthMetrics:
+    """A collector for the verdict on the whole cluster, as this node has judged it. Shard 0 counts as a shard."""
+
+    def __init__(self, health: Facts) -> None:
+        self._health = health
+
+    def collect(self) -> Iterator[Metric]:
+        health = self._health
+        verdicts = GaugeMetricFamily("makoredis_health", "1 for the cluster's present verdict", labels=["verdict"])
+        for verdict in ("healthy", "degraded", "unavailable"):
+            verdicts.add_metric([verdict], verdict == health["verdict"])
+        yield verdicts
+        for name in ("nodes_down", "shards_unavailable", "shards_under_replicated"):
+            yield _one(f"makoredis_{name}", len(health[name]))
+        yield _one("makoredis_replica_moves", health["replica_moves"], "Shards whose replicas are moving")
+        yield _one("makoredis_slots_migrating", health["slots_migrating"], "Slots that have yet to reach their shard")
 
 
 def _buckets(latencies: Latencies) -> list[tuple[str, float]]:

@@ -2,7 +2,7 @@
 
 * A node is *up* if it has reported, *unreachable* if it has not but other nodes work with it, and otherwise *down*.
 * A shard is *unavailable* without a leader, without a majority of its voters, or when no replica has disk space.
-  It is *under-replicated* while a voter is down or lacks its data.
+  It is *under-replicated* while a voter is down or lacks its data, or while it has fewer voters than it should.
 * The cluster is *unavailable* if any shard is, and *degraded* if anything else is wrong.
 
 A shard's replicas are those of its own configuration. Nothing assumes that every node has every shard.
@@ -64,6 +64,13 @@ class Layout:
     """By group, the voters that it is to have."""
     replication_factor: int = 0
     is_balancing: bool = True
+    is_standalone: bool = False
+    """Whether it is one server, with or without workers. Its replication factor waits for other machines."""
+
+    def voters_wanted(self, shard: int) -> int:
+        if shard and self.replication_factor and not self.is_standalone:
+            return self.replication_factor
+        return len(self.voters.get(shard, ()))
 
 
 def overview(layout: Layout, states: States) -> Facts:
@@ -71,10 +78,10 @@ def overview(layout: Layout, states: States) -> Facts:
     best = _best_views(states)
     health = {member.id: _node_health(member.id, states, best) for member in layout.members}
     groups = (ShardSlots(0, 0, None), *layout.shards)
-    shards = [_shard(each, best.get(each.id), layout.voters.get(each.id), health, states) for each in groups]
+    shards = [_shard(each, best.get(each.id), layout, health, states) for each in groups]
     nodes = [_node(member, health[member.id], states.get(member.id), shards) for member in layout.members]
     outages = list(_outages(layout, shards))
-    reasons = [*outages, *_defects(nodes, shards, states)]
+    reasons = [*outages, *_defects(layout, nodes, shards, states)]
     verdict = "unavailable" if outages else "degraded" if reasons else "healthy"
     return {
         "cluster": layout.cluster,
@@ -85,6 +92,22 @@ def overview(layout: Layout, states: States) -> Facts:
         "reasons": reasons or ["all nodes are up, and every shard has a leader and all its replicas"],
         "nodes": nodes,
         "shards": shards,
+    }
+
+
+def summary(facts: Facts) -> Facts:
+    """What MAKO HEALTH, `/health` and the metrics show of an overview."""
+    shards = facts["shards"]
+    unwell = [shard for shard in shards if shard["health"] != "healthy"]
+    return {
+        "verdict": facts["verdict"],
+        "reasons": facts["reasons"],
+        "answered_by": facts["node"],
+        "nodes_down": [node["id"] for node in facts["nodes"] if node["health"] == "down"],
+        "shards_unavailable": [shard["id"] for shard in shards if shard["outage"]],
+        "shards_under_replicated": [shard["id"] for shard in unwell if shard["voters_up"] < shard["voters_wanted"]],
+        "replica_moves": sum(bool(shard["incoming"] or shard["outgoing"]) for shard in shards),
+        "slots_migrating": sum(move["slots_left"] for shard in shards for move in shard["moves"]),
     }
 
 
@@ -131,8 +154,9 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
 
 
 def _shard(
-    shard: ShardSlots, view: ShardState | None, wanted: list[int] | None, health: Mapping[int, str], states: States
+    shard: ShardSlots, view: ShardState | None, layout: Layout, health: Mapping[int, str], states: States
 ) -> Facts:
+    wanted = layout.voters.get(shard.id)
     view = view or ShardState(shard.id, 0, 0, [], 0, 0, [])
     is_led = view.leader in states and any(
         own.shard == shard.id and own.leader == view.leader for own in states[view.leader].shards
@@ -152,7 +176,8 @@ def _shard(
     else:
         outage = "no disk space" if all(state is not None and state.is_disk_full for state in writers) else None
     complete = sum(each["health"] == "up" for each in voters)
-    is_short = complete < len(voters) and shard.phase != "starting"
+    voters_wanted = max(len(voters), layout.voters_wanted(shard.id))
+    is_short = complete < voters_wanted and shard.phase != "starting"
     return {
         "id": shard.id,
         "health": "unavailable" if outage else "under-replicated" if is_short else "healthy",
@@ -165,6 +190,7 @@ def _shard(
         "disk_bytes": view.disk_bytes,
         "voters": len(voters),
         "voters_up": complete,
+        "voters_wanted": voters_wanted,
         "replicas": replicas,
         "standing": [each["node"] for each in replicas if each["node"] in unwanted and each not in voters],
         "outgoing": [each["node"] for each in voters if each["node"] in unwanted],
@@ -195,10 +221,10 @@ def _outages(layout: Layout, shards: list[Facts]) -> Iterator[str]:
         return
     for outage, text in _OUTAGES.items():
         if ids := [shard["id"] for shard in shards if shard["outage"] == outage]:
-            yield f"{text} for {_shard_names(ids)}"
+            yield f"{text} for {shard_names(ids)}"
 
 
-def _defects(nodes: list[Facts], shards: list[Facts], states: States) -> Iterator[str]:
+def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: States) -> Iterator[str]:
     for health, text in (("down", "down"), ("unreachable", "not responding to this node")):
         if ids := [node["id"] for node in nodes if node["health"] == health]:
             yield f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
@@ -209,10 +235,18 @@ def _defects(nodes: list[Facts], shards: list[Facts], states: States) -> Iterato
     if (lag_us := min(state.watermark_lag_us for state in states.values())) > STALLED_US:
         yield f"writes have not become final for {lag_us // 1_000_000} s"
     if ids := [shard["id"] for shard in shards if shard["health"] == "under-replicated"]:
-        yield f"{_shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
+        yield f"{shard_names(ids)} {'is' if len(ids) == 1 else 'are'} under-replicated"
+    yield from _lack_of_machines(layout, nodes)
 
 
-def _shard_names(ids: list[int]) -> str:
+def _lack_of_machines(layout: Layout, nodes: list[Facts]) -> Iterator[str]:
+    machines = len({node["machine"] or node["id"] for node in nodes if not (node["is_observer"] or node["is_leaving"])})
+    if 0 < machines < layout.replication_factor and not layout.is_standalone:
+        yield f"replication factor {layout.replication_factor} needs as many machines, and the cluster has {machines}"
+
+
+def shard_names(ids: list[int]) -> str:
+    """Such as `shards 1, 2 and the metadata group`."""
     shards = [id for id in ids if id]
     parts = [_names("shard", shards)] if shards else []
     return " and ".join([*parts, "the metadata group"] if 0 in ids else parts)

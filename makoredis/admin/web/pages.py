@@ -2,7 +2,8 @@
 
     /metrics   what prometheus_client makes of `metrics.py`
     /live      200: the node's loop turns
-    /ready     200: commands are served through this node; 503 and why not
+    /ready     200: this node has its votes, and serves some shard; 503 and why not
+    /health    the verdict on the cluster as JSON; 200 only if it is healthy
     /status    MAKO STATUS and INFO as JSON
     /          the console; its files and its data are under /console/
 """
@@ -17,13 +18,11 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import choose_encoder
 
 from makoredis.admin.web.bridge import Bridge
-from makoredis.admin.web.metrics import NodeMetrics
+from makoredis.admin.web.metrics import HealthMetrics, NodeMetrics
 from makoredis.admin.web.protocol import Request, Response, json_response, text_response
 from makoredis.admin.web.recorder import Recorder
-from makoredis.admin.web.survey import Survey
+from makoredis.admin.web.survey import ClusterView
 from makoredis.admin.wire import plain
-from makoredis.base.ids import ShardId
-from makoredis.cluster.reports import group_name
 from makoredis.server.commands.mako import local_status
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import section
@@ -47,26 +46,21 @@ _CONTENT_TYPES = {"html": "text/html", "js": "text/javascript", "css": "text/css
 Page = Callable[[Request], Awaitable[Response]]
 
 
-def _group_names(groups: list[ShardId], server: Server) -> str:
-    """As `makoctl status` knows them: it shows no shard 0."""
-    return "the cluster" if len(server.node.shards.slots.shards) == 1 else ", ".join(map(group_name, groups))
-
-
 class Pages:
     """The routes, by path."""
 
     def __init__(self, server: Server, bridge: Bridge, recorder: Recorder) -> None:
         self._server = server
         self._bridge = bridge
-        self._survey = Survey(server, bridge, recorder)
-        self._registry = CollectorRegistry(auto_describe=False)
-        self._registry.register(NodeMetrics(server))
+        self._view = ClusterView(recorder.survey, bridge)
+        self._readiness = recorder.readiness
         self._by_path: dict[str, Page] = {
             **{path: partial(_file, name) for path, name in CONSOLE_FILES.items()},
             "/console/state": self._console_state,
-            "/metrics": self._on_loop(self._metrics),
+            "/metrics": self._metrics,
             "/live": self._on_loop(lambda request: text_response(200, "live")),
             "/ready": self._on_loop(self._ready),
+            "/health": self._health,
             "/status": self._on_loop(self._status),
         }
 
@@ -83,14 +77,20 @@ class Pages:
         """A page that reads the node's state."""
         return lambda request: self._bridge.call(lambda: respond(request))
 
-    def _metrics(self, request: Request) -> Response:
+    async def _metrics(self, request: Request) -> Response:
+        registry = CollectorRegistry(auto_describe=False)
+        registry.register(NodeMetrics(self._server))
+        registry.register(HealthMetrics(await self._view.health()))
         encode, content_type = choose_encoder(request.headers.get("accept", ""))
-        return Response(200, content_type, encode(self._registry))
+        return Response(200, content_type, await self._bridge.call(partial(encode, registry)))
 
     def _ready(self, request: Request) -> Response:
-        if waiting := unserved_groups(self._server):
-            return text_response(503, f"no leader is reachable for {_group_names(waiting, self._server)}")
-        return text_response(200, "ready")
+        obstacle = self._readiness.obstacle()
+        return text_response(503, obstacle) if obstacle else text_response(200, "ready")
+
+    async def _health(self, request: Request) -> Response:
+        health = await self._view.health()
+        return json_response(200 if health["verdict"] == "healthy" else 503, health)
 
     def _status(self, request: Request) -> Response:
         node = self._server.node
@@ -107,7 +107,7 @@ class Pages:
         query = re.fullmatch(r"(?:since=([0-9]{1,12}))?", request.target.partition("?")[2])
         if query is None:
             return text_response(400, "the only parameter is since=UNIX_SECONDS")
-        return json_response(200, await self._survey.cluster(int(query[1] or 0)))
+        return json_response(200, await self._view.cluster(int(query[1] or 0)))
 
 
 async def _file(name: str, request: Request) -> Response:

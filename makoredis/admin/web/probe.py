@@ -51,6 +51,8 @@ def observation(server: Server) -> Observation:
     node, shards = server.node, server.node.shards
     statuses = {shard: core.status() for shard, core in node.cores().items()}
     flushes = [server.routes.by_name[name] for name in FLUSHES]
+    placement, balancer = placement_of(statuses[METADATA].configuration), node.balancer
+    dead = balancer.silence.at_least(balancer.dead_after_seconds(placement))
     return Observation(
         is_current=node.catching_up.is_over or not node.is_replicated,
         leaders={shard: (status.leader or 0, status.term) for shard, status in statuses.items()},
@@ -65,6 +67,10 @@ def observation(server: Server) -> Observation:
         ),
         is_disk_full=node.full_disk.refusal is not None,
         flushes={route.name: route.calls - route.failed for route in flushes},
+        wanted={shard: frozenset(nodes) for shard, nodes in placement.replicas.items()},
+        voters={shard: frozenset(status.configuration.voters) for shard, status in statuses.items()},
+        down=balancer.silence.at_least(0.0),
+        dead=dead if placement.replication_factor else frozenset(),
     )
 
 
@@ -92,7 +98,9 @@ def layout(server: Server) -> Layout:
     shards = [ShardSlots(shard, count, phases.get(shard)) for shard, count in counts.items()]
     voters = {int(shard): [*map(int, wanted_group(configuration, shard).voters)] for shard in (METADATA, *counts)}
     factor, is_balancing = placement.replication_factor, placement.is_balancing
-    return Layout(node.settings.cluster, node.settings.id, members, shards, voters, factor, is_balancing)
+    machines = {member.labels.machine for member in members}
+    is_alone = not node.is_replicated or (len(machines) == 1 and "" not in machines)
+    return Layout(node.settings.cluster, node.settings.id, members, shards, voters, factor, is_balancing, is_alone)
 
 
 def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> NodeState:

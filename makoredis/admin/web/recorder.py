@@ -13,7 +13,9 @@ import trio
 
 from makoredis.admin.web import probe
 from makoredis.admin.web.events import Observer, growth
+from makoredis.admin.web.readiness import Readiness
 from makoredis.admin.web.reports import EVENTS_MAX, HISTORY_SECONDS, SAMPLE_SECONDS, Event, Report, Sample
+from makoredis.admin.web.survey import Survey
 from makoredis.base import console
 from makoredis.base.ids import NodeId
 from makoredis.base.record import wire_encode
@@ -41,6 +43,8 @@ class Recorder:
         self._has_failed = False
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
         server.router.receivers[ReportRequest] = self._respond
+        self.survey = Survey(server, self.report)
+        self.readiness = Readiness(server)
 
     async def run(self) -> None:
         """Until cancelled."""
@@ -75,6 +79,7 @@ class Recorder:
         return self._memory_bytes
 
     def _look(self, now: float) -> None:
+        self.readiness.look()
         for kind, text in self._observer.observe(probe.observation(self._server)):
             self._events[kind].append(Event(now, kind, text))
         self._lag_us = max(self._lag_us, self._watermark_lag_us())

@@ -1,10 +1,12 @@
-"""Gathers the reports of all nodes over the peer connections, only when a console requests them.
+"""Gathers the reports of all nodes over the peer connections, and judges them. Nothing is sent unless somebody asks.
 
-What was gathered is kept. So a later request fetches only what is new, and a node's history outlives the node.
+`Survey` runs on the node's loop, and serves MAKO HEALTH. `ClusterView` serves the HTTP thread from it, and keeps what
+was gathered. So a later request fetches only what is new, and a node's history outlives the node.
 """
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 
@@ -14,86 +16,144 @@ import trio
 from makoredis.admin.web import probe
 from makoredis.admin.web.bridge import Bridge, call_soon
 from makoredis.admin.web.history import History, charts, recent_events
-from makoredis.admin.web.overview import Layout, overview
-from makoredis.admin.web.recorder import Recorder
+from makoredis.admin.web.overview import Facts, Layout, overview, summary
 from makoredis.admin.web.reports import NodeState, Report, decode_report
 from makoredis.base import console
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.server.server import Server
+from resp.replies import Map, Reply
 
 REUSE_SECONDS = 0.5
-"""Requests within this time share one survey, however many consoles are open."""
+"""HTTP requests within this time share one survey, however many consoles are open."""
 WAIT_SECONDS = 2.0
 """For the report of a connected node."""
 FRESH_SECONDS = 5.0
 """A connected node counts as up for this long after its last report."""
+NO_HISTORY = 1 << 62
+"""A time that no sample has reached."""
+
+Done = Callable[[Facts, list[Report]], None]
+"""Gets the overview, and the reports that have arrived."""
+
+
+@dataclass(slots=True, eq=False)
+class _Round:
+    layout: Layout
+    reports: list[Report]
+    """This node's is the first."""
+    asked: list[int]
+    deadline: float
+    done: Done
 
 
 class Survey:
+    """Lives on the node's loop. Times are monotonic seconds."""
+
+    def __init__(self, server: Server, own_report: Callable[[int], Report]) -> None:
+        self._server = server
+        self._own_report = own_report
+        self._states: dict[int, tuple[float, NodeState]] = {}
+        """The last of each peer, and when it came."""
+        self._rounds: list[_Round] = []
+        server.router.receivers[ReportResponse] = self._receive
+        server.judge_health = self._judge
+
+    def gather(self, since: Callable[[int], int], done: Done) -> None:
+        """Requests each node's report, with its history from `since(node)` on. `done` may be called at once."""
+        node, layout = self._server.node, probe.layout(self._server)
+        own, members = self._own_report(since(layout.node)), {member.id for member in layout.members}
+        asked = [peer for peer in own.state.connected if peer in members]
+        for peer in asked:
+            node.outbox.send(NodeId(peer), ReportRequest(since(peer)))
+        self._states = {peer: state for peer, state in self._states.items() if peer in asked}
+        round = _Round(layout, [own], asked, node.now() + WAIT_SECONDS, done)
+        self._rounds.append(round)
+        if not self._end_if_due(round):
+            self._server.polls.add(partial(self._end_if_due, round))
+
+    def _judge(self, reply: Callable[[Reply], None]) -> None:
+        self.gather(lambda node: NO_HISTORY, lambda facts, reports: reply(_as_reply(summary(facts))))
+
+    def _receive(self, peer: NodeId, response: ReportResponse) -> None:
+        try:
+            report = decode_report(response.encoded)
+        except msgspec.DecodeError as error:
+            console.log("warning", f"node {peer} sent a report that the console cannot read: {error}")
+            return
+        self._states[peer] = (self._server.node.now(), report.state)
+        for round in self._rounds[:]:
+            round.reports.append(report)
+            self._end_if_due(round)
+
+    def _end_if_due(self, round: _Round) -> bool:
+        """Returns whether the round is over."""
+        if round not in self._rounds:
+            return True
+        now, own = self._server.node.now(), round.reports[0].state
+        if now < round.deadline and not {report.state.node for report in round.reports}.issuperset(round.asked):
+            return False
+        self._rounds.remove(round)
+        fresh = {peer: state for peer, (at, state) in self._states.items() if at > now - FRESH_SECONDS}
+        states = {peer: fresh[peer] for peer in round.asked if peer in fresh} | {own.node: own}
+        round.done(overview(round.layout, states), round.reports)
+        return True
+
+
+def _as_reply(facts: Facts) -> Map:
+    def converted(value: object) -> Reply:
+        if isinstance(value, list):
+            return [converted(each) for each in value]
+        return value if isinstance(value, int) else str(value).encode()
+
+    return Map([(name.encode(), converted(value)) for name, value in facts.items()])
+
+
+class ClusterView:
     """Lives on the HTTP thread."""
 
-    def __init__(self, server: Server, bridge: Bridge, recorder: Recorder) -> None:
-        self._server = server
+    def __init__(self, survey: Survey, bridge: Bridge) -> None:
+        self._survey = survey
         self._bridge = bridge
-        self._recorder = recorder
         self._histories: dict[int, History] = {}
-        self._states: dict[int, tuple[float, NodeState]] = {}
-        """The last of each node, and when it came."""
-        self._awaited: dict[int, trio.Event] = {}
         self._lock = trio.Lock()
-        self._overview: dict[str, object] = {}
+        self._overview: Facts = {}
         self._up: list[int] = []
         self._gathered_at = -inf
 
-    async def cluster(self, since: int) -> dict[str, object]:
+    async def health(self) -> Facts:
+        """The same as MAKO HEALTH."""
+        await self._refresh()
+        return summary(self._overview)
+
+    async def cluster(self, since: int) -> Facts:
         """Everything that the console shows, with the charts from a time on."""
-        async with self._lock:
-            if trio.current_time() - self._gathered_at > REUSE_SECONDS:
-                await self._gather()
-                self._gathered_at = trio.current_time()
+        await self._refresh()
         shown = {"charts": charts(self._histories, self._up, since), "events": recent_events(self._histories)}
         return {"time": time.time(), **self._overview, **shown}
 
-    async def _gather(self) -> None:
-        since = {node: history.latest for node, history in self._histories.items()}
-        began = trio.current_time()
-        layout, own = await self._bridge.call(partial(self._request, since, trio.lowlevel.current_trio_token()))
-        self._add(own)
-        members = {member.id for member in layout.members}
-        asked = [node for node in own.state.connected if node in members]
-        self._awaited = {node: trio.Event() for node in asked if self._states.get(node, (-inf,))[0] < began}
-        with trio.move_on_after(WAIT_SECONDS):
-            for arrived in self._awaited.values():
-                await arrived.wait()
-        oldest = trio.current_time() - FRESH_SECONDS
-        states = {node: state for node, (at, state) in self._states.items() if node in asked and at > oldest}
-        states[layout.node] = own.state
-        self._overview, self._up = overview(layout, states), list(states)
+    async def _refresh(self) -> None:
+        async with self._lock:
+            if trio.current_time() - self._gathered_at > REUSE_SECONDS:
+                self._add(*await self._gather({node: history.latest for node, history in self._histories.items()}))
+                self._gathered_at = trio.current_time()
+
+    async def _gather(self, since: Mapping[int, int]) -> tuple[Facts, list[Report]]:
+        sender, receiver = trio.open_memory_channel[tuple[Facts, list[Report]]](1)
+        token = trio.lowlevel.current_trio_token()
+
+        def done(facts: Facts, reports: list[Report]) -> None:
+            call_soon(token, partial(sender.send_nowait, (facts, reports)))
+
+        await self._bridge.call(partial(self._survey.gather, lambda node: since.get(node, 0), done))
+        return await receiver.receive()
+
+    def _add(self, facts: Facts, reports: list[Report]) -> None:
+        for report in reports:
+            self._histories.setdefault(report.state.node, History()).add(report)
+        up = {facts["node"], *(node["id"] for node in facts["nodes"] if node["health"] == "up")}
+        self._overview, self._up = facts, [node for node in self._histories if node in up]
         for node, history in list(self._histories.items()):
             history.trim(time.time())
-            if not history.samples and node not in states:
-                del self._histories[node], self._states[node]
-
-    def _request(self, since: Mapping[int, int], token: trio.lowlevel.TrioToken) -> tuple[Layout, Report]:
-        """On the node's loop: requests the peers' reports, and returns this node's."""
-        node, layout = self._server.node, probe.layout(self._server)
-        receivers = self._server.router.receivers
-        receivers[ReportResponse] = lambda peer, report: call_soon(token, partial(self._receive, peer, report.encoded))
-        for member in layout.members:
-            if node.is_connected(NodeId(member.id)):
-                node.outbox.send(NodeId(member.id), ReportRequest(since.get(member.id, 0)))
-        return layout, self._recorder.report(since.get(layout.node, 0))
-
-    def _receive(self, peer: NodeId, encoded: bytes) -> None:
-        try:
-            self._add(decode_report(encoded))
-        except msgspec.DecodeError as error:
-            console.log("warning", f"node {peer} sent a report that the console cannot read: {error}")
-        if peer in self._awaited:
-            self._awaited[peer].set()
-
-    def _add(self, report: Report) -> None:
-        node = report.state.node
-        self._states[node] = (trio.current_time(), report.state)
-        self._histories.setdefault(node, History()).add(report)
+            if not history.samples and node not in up:
+                del self._histories[node]

@@ -55,12 +55,15 @@ class Balancer:
         self._at_rest: Cluster | None = None
         """The last state for which the planner had no step."""
         self._plan_due = 0.0
+        self._overrides: dict[str, int | str] = {}
+        """As they were last logged."""
 
     def tick(self, now: float, *, is_full: bool) -> None:
         """Reports and plans. The statuses of `membership` have to be current."""
         connectivity, status = self.connectivity, self.membership.statuses[METADATA]
         connectivity.tick(self.membership, now, self.reporter.report(self.membership.statuses, is_full=is_full))
         configuration = status.configuration
+        self._log_overrides(placement_of(configuration).overrides)
         silent = connectivity.unlinked(configuration.members()) if status.node in configuration.voters else ()
         self.silence.observe(silent, now, has_majority=connectivity.reaches_majority(configuration.voters))
         if not self.membership.metadata.is_settled() or now < self._plan_due:
@@ -70,6 +73,12 @@ class Balancer:
         if is_steady and all(seconds >= DOUBT_SECONDS for seconds in self.silence.seconds.values()):
             with suppress(Retryable, ClientError):  # the next tick tries again
                 self._plan(status.configuration, now)
+
+    def _log_overrides(self, overrides: dict[str, int | str]) -> None:
+        if overrides != self._overrides:
+            self._overrides = overrides
+            values = ", ".join(f"{key} {value!r}" for key, value in overrides.items()) or "nothing"
+            self._log("info", f"set by `makoctl set`, in place of the configuration's values: {values}")
 
     def _plan(self, current: Configuration, now: float) -> None:
         cluster = self.cluster(current)
@@ -104,10 +113,22 @@ class Balancer:
         """By group, its leader and that leader's report. A node that is not the metadata leader knows only its own."""
         return latest_groups(self.connectivity.node_reports().values())
 
+    def preference(self, placement: Placement) -> Preference:
+        """Where the leaders should be."""
+        region = placement.overrides.get("leader_region", self.settings.leader_region)
+        node = placement.overrides.get("preferred_leader", self.settings.preferred_leader or 0)
+        return Preference(str(region), int(node))
+
+    def dead_after_seconds(self, placement: Placement) -> float:
+        """How long a node is down before its replicas are rebuilt."""
+        set_ms = placement.overrides.get("dead_after_ms")
+        return self.settings.dead_after_seconds if set_ms is None else int(set_ms) / 1000
+
     def cluster(self, configuration: Configuration) -> Cluster:
         """What the planner is given."""
-        notes, reports, settings = notes_of(configuration), self.connectivity.node_reports(), self.settings
+        notes, reports = notes_of(configuration), self.connectivity.node_reports()
         placement = _updated(configuration, reports)
+        dead = self.silence.at_least(self.dead_after_seconds(placement))
         shards = [int(shard) for shard in self.shards.all_groups() if shard != METADATA]
         if notes.shard_set is not None:
             shards = [int(shard) for shard in notes.shard_set.replicated()]
@@ -121,20 +142,21 @@ class Balancer:
             shards,
             groups,
             down=self.silence.at_least(0.0),
-            dead=self.silence.at_least(settings.dead_after_seconds) if placement.replication_factor else frozenset(),
+            dead=dead if placement.replication_factor else frozenset(),
             full=frozenset(node for node, report in reports.items() if report.is_full),
             drained=frozenset({*notes.drained, *self.connectivity.at_cut_links()}),
             pinned=notes.pinned,
-            preference=Preference(settings.leader_region, settings.preferred_leader or 0),
+            preference=self.preference(placement),
             unlabelled=frozenset(configuration.members().difference(configuration.witnesses, placement.labels)),
         )
 
 
 def _updated(configuration: Configuration, reports: dict[NodeId, NodeReport]) -> Placement:
-    """The recorded placement, with the labels that nodes report, and with a factor that all of them report."""
+    """The recorded placement, with the labels that nodes report, and the factor that was set or that all report."""
     placement, members = placement_of(configuration), configuration.members()
     factors = {reports[node].replication_factor if node in reports else -1 for node in members}
     factor = min(factors) if len(factors) == 1 and -1 not in factors else placement.replication_factor
+    factor = int(placement.overrides.get("replication_factor", factor))
     labels: dict[int, Labels] = {}
     listed = {node for nodes in placement.replicas.values() for node in nodes}
     for node in sorted(members.difference(configuration.witnesses)):

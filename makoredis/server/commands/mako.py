@@ -1,15 +1,18 @@
 """MAKO: the cluster's own commands: who is a member, who leads, and how far everybody is.
 
 Changes are made by the leader; another node forwards them to it. A change is answered when its configuration is chosen,
-and repeating one that has taken place does nothing, so a command whose answer was lost can simply be sent again.
+and a removal when it is complete. Repeating a change that has taken place does nothing, so a command whose answer was
+lost can simply be sent again.
 """
 
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from makoredis.base.addresses import address_text, read_address
+from makoredis.base.config import checked_key
 from makoredis.base.errors import Busy, ClientError, NotLeader, printable
 from makoredis.base.ids import NODE_ID_MAX, NodeId, ShardId
 from makoredis.base.record import changed
@@ -33,17 +36,22 @@ from makoredis.cluster.reports import group_name
 from makoredis.commands.arguments import SYNTAX_ERROR, unsigned
 from makoredis.consensus.core import ChangeRefused, Status
 from makoredis.consensus.types import Configuration
-from makoredis.placement.planner import check_removal, even_leaders, outlook, plan
+from makoredis.placement.model import SETTABLE, Placement
+from makoredis.placement.planner import check_removal, even_leaders, healing, outlook, plan
 from makoredis.server.info.cluster import reaches, warnings
-from makoredis.server.info.placement import PlacementView
+from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
+from resp.encode import encode
 from resp.replies import OK, Map, Reply
 
 if TYPE_CHECKING:
     from makoredis.server.server import Server
+
+_PROGRESS = b"PROGRESS"
+"""The option of MAKO REMOVE with which a client's node polls the metadata leader."""
 
 
 @session_command("MAKO|STATUS", "Returns the members of the cluster, their roles and their replication lag.")
@@ -78,7 +86,8 @@ def local_status(server: "Server") -> Map:
             (b"term", main.term),
             (b"commit_index", main.commit_index),
             (b"configuration_index", status.configuration_index),
-            (b"is_changing", int(status.configuration_index > status.commit_index or status.configuration.is_joint)),
+            (b"is_changing", int(not _is_committed(status) or bool(leavers(status.configuration)))),
+            (b"is_committed", int(_is_committed(status))),
             (b"goal", notes.goal),
             (b"nodes", nodes),
             (b"shards", shards_status(server)),
@@ -87,6 +96,20 @@ def local_status(server: "Server") -> Map:
             (b"placement", view.status()),
         ]
     )
+
+
+def _is_committed(status: Status) -> bool:
+    return status.configuration_index <= status.commit_index and not status.configuration.is_joint
+
+
+@session_command("MAKO|HEALTH", "Returns whether the cluster is healthy, degraded or unavailable, and why.")
+def mako_health(server: "Server", session: Session) -> Reply:
+    if server.judge_health is None:
+        raise ClientError("ERR this node keeps no reports on the cluster")
+    requests = server.router.requests
+    requests.hold_up(session)
+    server.judge_health(lambda verdict: requests.reply(session, encode(verdict, session.protocol)))
+    return NO_REPLY
 
 
 def _own_addresses(server: "Server", *, has_tls: bool) -> dict[NodeId, Address]:
@@ -170,10 +193,35 @@ def _answering(server: "Server") -> set[NodeId]:
     return {status.node, *others}
 
 
-@session_command("MAKO|REMOVE", "Removes a node from the cluster.")
-def mako_remove(server: "Server", session: Session, id: bytes) -> Reply:
-    node = _node_id(id)
-    return _change(server, session, [b"MAKO", b"REMOVE", id], lambda current: _without(server, current, node))
+@session_command("MAKO|REMOVE", "Removes a node from the cluster, and replies when it is no member any more.")
+def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) -> Reply:
+    node, argv, option = _node_id(id), [b"MAKO", b"REMOVE", id], b" ".join(options).upper()
+    if session is server.scripting.nobody and option == _PROGRESS:
+        return _removal_progress(server.node.metadata.core.status(), node)
+    if options and option != b"NOWAIT":
+        raise SYNTAX_ERROR
+    if options or session is server.scripting.nobody:
+        return _change(server, session, argv, lambda current: _without(server, current, node))
+    _need_cluster(server)
+
+    def ask_for_progress() -> bool:
+        if session.closed_reason is None:
+            is_done = encode(OK, session.protocol).__eq__
+            administer(session, METADATA, [*argv, _PROGRESS], is_change=False, then=ask_later, is_final=is_done)
+        return True
+
+    administer, ask_later = server.router.jobs.administer, partial(server.polls.add, ask_for_progress)
+    administer(session, METADATA, argv, is_change=True, then=ask_later)
+    return NO_REPLY
+
+
+def _removal_progress(status: Status, node: NodeId) -> Reply:
+    """At the metadata leader: OK once the node is gone, and null until then. Raises: ClientError."""
+    if not _is_committed(status) or node in leavers(status.configuration):
+        return None
+    if node in status.configuration.members():
+        raise ClientError(f"ERR the removal of node {node} was cancelled")
+    return OK
 
 
 def _without(server: "Server", current: Configuration, node: NodeId) -> Configuration:
@@ -251,7 +299,8 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
 
 def _has_preference(server: "Server") -> bool:
     """Whether the planner would undo a transfer that pins nothing."""
-    return bool(server.node.settings.leader_region or server.node.settings.preferred_leader)
+    preference = server.node.balancer.preference(placement_of(server.node.metadata.core.status().configuration))
+    return bool(preference.region or preference.node)
 
 
 def _led_by(current: Configuration, node: NodeId, shards: list[ShardId]) -> Configuration:
@@ -306,8 +355,9 @@ def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
     view = PlacementView(server)
     cluster = view.cluster
     due = plan(cluster)
-    steps = due if options else outlook(replace(cluster, placement=changed(cluster.placement, is_balancing=True)))[0]
-    return view.plan(steps, is_at_rest=not due and server.node.balancer.knows_every_node())
+    balancing = replace(cluster, placement=changed(cluster.placement, is_balancing=True))
+    steps, later = (due, []) if options else (outlook(balancing)[0], healing(balancing))
+    return view.plan(steps, later, is_at_rest=not due and server.node.balancer.knows_every_node())
 
 
 @session_command("MAKO|BALANCER", "Starts or stops the automatic balancing and healing of replicas.")
@@ -319,6 +369,69 @@ def mako_balancer(server: "Server", session: Session, state: bytes) -> Reply:
         return with_placement(current, changed(placement_of(current), is_balancing=state.upper() == b"ON"))
 
     return _change(server, session, [b"MAKO", b"BALANCER", state], target_of)
+
+
+@session_command("MAKO|SET", "Changes the replication factor, or another key of the placement, in the running cluster.")
+def mako_set(server: "Server", session: Session, name: bytes, text: bytes) -> Reply:
+    key = _settable(name)
+    value = _setting(key, text)
+
+    def target_of(current: Configuration) -> Configuration:
+        placement = server.node.balancer.cluster(current).placement
+        _check_setting(placement, key, value)
+        return _overridden(server, current, {**placement.overrides, key: value})
+
+    return _change(server, session, [b"MAKO", b"SET", name, text], target_of)
+
+
+@session_command("MAKO|UNSET", "Returns a key that MAKO SET has changed to the value in the nodes' files.")
+def mako_unset(server: "Server", session: Session, name: bytes) -> Reply:
+    key = _settable(name)
+
+    def target_of(current: Configuration) -> Configuration:
+        overrides = placement_of(current).overrides
+        return _overridden(server, current, {other: value for other, value in overrides.items() if other != key})
+
+    return _change(server, session, [b"MAKO", b"UNSET", name], target_of)
+
+
+def _settable(name: bytes) -> str:
+    key = name.decode("latin-1").lower().replace("-", "_")
+    if key not in SETTABLE:
+        raise ClientError(f"ERR '{printable(name[:64])}' is not one of: {', '.join(SETTABLE)}")
+    return key
+
+
+def _setting(key: str, text: bytes) -> int | str:
+    """A value as the file takes it, but a node is named by its id. Raises: ClientError."""
+    if key == "preferred_leader":
+        return 0 if text in (b"", b"0") else int(_node_id(text))
+    try:
+        value: int | str = checked_key(key, printable(text[:128]))
+    except ValueError as error:
+        raise ClientError(f"ERR {error}") from None
+    return value
+
+
+def _check_setting(placement: Placement, key: str, value: int | str) -> None:
+    """Raises: ClientError for a value that does not fit the members."""
+    able = {node: labels for node, labels in placement.labels.items() if not labels.is_observer}
+    if key == "preferred_leader" and value and value not in able:
+        raise ClientError(f"ERR node {value} cannot lead; these can: {', '.join(map(str, able))}")
+    if key == "leader_region" and value and all(labels.region != value for labels in able.values()):
+        raise ClientError(f"ERR no node that can lead has region '{value}'")
+    machines = [labels.machine for labels in able.values() if labels.machine]
+    if key == "replication_factor" and not value and len(machines) > len({*machines}):
+        raise ClientError("ERR nodes that share a machine, such as workers, need a replication factor")
+
+
+def _overridden(server: "Server", current: Configuration, overrides: dict[str, int | str]) -> Configuration:
+    """With these values in place of the files', and with the factor that follows from them."""
+    placement, balancer = placement_of(current), server.node.balancer
+    if overrides == placement.overrides:
+        return current
+    target = with_placement(current, changed(placement, overrides=dict(sorted(overrides.items()))))
+    return balancer.ordering(target, balancer.cluster(target), [])
 
 
 @session_command("MAKO|PROMOTE", "Makes an observer a voter.")
@@ -417,7 +530,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     """
     word = action.upper()
     if word == b"END":
-        server.backups.close(session)
+        server.backups.end(session)
         return OK
     if word not in (b"BEGIN", b"READ"):
         raise ClientError("ERR syntax error: MAKO BACKUP BEGIN | READ | END")

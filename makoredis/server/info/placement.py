@@ -3,6 +3,8 @@
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from makoredis.cluster.membership.members import placement_of, wanted_members
+from makoredis.consensus.types import Configuration
 from makoredis.placement.model import Labels
 from makoredis.placement.reports import GroupReport
 from makoredis.placement.spread import METADATA
@@ -15,12 +17,21 @@ if TYPE_CHECKING:
 Pairs = list[tuple[Reply, Reply]]
 
 
+def leavers(configuration: Configuration) -> frozenset[int]:
+    """The members that are being removed, by the metadata group's configuration."""
+    return frozenset({*(configuration.members() - wanted_members(configuration)), *placement_of(configuration).leaving})
+
+
 class PlacementView:
     """Of one node, at one moment."""
 
     def __init__(self, server: "Server") -> None:
         node = server.node
-        self.cluster: Cluster = node.balancer.cluster(node.metadata.core.status().configuration)
+        configuration = node.metadata.core.status().configuration
+        self.cluster: Cluster = node.balancer.cluster(configuration)
+        self._leavers = leavers(configuration)
+        self._dead_after_ms = round(1000 * node.balancer.dead_after_seconds(self.cluster.placement))
+        self._silent_seconds = node.balancer.silence.seconds
         self._is_leader = node.metadata.is_leader
         self._reports: dict[int, GroupReport] = {shard: each for shard, (_, each) in node.balancer.groups().items()}
         self._held = Counter(each for shard in self.cluster.shards for each in self.cluster.wanted(shard))
@@ -34,7 +45,7 @@ class PlacementView:
             (b"region", labels.region.encode() or None),
             (b"machine", labels.machine.encode() or None),
             (b"health", health if self._is_leader else None),
-            (b"leaving", int(node in cluster.placement.leaving)),
+            (b"leaving", int(node in self._leavers)),
             (b"replicas", len(cluster.shards) if labels.is_observer else self._held[node]),
         ]
 
@@ -64,15 +75,18 @@ class PlacementView:
                 (b"balancer", int(placement.is_balancing)),
                 (b"leader_region", cluster.preference.region.encode() or None),
                 (b"preferred_leader", cluster.preference.node or None),
+                (b"dead_after_ms", self._dead_after_ms),
+                (b"overridden", [key.encode() for key in placement.overrides]),
                 (b"shards", shards),
                 (b"moves", self._moves()),
             ]
         )
 
-    def plan(self, steps: list[Step], *, is_at_rest: bool) -> Map:
+    def plan(self, steps: list[Step], later: list[Step], *, is_at_rest: bool) -> Map:
         """MAKO PLAN.
 
         Args:
+            later: the steps that follow once the nodes that are down count as dead.
             is_at_rest: whether the planner orders nothing now; with the balancer off it may still have steps.
         """
         cluster, placement = self.cluster, self.cluster.placement
@@ -89,8 +103,17 @@ class PlacementView:
                 (b"moves", self._moves()),
                 (b"leaderless", [shard for shard in cluster.shards if shard not in cluster.groups]),
                 (b"steps", [_step(step) for step in steps]),
+                (b"down", [self._down(node) for node in sorted(cluster.down)]),
+                (b"later_steps", [_step(step) for step in later]),
             ]
         )
+
+    def _down(self, node: int) -> Map:
+        """`dead_in_ms` is null without a replication factor, because nothing is ever rebuilt then."""
+        down_ms = round(1000 * self._silent_seconds[node])
+        dead_in_ms = max(0, self._dead_after_ms - down_ms) if self.cluster.placement.replication_factor else None
+        shards = [shard for shard in (METADATA, *self.cluster.shards) if node in self.cluster.wanted(shard)]
+        return Map([(b"node", node), (b"down_ms", down_ms), (b"dead_in_ms", dead_in_ms), (b"shards", [*shards])])
 
     def _size(self, shard: int) -> int | None:
         report = self._reports.get(shard)

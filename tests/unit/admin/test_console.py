@@ -6,7 +6,7 @@ import pytest
 
 from makoredis.admin.web.events import Observation, Observer
 from makoredis.admin.web.history import SHOWN_EVENTS_MAX, History, charts, recent_events
-from makoredis.admin.web.overview import Layout, Member, ShardSlots, overview
+from makoredis.admin.web.overview import Layout, Member, ShardSlots, overview, summary
 from makoredis.admin.web.reports import (
     EVENTS_MAX,
     HISTORY_SECONDS,
@@ -111,6 +111,15 @@ def test_verdicts(case: str) -> None:
     assert (shown["verdict"], shown["reasons"]) == (verdict, reasons or overview(LAYOUT, states())["reasons"])
 
 
+def test_a_shard_with_fewer_voters_than_it_should_have_is_not_healthy() -> None:
+    learning = states(replicas={5: {"role": "learner"}})
+    for layout in (replace(LAYOUT, replication_factor=3), replace(LAYOUT, voters={2: [3, 4, 5]})):
+        shown = summary(overview(layout, learning))
+        assert (shown["verdict"], shown["reasons"], shown["shards_under_replicated"]) == ("degraded", [SHORT], [2])
+        assert shown["replica_moves"] == 1
+    assert overview(replace(LAYOUT, replication_factor=3, is_standalone=True), learning)["verdict"] == "healthy"
+
+
 def test_a_shard_that_is_starting_is_no_outage() -> None:
     layout = replace(LAYOUT, shards=[*LAYOUT.shards, ShardSlots(3, 0, "starting")])
     assert overview(layout, states())["verdict"] == "healthy"
@@ -155,6 +164,25 @@ def test_events(changes: list[dict[str, object]], texts: list[str]) -> None:
     observer = Observer(1)
     observer.observe(STEADY)
     assert [text for change in changes for _, text in observer.observe(replace(STEADY, **change))] == texts
+
+
+@pytest.mark.parametrize(
+    ("change", "text"),
+    [
+        ({"wanted": {1: {1, 2, 4}}}, "shard 1: moving the replica on node 3 to node 4"),
+        ({"wanted": {1: {1, 2, 4}}, "down": {3}}, "shard 1: rebuilding the replica of node 3 on node 4"),
+        ({"wanted": {1: {1, 2, 3, 4}}}, "shard 1: adding a replica on node 4"),
+        ({"wanted": {1: {1}}}, "shard 1: removing the replica on nodes 2, 3"),
+        ({"voters": {1: {1, 2, 4}}}, "shard 1 now has its voters on nodes 1, 2, 4"),
+        ({"dead": {3}}, "node 3 counts as dead"),
+    ],
+)
+def test_leaders_report_replica_moves(change: dict[str, object], text: str) -> None:
+    steady = replace(STEADY, leaders={0: (1, 1), 1: (1, 1)}, wanted={1: {1, 2, 3}}, voters={1: {1, 2, 3}})
+    for node, texts in ((1, [text]), (2, [])):
+        observer = Observer(node)
+        observer.observe(steady)
+        assert [found for _, found in observer.observe(replace(steady, **change))] == texts
 
 
 def test_what_a_starting_node_replays_is_no_event() -> None:

@@ -32,7 +32,7 @@ function showTotals({ nodes, shards, replication_factor, is_balancing }) {
   const facts = {
     "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
     "Shards available": `${data.filter(shard => !shard.outage).length} of ${data.length}`,
-    "Under-replicated": format.count(data.filter(shard => shard.voters_up < shard.voters).length),
+    "Under-replicated": format.count(data.filter(shard => shard.voters_up < shard.voters_wanted).length),
     ...(replication_factor && { "Replicas per shard": `${replication_factor}, balancer ${is_balancing ? "on" : "off"}` }),
     "Keys": format.count(sum(data.map(shard => shard.keys))),
     "Commands": format.rate(charts.latest("commands")),
@@ -108,7 +108,7 @@ function copy({ node, percent }) {
 
 function shardRow(shard, nodes) {
   const number = (text, title = "") => element("td", { className: "number", title }, shard.id ? text : "");
-  const replicas = `${shard.voters_up} of ${shard.voters}`;
+  const replicas = `${shard.voters_up} of ${shard.voters_wanted}`;
   const states = { "healthy": "healthy", "under-replicated": `under-replicated: ${replicas}` };
   return element("tr", { id: `shard-${shard.id}` },
     element("th", { scope: "row", title: `term ${shard.term}` }, shard.id ? `shard ${shard.id}` : "metadata"),
