@@ -55,7 +55,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.start_checks import check_members
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
-from makoredis.server.net.listeners import open_listeners
+from makoredis.server.net.listeners import Endpoint, open_listeners, open_shared
 from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, worker_directories
 from makoredis.version import VERSION
 
@@ -149,6 +149,8 @@ class Workers:
         places, (plain, with_tls) = config.places, config.cluster_client_ports
         self._own_ports = (plain or _shifted(places.port, 2), with_tls or _shifted(places.tls_port, 2))
         self._processes: dict[int, _Process] = {}
+        self._listeners: dict[int, dict[Endpoint, socket.socket]] = {}
+        """By worker, at the shared ports. A worker's clients wait there while it restarts."""
         self._restart_at: dict[int, float] = {}
         self._status: int | None = None
         """The exit status, once the workers are being stopped."""
@@ -172,6 +174,9 @@ class Workers:
 
     def start(self, number: int) -> None:
         """Forks a worker whose directory says which node it is."""
+        if number <= self.count and number not in self._listeners and self._status is None:
+            backlog = self._config.table.integer("tcp-backlog")
+            self._listeners[number] = open_shared(self._config.places, backlog, self.count)
         stdin, writer = os.pipe()
         own, other = socket.socketpair()
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGINT, signal.SIGTERM))
@@ -213,6 +218,8 @@ class Workers:
             os.close(stdin)
             for process in self._processes.values():
                 _close(process)
+            self._config.places = replace(self._config.places, inherited=self._listeners.pop(number, None))
+            self._close_listeners()
             for name in ("NOTIFY_SOCKET", ADDRESS_FILE):
                 os.environ.pop(name, None)
             Console.label = f"worker {number}: "
@@ -438,6 +445,12 @@ class Workers:
             self._status, self._kill_at = status, time.monotonic() + STOP_SECONDS_MAX
             tell_systemd("STOPPING=1")
             self._signal(signal.SIGTERM)
+            self._close_listeners()
+
+    def _close_listeners(self) -> None:
+        while self._listeners:
+            for listener in self._listeners.popitem()[1].values():
+                listener.close()
 
     def _signal(self, number: signal.Signals) -> None:
         for process in self._processes.values():

@@ -17,6 +17,7 @@ from makoredis.admin import makoctl
 from tests.cluster.commands import Command, Commands, free_series
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.release import extract_release
+from tools.ports import free_ports
 from tools.server_command import server_command
 
 KEYS = {f"key:{number}": f"{number}" for number in range(200)}
@@ -89,10 +90,18 @@ def test_workers_behave_as_one_server(tmp_path: Path) -> None:
         other = commands.new().run("--workers", "2", "--port", str(server.port), "--dir", str(tmp_path / "other"))
         assert f"cannot listen on 127.0.0.1 port {server.port}" in other.refusal()
 
-        killed = _pid(server, 2)
-        os.kill(killed, signal.SIGKILL)
-        wait_for(lambda: _pid(server, 2) != killed and _has_all_keys(server), "the worker is back")
-        assert "worker 2 was ended by SIGKILL; starting it again" in server.output()
+        for number in (1, 2):
+            killed = _pid(server, number)
+            os.kill(killed, signal.SIGKILL)
+            wait_for(lambda: f"worker {number} was ended by SIGKILL; starting it" in server.output(), "it is missed")  # noqa: B023
+            for _ in ("while it restarts", "afterwards"):
+                assert {host: {_client_id_from(host, server) // 10**12} for host in workers} == workers
+                wait_for(lambda: _pid(server, number) != killed and _has_all_keys(server), "the worker is back")  # noqa: B023
+
+        # A worker that leaves the shared port takes no clients there.
+        assert _own(server, 2).config_set("port", port := free_ports(1)[0])
+        assert {_client_id_from(host, server) // 10**12 for host in workers} == {0}
+        assert server.client(port=port).ping()
 
         _own(server, 2).shutdown()
         assert server.process.wait(WAIT_SECONDS) == 0

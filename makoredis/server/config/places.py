@@ -1,6 +1,7 @@
 """The addresses and ports on which the server is to listen."""
 
-from collections.abc import Sequence
+import socket
+from collections.abc import Mapping, Sequence
 
 from makoredis.base.record import record
 
@@ -20,3 +21,5 @@ class Places:
     """Each is open only while the ordinary port of its kind is. 0: none."""
     workers: int = 0
     """How many processes share the ordinary ports; 0: this one has them to itself."""
+    inherited: Mapping[tuple[str, int, bool], socket.socket] | None = None
+    """A worker's listeners at those ports, which its supervisor has opened; by address, port and TLS."""

@@ -56,6 +56,10 @@ class Listeners:
         for endpoint, is_optional in wanted.items():
             if endpoint in self._open:
                 continue
+            if (inherited := (places.inherited or {}).get(endpoint)) is not None and inherited.fileno() >= 0:
+                inherited.listen(self._backlog)
+                opened[endpoint] = inherited
+                continue
             workers = places.workers if endpoint[1] in (places.port, places.tls_port) else 0
             try:
                 opened[endpoint] = open_listener(endpoint[0], endpoint[1], self._backlog, workers)
@@ -66,6 +70,8 @@ class Listeners:
                     listener.close()
                 raise
         for endpoint in [each for each in self._open if each not in wanted]:
+            if self._open[endpoint] is (places.inherited or {}).get(endpoint):
+                self._open[endpoint].shutdown(socket.SHUT_RDWR)  # or the supervisor's copy would go on queueing clients
             self._doors.remove(self._open.pop(endpoint))
         for endpoint, listener in opened.items():
             self._doors.add(listener, has_tls=endpoint[2])
@@ -172,6 +178,21 @@ def open_listeners(hosts: Sequence[str], port: int, backlog: int) -> list[socket
             for listener in opened:
                 listener.close()
             raise
+    return opened
+
+
+def open_shared(places: Places, backlog: int, workers: int) -> dict[Endpoint, socket.socket]:
+    """One worker's listeners at the ordinary ports. Raises: OSError.
+
+    The kernel numbers the listeners of a port, and renumbers them when one is closed. A supervisor therefore keeps them
+    open while their worker restarts, so that no address is given to another worker.
+    """
+    opened: dict[Endpoint, socket.socket] = {}
+    for text in places.hosts:
+        for port, has_tls in ((places.port, False), (places.tls_port, True)):
+            with suppress(*[OSError] * text.startswith("-")):
+                if port and (endpoint := (_host(text), port, has_tls)) not in opened:
+                    opened[endpoint] = open_listener(endpoint[0], port, backlog, workers)
     return opened
 
 
