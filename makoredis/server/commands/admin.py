@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @session_command("INFO", "Returns information and statistics about the server.")
 def info(server: "Server", session: Session, *sections: bytes) -> Reply:
     names = [section.decode("latin-1").lower() for section in sections]
-    return Verbatim(b"txt", info_text(server, names, has_tls=session.has_tls).encode())
+    return Verbatim(b"txt", info_text(server, names, session).encode())
 
 
 @session_command("TIME", "Returns the server time.")

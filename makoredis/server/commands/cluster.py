@@ -1,23 +1,27 @@
 """CLUSTER and READONLY: the topology for clients that want to go straight to the leader, or read from followers."""
 
+from collections.abc import Mapping
 from hashlib import sha1
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError, printable
-from makoredis.base.ids import SLOT_COUNT, NodeId
+from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.directory.slots import count_slots
 from makoredis.commands.arguments import int64
 from makoredis.data.slots import slot_of
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import (
-    ShownShard,
     alive_nodes,
     applied_index,
+    covered_shards,
     shard_of_slot,
+    shown_masters,
     shown_shard,
     shown_shards,
     shows_cluster,
+    slots_of,
+    summed_terms,
 )
 from resp.replies import OK, Map, Reply, Verbatim
 
@@ -78,14 +82,27 @@ def _nodes(server: "Server", session: Session, leader: NodeId | None) -> list[tu
 
 
 def _nodes_of(
-    server: "Server", session: Session, shard: ShownShard, shards: list[ShownShard]
+    server: "Server", session: Session, shards: list[ShardId], masters: Mapping[ShardId, NodeId]
 ) -> list[tuple[NodeId, str, int]]:
-    """A shard's leader, and those of its holders that lead no shard: in a Redis Cluster a node is a master or a
-    replica, and redis-py takes one that is named as both for whatever it was called last."""
-    shown: set[NodeId | None] = {*server.node.shards.holders(shard.id)}
-    if shard.leader is not None:
-        shown = shown - {each.leader for each in shards} | {shard.leader}
-    return [each for each in _nodes(server, session, shard.leader) if each[0] in shown]
+    """The master of some shards, and those of their holders that are no masters: in a Redis Cluster a node is one or
+    the other, and clients lose a master that is also named as a replica (docs/adr/0115)."""
+    master = masters[shards[0]]
+    holders = {node for shard in shards for node in server.node.shards.holders(shard)}
+    shown = holders.difference(masters.values()) | {master}
+    return [each for each in _nodes(server, session, master) if each[0] in shown]
+
+
+def _shares(masters: Mapping[ShardId, NodeId]) -> dict[NodeId, list[ShardId]]:
+    shares: dict[NodeId, list[ShardId]] = {}
+    for shard, master in masters.items():
+        shares.setdefault(master, []).append(shard)
+    return shares
+
+
+def _is_of_another_master(server: "Server", session: Session, slot: int) -> bool:
+    """Whether this node has none of a slot's keys for a cluster client, which may ask every master."""
+    shard = shard_of_slot(server.node, slot).id
+    return session.is_cluster_client and shard not in covered_shards(server.node, session, is_scan=True)
 
 
 def _zone(server: "Server", node: NodeId) -> list[tuple[bytes, bytes]]:
@@ -132,6 +149,8 @@ def cluster_keyslot(server: "Server", session: Session, key: bytes) -> Reply:
 def cluster_countkeysinslot(server: "Server", session: Session, slot: bytes) -> Reply:
     _need_cluster(server)
     number = _slot(slot)
+    if _is_of_another_master(server, session, number):
+        return 0
     if _forwards(server, session, number, b"COUNTKEYSINSLOT", slot):
         return NO_REPLY
     return len(_keys_of_slot(server, number))
@@ -144,6 +163,8 @@ def cluster_getkeysinslot(server: "Server", session: Session, slot: bytes, count
     if limit < 0:
         raise ClientError("ERR Invalid number of keys")
     number = _slot(slot)
+    if _is_of_another_master(server, session, number):
+        return []
     if _forwards(server, session, number, b"GETKEYSINSLOT", slot, count):
         return NO_REPLY
     return _keys_of_slot(server, number)[:limit]
@@ -161,7 +182,7 @@ def cluster_info(server: "Server", session: Session) -> Reply:
     _need_cluster(server)
     shards = shown_shards(server.node)
     slots_ok = count_slots(run for shard in shards if shard.leader is not None for run in shard.slots)
-    term = max(shard.term for shard in shards)
+    masters, epoch = shown_masters(server.node), server.switches.epoch.current()
     lines = {
         "cluster_enabled": 1,
         "cluster_state": "ok" if slots_ok == SLOT_COUNT else "fail",
@@ -169,10 +190,10 @@ def cluster_info(server: "Server", session: Session) -> Reply:
         "cluster_slots_ok": slots_ok,
         "cluster_slots_pfail": 0,
         "cluster_slots_fail": SLOT_COUNT - slots_ok,
-        "cluster_known_nodes": len(server.node.client_addresses()),
-        "cluster_size": sum(bool(shard.slots) for shard in shards),
-        "cluster_current_epoch": term,
-        "cluster_my_epoch": term,
+        "cluster_known_nodes": len(_nodes(server, session, None)),
+        "cluster_size": len({masters[shard.id] for shard in shards if shard.slots}),
+        "cluster_current_epoch": epoch,
+        "cluster_my_epoch": epoch,
         "cluster_stats_messages_sent": 0,
         "cluster_stats_messages_received": 0,
         "total_cluster_links_buffer_limit_exceeded": 0,
@@ -182,16 +203,13 @@ def cluster_info(server: "Server", session: Session) -> Reply:
 
 @session_command("CLUSTER|SLOTS", "Returns the mapping of cluster slots to nodes.")
 def cluster_slots(server: "Server", session: Session) -> Reply:
-    """Nodes that are down are left out. During an election the first node stands for a shard's leader, and holds
-    requests until there is one: redis-py gives up when not all slots are covered. Before a node has joined, none is."""
+    """Nodes that are down are left out. Before a node has joined, no slot is covered."""
     _need_cluster(server)
-    alive = alive_nodes(server.node).intersection(server.node.client_addresses())
-    stand_in = min(alive.difference(server.node.settings.witnesses), default=server.node.settings.id)
-    shards = [each if each.leader in alive else each._replace(leader=stand_in) for each in shown_shards(server.node)]
+    alive, shards, masters = alive_nodes(server.node), shown_shards(server.node), shown_masters(server.node)
     nodes = {
         shard.id: [
             [host.encode(), port, node_name(server, node), Map(_zone(server, node))]
-            for node, host, port in _nodes_of(server, session, shard, shards)
+            for node, host, port in _nodes_of(server, session, [shard.id], masters)
             if node in alive
         ]
         for shard in shards
@@ -202,27 +220,32 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
 
 @session_command("CLUSTER|SHARDS", "Returns the mapping of cluster slots to shards.")
 def cluster_shards(server: "Server", session: Session) -> Reply:
+    """To Redis's clients a shard is a master with its replicas, so the shards of one leader are shown as one."""
     _need_cluster(server)
-    shards, alive = shown_shards(server.node), alive_nodes(server.node)
+    masters, alive = shown_masters(server.node), alive_nodes(server.node)
     replies: list[Reply] = []
-    for shard in shards:
+    for master, shards in _shares(masters).items():
+        offset = sum(applied_index(server.node, shard) for shard in shards)
         nodes = [
-            _shard_node(server, shard, node, host, port, is_up=node in alive)
-            for node, host, port in _nodes_of(server, session, shard, shards)
+            _shard_node(server, node, host, port, offset, is_master=node == master, is_up=node in alive)
+            for node, host, port in _nodes_of(server, session, shards, masters)
         ]
-        replies.append(Map([(b"slots", [bound for run in shard.slots for bound in run]), (b"nodes", nodes)]))
+        bounds = [bound for run in slots_of(server.node, shards) for bound in run]
+        replies.append(Map([(b"slots", bounds), (b"nodes", nodes)]))
     return replies
 
 
-def _shard_node(server: "Server", shard: ShownShard, node: NodeId, host: str, port: int, *, is_up: bool) -> Map:
+def _shard_node(
+    server: "Server", node: NodeId, host: str, port: int, offset: int, *, is_master: bool, is_up: bool
+) -> Map:
     return Map(
         [
             (b"id", node_name(server, node)),
             (b"port", port),
             (b"ip", host.encode()),
             (b"endpoint", host.encode()),
-            (b"role", b"master" if node == shard.leader else b"replica"),
-            (b"replication-offset", applied_index(server.node, shard.id)),
+            (b"role", b"master" if is_master else b"replica"),
+            (b"replication-offset", offset),
             (b"health", b"online" if is_up else b"fail"),
             *_zone(server, node),
         ]
@@ -253,26 +276,21 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
 
     A node that leads some shard is shown as a master (None) with its slots, any other as a slave (`shown_shard`).
     """
-    shards, me = shown_shards(server.node), server.node.settings.id
-    first = next((shard.leader for shard in shards if shard.leader is not None), None)
-    term = max(shard.term for shard in shards)
+    masters, me = shown_masters(server.node), server.node.settings.id
+    shares, own_epoch, terms = _shares(masters), server.switches.epoch.current(), summed_terms(server.node)
     alive = alive_nodes(server.node)
     peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)
     lines = []
-    for node, host, port in _nodes(server, session, first):
-        led = [shard for shard in shards if shard.leader == node]
+    for node, host, port in _nodes(server, session, next(iter(shares))):
+        led = shares.get(node, [])
         is_up = node in alive
         flags = ("myself," if node == me else "") + ("master" if led else "slave") + ("" if is_up else ",fail")
-        leader = shown_shard(server.node, node)[1]
-        master = None if led or leader is None else node_name(server, leader)
+        master = None if led else node_name(server, masters[shown_shard(server.node, node)[0]])
         link = "connected" if is_up else "disconnected"
-        slots = "".join(f" {first}-{last}" if first < last else f" {first}" for first, last in _runs(led))
+        runs = slots_of(server.node, led)
+        slots = "".join(f" {first}-{last}" if first < last else f" {first}" for first, last in runs)
         name = node_name(server, node)
         place = f"{host}:{port}@{peer_addresses.get(node, (host, 0))[1]}"
-        text = f"{place} {flags} {(master or b'-').decode()} 0 0 {term} {link}{slots}"
+        text = f"{place} {flags} {(master or b'-').decode()} 0 0 {own_epoch if node == me else terms} {link}{slots}"
         lines.append((name + b" " + text.encode(), name, master))
     return lines
-
-
-def _runs(shards: list[ShownShard]) -> list[tuple[int, int]]:
-    return sorted(run for shard in shards for run in shard.slots)

@@ -57,12 +57,12 @@ def _confirm(session: Session, lines: list[tuple[Any, ...]]) -> Reply:
 def _channels(kind: int, server: "Server", session: Session, *pattern: bytes) -> Reply:
     if len(pattern) > 1:
         raise SubcommandError("PUBSUB", "CHANNELS" if kind == CHANNEL else "SHARDCHANNELS")
-    return list(filter(matcher(pattern[0] if pattern else b"*"), server.pubsub.interests.names(kind)))
+    return list(filter(matcher(pattern[0] if pattern else b"*"), server.pubsub.interests.names(kind, session)))
 
 
 def _counts(kind: int, server: "Server", session: Session, *channels: bytes) -> Reply:
     interests = server.pubsub.interests
-    return [item for channel in channels for item in (channel, interests.subscribers(kind, channel))]
+    return [item for channel in channels for item in (channel, interests.subscribers(kind, channel, session))]
 
 
 _COMMANDS = (
@@ -88,4 +88,4 @@ for _name, _handler, _kind, _summary in _COMMANDS:
 
 @session_command("PUBSUB|NUMPAT", "Returns a count of unique pattern subscriptions.")
 def pubsub_numpat(server: "Server", session: Session) -> Reply:
-    return len(server.pubsub.interests.names(PATTERN))
+    return len(server.pubsub.interests.names(PATTERN, session))

@@ -1,7 +1,7 @@
 """SENTINEL: for clients that ask a Redis Sentinel where the master is. Here every node can tell.
 
-The master is called as the cluster (`cluster` in the configuration file). The other nodes are replicas, and all are
-sentinels: they elect a leader among themselves, whatever their clients think of them.
+The master is called as the cluster (`cluster` in the configuration file). Nodes that lead no shard are replicas,
+and all are sentinels: they elect a leader among themselves, whatever their clients think of them.
 """
 
 from functools import partial
@@ -17,7 +17,7 @@ from makoredis.server.commands.cluster import node_name
 from makoredis.server.commands.mako import mako_transfer
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
-from makoredis.server.state.topology import alive_nodes, shown_leader, shown_shard, shows_cluster
+from makoredis.server.state.topology import alive_nodes, named_master, shown_shard, shows_cluster, summed_terms
 from resp.replies import NULL_ARRAY, Map, Reply, Simple
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ def _nodes(server: "Server", session: Session) -> tuple[NodeId | None, dict[Node
     me = server.node.settings.id
     if shows_cluster(server.node):
         addresses = server.node.client_addresses(has_tls=session.has_tls)
-        leader = shown_leader(server.node)
+        leader = named_master(server.node)
         return leader if leader in addresses else None, addresses
     host, _, port = session.laddress.rpartition(":")  # which is how this client reaches it, unless there is NAT
     local = (host.strip("[]"), int(port)) if port != "0" else server.listeners.bound_address()[:2]
@@ -152,9 +152,8 @@ def _master(server: "Server", session: Session) -> Map:
     leader, addresses = _nodes(server, session)
     others = b"%d" % (len(addresses) - 1)
     place = ("?", 0) if leader is None else addresses[leader]
-    _, term = server.node.shards.leaders.of(shown_shard(server.node, server.node.settings.id)[0])
     facts = [
-        (b"config-epoch", b"%d" % term),
+        (b"config-epoch", b"%d" % summed_terms(server.node)),
         (b"num-slaves", b"%d" % sum(_is_replica(server, node, leader) for node in addresses)),
         (b"num-other-sentinels", others),
         (b"quorum", b"%d" % (len(addresses) // 2 + 1)),

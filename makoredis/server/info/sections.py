@@ -8,14 +8,16 @@ import platform
 import resource
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
+from makoredis.base.ids import ShardId
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
-from makoredis.server.state.topology import shows_cluster
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.topology import covered_shards, shows_cluster
 from makoredis.server.stats.latencies import percentile
 from makoredis.version import MODULES, VERSION, build_kind
 
@@ -344,9 +346,12 @@ def _cluster(server: "Server") -> Lines:
 
 
 def _keyspace(server: "Server") -> Lines:
-    """Of all shards. `avg_ttl` is an estimate, as Redis's is."""
-    node = server.node
-    shards = [summary.databases for shard in node.shards.slots.shards if (summary := node.summaries.of(shard))]
+    return keyspace(server, server.node.shards.slots.shards)
+
+
+def keyspace(server: "Server", covered: Iterable[ShardId]) -> Lines:
+    """The section `keyspace` of some shards. `avg_ttl` is an estimate, as Redis's is."""
+    shards = [summary.databases for shard in covered if (summary := server.node.summaries.of(shard))]
     lines: Lines = {}
     for number in sorted({number for databases in shards for number in databases}):
         counts = [databases[number] for databases in shards if number in databases]
@@ -388,13 +393,18 @@ def section(server: "Server", name: str) -> Lines:
     return _SECTIONS[name][1](server)
 
 
-def info_text(server: "Server", names: list[str], *, has_tls: bool = False) -> str:
+def info_text(server: "Server", names: list[str], session: Session) -> str:
     """The text of INFO for these sections; none = the default ones. Unknown sections are left out."""
     wanted = {section for name in names or ["default"] for section in _GROUPS.get(name, [name])}
     parts = []
     for section, (title, lines) in _SECTIONS.items():
         if section in wanted:
-            fields = replication(server, has_tls=has_tls) if section == "replication" else lines(server)
+            if section == "replication":
+                fields = replication(server, has_tls=session.has_tls)
+            elif section == "keyspace":
+                fields = keyspace(server, covered_shards(server.node, session))
+            else:
+                fields = lines(server)
             body = "".join(f"{name}:{value}\r\n" for name, value in fields.items())
             parts.append(f"# {title}\r\n{body}")
     return "\r\n".join(parts)

@@ -4,7 +4,7 @@ asked, and so that keyspace notifications are noted there for them.
 Every node tells all others how many of its clients listen to what: all of it when a connection is new, later at a
 turn's end what has changed. Messages reach all nodes through the feed, so only these numbers rest on it, and which
 notifications there are. It may be out of date: a subscription counts elsewhere a moment after it was
-confirmed, and so does `notify-keyspace-events`, which every node has for its own clients.
+confirmed, and so does `notify-keyspace-events`, which the nodes apply at different moments.
 
 Another node notes the classes of notifications that this node wants, beyond those of its own
 `notify-keyspace-events`. That ends with the connection to it, so the subscribers are closed then.
@@ -23,6 +23,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.topology import is_cluster_client
 
 _LITERAL_START = re.compile(rb"[^*?[\\]*")
 _KEYSPACE_PREFIX = b"__key"
@@ -71,20 +72,20 @@ class Interests:
                     total += sum(known.get((PATTERN, pattern), 0) for known in self._elsewhere.values())
         return total
 
-    def names(self, kind: int) -> list[bytes]:
+    def names(self, kind: int, asker: Session) -> list[bytes]:
         """All channels or patterns that somebody listens to."""
         names: dict[bytes, None] = dict.fromkeys(self._tables[kind])
-        for known in self._spoken_for():
+        for known in self._spoken_for(asker):
             names.update(dict.fromkeys(name for each, name in known if each == kind))
         return list(names)
 
-    def subscribers(self, kind: int, name: bytes) -> int:
+    def subscribers(self, kind: int, name: bytes, asker: Session) -> int:
         """How many clients listen to one."""
-        return self._own((kind, name)) + sum(known.get((kind, name), 0) for known in self._spoken_for())
+        return self._own((kind, name)) + sum(known.get((kind, name), 0) for known in self._spoken_for(asker))
 
-    def _spoken_for(self) -> Iterable[dict[Interest, int]]:
+    def _spoken_for(self, asker: Session) -> Iterable[dict[Interest, int]]:
         """The other nodes' clients, unless whoever asks takes the nodes for a Redis Cluster, and sums up over them."""
-        return () if self.node.settings.redirects else self._elsewhere.values()
+        return () if is_cluster_client(self.node, asker) else self._elsewhere.values()
 
     # -- telling the others
 

@@ -1,7 +1,8 @@
 """Channels, patterns, and what final transactions announce.
 
 PUBLISH and keyspace notifications are part of their transaction: nobody hears of them before it is final, and all hear
-them in the same order.
+them in the same order. A cluster client subscribes to notifications at every master, so it gets only those of the
+node's share.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,6 +16,7 @@ from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, I
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.topology import is_cluster_client, notifying_shards
 from resp.encode import encode
 
 Message = tuple[bytes, bytes, bool]
@@ -25,6 +27,7 @@ class PubSub:
     """Who listens to what on this node."""
 
     def __init__(self, node: Node, config: Config, clients: ClientTable, conditions: Conditions) -> None:
+        self.node = node
         self.config = config
         self.channels: dict[bytes, Subscribers] = {}
         self.patterns: dict[bytes, Subscribers] = {}
@@ -33,6 +36,8 @@ class PubSub:
         """By kind: `CHANNEL`, `PATTERN`, `SHARD_CHANNEL`."""
         self._matchers: dict[bytes, Matcher] = {}
         """Of `patterns`, in the same order."""
+        self._cluster_clients: set[int] = set()
+        """The ids of those that have subscribed to anything."""
         self.interests = Interests(self._tables, node, config, clients, conditions)
 
     # -- subscribing
@@ -42,6 +47,8 @@ class PubSub:
         if kind == PATTERN and name not in self._matchers:
             self._matchers[name] = matcher(name)  # first: if it fails, no table has changed
         subscriptions(session, kind)[name] = None
+        if is_cluster_client(self.node, session):
+            self._cluster_clients.add(session.id)
         self.interests.changed.add((kind, name))
         self._tables[kind].setdefault(name, {})[session.id] = session
 
@@ -59,6 +66,7 @@ class PubSub:
 
     def forget(self, session: Session) -> None:
         """Takes a session off everything."""
+        self._cluster_clients.discard(session.id)
         for kind in (CHANNEL, PATTERN, SHARD_CHANNEL):
             for name in list(subscriptions(session, kind)):
                 self.unsubscribe(session, kind, name)
@@ -79,8 +87,14 @@ class PubSub:
     def announce(self, notices: Notices) -> None:
         """Delivers the messages and notifications of a final transaction."""
         if self.channels or self.patterns or self.shard_channels:
-            for message in _as_messages(notices, self.config.notify_events):
-                self._deliver(message, _push)
+            wanted, slots = self.config.notify_events, self.node.shards.slots
+            share = notifying_shards(self.node) if wanted and self._cluster_clients else None
+            for key, message in _as_messages(notices, wanted):
+                is_for_all = share is None or key is None or slots.shard_of(key) in share
+                self._deliver(message, _push if is_for_all else self._push_to_plain_clients)
+
+    def _push_to_plain_clients(self, subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
+        _push({id: session for id, session in subscribers.items() if id not in self._cluster_clients}, items)
 
     def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:
         """Something of this node, for those of its own clients that speak TLS, or for the others."""
@@ -106,20 +120,21 @@ def subscriptions(session: Session, kind: int) -> dict[bytes, None]:
     return (session.channels, session.patterns, session.shard_channels)[kind]
 
 
-def _as_messages(notices: Notices, wanted: int) -> Iterator[Message]:
-    """
+def _as_messages(notices: Notices, wanted: int) -> Iterator[tuple[bytes | None, Message]]:
+    """The messages, each with the key that it notifies of.
+
     Args:
         wanted: a mask; other nodes' clients may have wanted more.
     """
     for event_class, event, key, number in notices:
         if event_class >= events.MESSAGE:
-            yield key, event, event_class == events.SHARD_MESSAGE
+            yield None, (key, event, event_class == events.SHARD_MESSAGE)
         if not wanted & event_class:
             continue
         if wanted & events.KEYSPACE:
-            yield b"__keyspace@%d__:%b" % (number, key), event, False
+            yield key, (b"__keyspace@%d__:%b" % (number, key), event, False)
         if wanted & events.KEYEVENT:
-            yield b"__keyevent@%d__:%b" % (number, event), key, False
+            yield key, (b"__keyevent@%d__:%b" % (number, event), key, False)
 
 
 def _push(subscribers: Subscribers, items: tuple[bytes, ...]) -> None:

@@ -1,9 +1,9 @@
-"""Tells clients of a Redis Sentinel that another node leads: they listen to `+switch-master`."""
+"""Changes of the topology that clients watch: Sentinel's `+switch-master`, and a cluster's config epoch."""
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.node import Node
 from makoredis.server.notify.pubsub import PubSub
-from makoredis.server.state.topology import shown_leader, shows_cluster
+from makoredis.server.state.topology import ConfigEpoch, named_master, shows_cluster
 
 CHANNEL = b"+switch-master"
 
@@ -14,19 +14,26 @@ class Switches:
     def __init__(self, node: Node, pubsub: PubSub) -> None:
         self.node = node
         self.pubsub = pubsub
-        self._leader: NodeId | None = None
-        """Who was a leader last; None: none is known yet."""
+        self.epoch = ConfigEpoch(node)
+        self._master: NodeId | None = None
+        """The last one; None: none is known yet."""
+        self._addresses: dict[bool, tuple[str, int]] = {}
+        """Of that master, without and with TLS. It may have left the cluster when its successor is known."""
 
     def tick(self) -> None:
         """Says to this node's clients what has changed since the last time."""
         if not shows_cluster(self.node):
             return
-        old, leader = self._leader, shown_leader(self.node)
-        if leader is None or leader == old:
+        self.epoch.tick()
+        master = named_master(self.node)
+        if master is None or master == self._master:
             return
-        self._leader = leader
         for has_tls in (False, True):
             addresses = self.node.client_addresses(has_tls=has_tls)
-            if old in addresses and leader in addresses:
-                words = (self.node.settings.cluster, *addresses[old], *addresses[leader])
+            if master not in addresses:
+                continue
+            if self._master is not None and (old := addresses.get(self._master) or self._addresses.get(has_tls)):
+                words = (self.node.settings.cluster, *old, *addresses[master])
                 self.pubsub.say(CHANNEL, " ".join(map(str, words)).encode(), has_tls=has_tls)
+            self._addresses[has_tls] = addresses[master]
+        self._master = master

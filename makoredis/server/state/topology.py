@@ -1,5 +1,10 @@
-"""The cluster as clients are shown it: masters, live nodes and redirections."""
+"""The cluster as clients are shown it: masters, live nodes and redirections (docs/adr/0115).
 
+Cluster clients combine what the nodes report, so a node reports its *share* to them: the shards of which it is shown
+as the master.
+"""
+
+from collections.abc import Container, Mapping
 from typing import NamedTuple
 
 from makoredis.base.errors import ClientError
@@ -27,8 +32,101 @@ def shown_shard(node: Node, member: NodeId) -> tuple[ShardId, NodeId | None]:
 
 
 def shown_leader(node: Node) -> NodeId | None:
-    """Whom clients are told to take for the master."""
+    """The master of this node, which may be itself."""
     return shown_shard(node, node.settings.id)[1]
+
+
+def named_master(node: Node) -> NodeId | None:
+    """The one master that all nodes name to Sentinel clients: the lowest reachable node that leads a shard."""
+    leaders = {NodeId(leader) for leader in _leaders(node).values() if leader}
+    reachable = [leader for leader in leaders if leader == node.settings.id or node.is_connected(leader)]
+    return min(reachable or leaders, default=None)
+
+
+def _leaders(node: Node) -> dict[ShardId, int]:
+    return {shard: node.shards.leaders.of(shard)[0] for shard in node.shards.slots.shards}
+
+
+def shown_masters(node: Node) -> dict[ShardId, NodeId]:
+    """By shard. During an election the first live node stands in for the leader, and holds requests until there is one:
+    clients give up when not all slots are covered."""
+    alive = alive_nodes(node).intersection(node.client_addresses())
+    stand_in = min(alive.difference(node.settings.witnesses), default=node.settings.id)
+    return {shard: NodeId(leader) if leader in alive else stand_in for shard, leader in _leaders(node).items()}
+
+
+def is_cluster_client(node: Node, session: Session) -> bool:
+    """Whether a client takes the nodes for a Redis Cluster."""
+    return (session.is_cluster_client or node.settings.redirects) and not session.is_internal
+
+
+def covered_shards(node: Node, session: Session, *, is_scan: bool = False) -> list[ShardId]:
+    """The shards whose keys a client means by all keys.
+
+    A node without a share answers for its masters after READONLY, and in a scan, which some clients send to replicas.
+    Otherwise it reports nothing: a client that still takes it for a master then gets the right sum.
+    """
+    if not is_cluster_client(node, session) or (session.reads_here and not session.is_cluster_client):
+        return list(node.shards.slots.shards)
+    masters = shown_masters(node)
+    if is_scan or session.reads_here:
+        return _followed(node, masters)
+    return [shard for shard, master in masters.items() if master == node.settings.id]
+
+
+def notifying_shards(node: Node) -> Container[ShardId]:
+    """The shards whose keyspace notifications this node's cluster clients get."""
+    return _followed(node, _leaders(node))
+
+
+def _followed(node: Node, masters: Mapping[ShardId, int]) -> list[ShardId]:
+    """This node's share, or else the shares of all masters for which it is shown as a replica."""
+    me = node.settings.id
+    followed: set[int | None] = {me}
+    if me not in masters.values():
+        followed = {master for shard, master in masters.items() if me in node.shards.holders(shard)}
+        followed.add(shown_leader(node))
+    return [shard for shard, master in masters.items() if master in followed]
+
+
+def slots_of(node: Node, shards: Container[int]) -> list[tuple[int, int]]:
+    """The runs of slots that are shown for some shards, in order. A slot that is moving counts whole for its source."""
+    return [(first, last) for first, last, shard in node.shards.slots.table.slot_runs() if shard in shards]
+
+
+class ConfigEpoch:
+    """`cluster_my_epoch`. A client that has scanned a node skips that node's slots, unless the epoch has risen since.
+
+    It is the sum of the shards' terms, on which all nodes agree. A node that gains slots without an election goes ahead
+    of that sum.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._epoch = 0
+        self._slots = 0
+        """A bit for each slot that a scan of this node covers."""
+        self._seen: object = None
+
+    def tick(self) -> None:
+        """Notices slots that are lost, so that it is a gain when they return."""
+        seen = (self._node.shards.slots.table, _leaders(self._node))
+        if seen != self._seen:
+            self._seen = seen
+            self.current()
+
+    def current(self) -> int:
+        node = self._node
+        runs = slots_of(node, _followed(node, shown_masters(node)))
+        slots = sum((1 << last + 1) - (1 << first) for first, last in runs)
+        has_gained = bool(self._epoch and slots & ~self._slots)
+        self._slots, self._epoch = slots, max(summed_terms(node), self._epoch + has_gained)
+        return self._epoch
+
+
+def summed_terms(node: Node) -> int:
+    """Rises with each election."""
+    return sum(node.shards.leaders.of(shard)[1] for shard in node.shards.slots.shards)
 
 
 def applied_index(node: Node, shard: ShardId) -> int:
@@ -57,7 +155,6 @@ class ShownShard(NamedTuple):
     leader: NodeId | None
     is_doubtful: bool
     """Whether somebody has stood for election since, so there may be another one."""
-    term: int
 
 
 def shown_shards(node: Node) -> list[ShownShard]:
@@ -70,7 +167,7 @@ def shown_shards(node: Node) -> list[ShownShard]:
     for shard in shards.slots.shards:
         leader, term = shards.leaders.of(shard)
         is_doubtful = shard in shards.replicas and term < shards.replicas[shard].term
-        found.append(ShownShard(shard, runs.get(shard, []), NodeId(leader) if leader else None, is_doubtful, term))
+        found.append(ShownShard(shard, runs.get(shard, []), NodeId(leader) if leader else None, is_doubtful))
     return found
 
 
