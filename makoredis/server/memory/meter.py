@@ -5,18 +5,28 @@ deleted, so a `maxmemory` measured by it would refuse writes for ever. What is i
 its own allocations, and CPython the blocks of its allocator for objects up to 512 bytes, which take 78 bytes on average
 (measured with a million keys of up to 100 bytes). The interpreter and the code, some 50 MB, are no data: what they take
 before anything is loaded is left out, so that a `maxmemory` that was chosen for Redis means about the same here.
+
+With another allocator in `LD_PRELOAD`, glibc's counters stand still. So the meter tries at its start which counter
+follows an allocation: glibc's, then jemalloc's. If neither does, it warns and uses the resident size.
 """
 
 import ctypes
 import resource
 import sys
+from collections.abc import Callable
 from pathlib import Path
+
+from makoredis.base import console
 
 PAGE_BYTES = resource.getpagesize()
 BLOCK_BYTES = 78
 """Average size of CPython's small blocks."""
 STARTUP_BYTES = 1 << 20
 """What an empty server says it uses: about what an empty redis-server does."""
+PROBE_BLOCKS, PROBE_BLOCK_BYTES = 16, 64 << 10
+"""Too large for an allocator's thread cache, and too small to raise glibc's threshold for mmap."""
+PROBE_ATTEMPTS = 3
+"""Other threads may free memory meanwhile."""
 _LIBC = ctypes.CDLL(None)
 _MADV_PAGEOUT = 21
 
@@ -40,13 +50,47 @@ class _MallInfo(ctypes.Structure):
     _fields_ = tuple((name, ctypes.c_size_t) for name in _FIELDS)
 
 
+def _glibc_bytes() -> int:
+    info = _LIBC.mallinfo2()
+    return int(info.uordblks) + int(info.hblkhd)
+
+
+def _jemalloc_bytes() -> int:
+    """0 if it was built without statistics. Writing `epoch` refreshes them (jemalloc(3))."""
+    epoch, allocated = ctypes.c_uint64(1), ctypes.c_size_t(0)
+    size = ctypes.c_size_t(ctypes.sizeof(allocated))
+    _LIBC.mallctl(b"epoch", None, None, ctypes.byref(epoch), ctypes.c_size_t(ctypes.sizeof(epoch)))
+    _LIBC.mallctl(b"stats.allocated", ctypes.byref(allocated), ctypes.byref(size), None, ctypes.c_size_t(0))
+    return allocated.value
+
+
+def _follows_allocations(counter: Callable[[], int]) -> bool:
+    before = counter()
+    blocks = [bytes(PROBE_BLOCK_BYTES) for _ in range(PROBE_BLOCKS)]
+    return counter() - before >= len(blocks) * PROBE_BLOCK_BYTES // 2
+
+
+def _heap_counter() -> Callable[[], int] | None:
+    """What counts the bytes that this process has from `malloc`."""
+    if hasattr(_LIBC, "mallinfo2"):
+        _LIBC.mallinfo2.restype = _MallInfo
+    for symbol, counter in (("mallinfo2", _glibc_bytes), ("mallctl", _jemalloc_bytes)):
+        if hasattr(_LIBC, symbol) and any(_follows_allocations(counter) for _ in range(PROBE_ATTEMPTS)):
+            return counter
+    return None
+
+
 class MemoryMeter:
     """To be created before any data is loaded."""
 
     def __init__(self) -> None:
-        self._mallinfo = getattr(_LIBC, "mallinfo2", None)
-        if self._mallinfo is not None:
-            self._mallinfo.restype = _MallInfo
+        self._heap_bytes = _heap_counter()
+        if self._heap_bytes is None:
+            console.log(
+                "warning",
+                "the memory allocator does not report its use, so used_memory is the resident size, which hardly falls "
+                "when keys are deleted; for maxmemory, use the allocator of glibc 2.33 or later, or jemalloc",
+            )
         self.peak = STARTUP_BYTES
         self.interpreter_bytes = self._allocated()
 
@@ -62,10 +106,9 @@ class MemoryMeter:
         self.peak = used_before
 
     def _allocated(self) -> int:
-        if self._mallinfo is None:
+        if self._heap_bytes is None:
             return resident_bytes()
-        info = self._mallinfo()
-        return int(info.uordblks) + int(info.hblkhd) + BLOCK_BYTES * sys.getallocatedblocks()
+        return self._heap_bytes() + BLOCK_BYTES * sys.getallocatedblocks()
 
 
 def resident_bytes() -> int:
