@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from itertools import accumulate
 from random import Random
 from typing import Any, ClassVar, Protocol
+from zlib import crc32
 
 from makobench.database import Database
 from makobench.request import Request
@@ -71,6 +72,27 @@ def zipf(rng: Random, count: int, exponent: float) -> Callable[[], int]:
         return lambda: rng.randrange(count)
     sums = list(accumulate(rank**-exponent for rank in range(1, count + 1)))
     return lambda: bisect(sums, rng.random() * sums[-1], hi=count - 1)
+
+
+def scrambled_zipf(rng: Random, count: int) -> Callable[[], int]:
+    """YCSB's request distribution: a rank among ten billion items, exponent 0.99, hashed to a number below `count`.
+
+    So the hottest number has 3.8 % of the draws whatever `count` is. Ranks are drawn as in Gray et al., "Quickly
+    Generating Billion-Record Synthetic Databases" (SIGMOD 1994).
+    """
+    items, exponent = 10**10, 0.99
+    zeta, zeta_of_two = 26.469028, 1 + 2**-exponent  # the sums of rank ** -exponent up to `items`, and up to 2
+    eta = (1 - (2 / items) ** (1 - exponent)) / (1 - zeta_of_two / zeta)
+
+    def draw() -> int:
+        uniform = rng.random()
+        if uniform * zeta < zeta_of_two:
+            rank = int(uniform * zeta >= 1)
+        else:
+            rank = int(items * (eta * uniform - eta + 1) ** (1 / (1 - exponent)))
+        return crc32(rank.to_bytes(8, "little")) % count
+
+    return draw
 
 
 def total(replies: Iterable[bytes | None]) -> int:

@@ -6,7 +6,7 @@ from random import Random
 
 from makobench.database import Database
 from makobench.request import PREFIX, Request, command, multi, partition_prefix, prepare
-from makobench.workloads.base import Checks, Outcomes, first, option, total, zipf
+from makobench.workloads.base import Checks, Outcomes, first, option, scrambled_zipf, total, zipf
 
 MICRO_KEYS = 4
 MICRO_START = 10_000_000
@@ -98,7 +98,7 @@ class Micro:
 
 @dataclass(frozen=True)
 class Ycsb:
-    """YCSB on hashes of ten fields of 100 bytes, Zipf 0.99. A: half updates; B: 5 % updates; C: reads only;
+    """YCSB on hashes of ten fields of 100 bytes, scrambled Zipfian. A: half updates; B: 5 % updates; C: reads only;
     D: 5 % inserts, and reads of the latest records; F: half read-modify-writes."""
 
     mix: str = option("a", "which core workload", choices="".join(YCSB_MIXES))
@@ -120,7 +120,7 @@ class Ycsb:
 
     def requests(self, stream: int) -> Iterator[Request]:
         rng = Random(stream)
-        rank = zipf(rng, self.keys, 0.99)
+        rank = zipf(rng, self.keys, 0.99) if self.mix == "d" else scrambled_zipf(rng, self.keys)
         reads, other = YCSB_MIXES[self.mix]
         inserted = 0
         while True:
