@@ -47,7 +47,7 @@ FILE_KEYS = {
     "http_api": "Whether `http_port` also serves [the HTTP API](http.md).",
     "checkpoint_log_bytes": "Bytes of log between checkpoints. This limits the log that a restart must replay.",
     "log_keep_bytes": "Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.",
-    "disk_free_bytes_min": "Writes are refused while less than this is free on the disk.",
+    "disk_free_bytes_min": "Writes, except deletions, are refused while less than this is free on the disk.",
     "disk_ballast_bytes": "Space reserved in the data directory and released when the disk is full: over 67108864, or "
     "0 (none).",
     "peer_delay_ms": "Artificial delay of all messages between nodes. For tests and benchmarks only.",
@@ -138,7 +138,7 @@ MEANINGS = {
     "maxmemory-policy": "Which keys are evicted. The LFU policies also enable `OBJECT FREQ`.",
     "maxmemory-samples": "Number of keys sampled for each eviction.",
     "min-replicas-to-write": "With fewer live replicas a leader refuses writes; 0 = never.",
-    "notify-keyspace-events": "Which keyspace notifications this node's clients receive, for writes on any node.",
+    "notify-keyspace-events": "Which keyspace notifications are published. One value holds for the whole cluster.",
     "pidfile": "File that holds the process id while the server runs.",
     "port": "Port for clients. In a YAML file, set the node's `port` instead.",
     "protected-mode": "Without a password, only local clients are served.",
