@@ -26,7 +26,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = _parser()
     options = parser.parse_args(arguments)
     if options.timeout is None:
-        options.timeout = STATUS_SECONDS if options.command == "status" else CHANGE_SECONDS
+        options.timeout = STATUS_SECONDS if options.command in ("status", "health") else CHANGE_SECONDS
     if options.command == "each" and not any(options.words):
         parser.error("each: the following arguments are required: COMMAND")
     if options.command == "replace":
@@ -97,7 +97,8 @@ def _shared() -> argparse.ArgumentParser:
     shared.add_argument("--user", help="ACL user name (default: the user `default`)")
     shared.add_argument("-a", "--password", help="password (default: $MAKOREDIS_PASSWORD)")
     add_options(shared)
-    shared.add_argument("--timeout", type=_seconds, metavar="S", help="seconds to wait (default: 120; status: 5)")
+    patience = "seconds to wait (default: 120; status, health: 5)"
+    shared.add_argument("--timeout", type=_seconds, metavar="S", help=patience)
     shared.add_argument("--no-wait", action="store_true", help="return as soon as a change is accepted")
     shared.add_argument("--json", action="store_true", help="print JSON")
     return shared

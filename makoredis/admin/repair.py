@@ -69,7 +69,7 @@ class Repair:
         while True:
             status = self._status(deadline)
             member = self._member(status)
-            if member is None and not status[b"is_changing"]:
+            if member is None and status[b"is_committed"]:
                 return
             if member is not None and member[b"live"]:
                 self._pause(deadline, f"node {self.node.id} appears to be running; stop it first")
@@ -78,7 +78,7 @@ class Repair:
                     deadline = time.monotonic() + WAIT_SECONDS
                 self._pause(deadline, f"node {self.node.id} has not been removed from every shard yet")
             elif member is not None:
-                self._ask((b"MAKO", b"REMOVE", b"%d" % self.node.id), deadline)
+                self._ask((b"MAKO", b"REMOVE", b"%d" % self.node.id, b"NOWAIT"), deadline)
                 self._pause(deadline, f"node {self.node.id} has not been removed yet")
             else:
                 self._pause(deadline, "another membership change is in progress")

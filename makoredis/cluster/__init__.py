@@ -9,6 +9,7 @@ the coordinator. Beside these: `sessions` (reports closed ones to the shards), `
 * `watermark`: how current this node's replicas are
 * `state`: checkpoints, snapshots and backups
 * `membership`: the nodes of the cluster
+* `identity`: the cluster's id, and each member's data directory
 * `balancer`: runs the planner, which moves replicas and leaders
 * `net`: connections and messages between nodes
 """

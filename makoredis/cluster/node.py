@@ -24,6 +24,7 @@ from makoredis.cluster.group.local_replicas import LocalReplicas
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.identity.driver import NodeIdentity
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of
@@ -37,11 +38,12 @@ from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.reports import CatchingUp, GroupReports
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
-from makoredis.cluster.start_checks import check_members, check_volatile, moved_address
+from makoredis.cluster.start_checks import check_members, check_volatile
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.definitions import CommittedDefinitions
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
+from makoredis.consensus.progress import LONG_AGO
 from makoredis.consensus.raft import Raft
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
@@ -116,6 +118,7 @@ class Node:
         self.balancer: Balancer
         self.resizer: Resizer
         self.slot_gossip: SlotGossip
+        self.identity: NodeIdentity
 
     # -- starting
 
@@ -145,6 +148,7 @@ class Node:
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
+        self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.rng)
         if not self.is_replicated:
             self._replay(progress)
         blob = checkpointer.table.checkpoint.blob
@@ -213,6 +217,7 @@ class Node:
 
         for group in groups:
             group.on_followed = followed
+            group.core.state.heard_at = LONG_AGO  # no other node is left that could hold a lease
             group.core.campaign()
         while not all(group.is_serving() and not group.has_work() and not group.is_unchosen() for group in groups):
             self._drive()
@@ -259,10 +264,8 @@ class Node:
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional
         )
         self.transport.delay_to = settings.delay_seconds_to
+        self.identity.attach(self.transport)
         self.transport.callers.listen(*settings.listen)
-        moved = moved_address(self.metadata.core.status().configuration, settings.id, settings.peer_address)
-        if moved is not None:
-            console.log("warning", moved)
         self.membership.tick()
 
     def _dial(self, addresses: dict[NodeId, tuple[str, int]]) -> None:
@@ -409,6 +412,8 @@ class Node:
         if self.durability is Durability.INTERVAL:
             for group in self.shards.groups.values():
                 group.note_synced(self.store.last_number, self.store.synced_number)
+        if self.identity.is_busy() or self.now() >= self._look_due:
+            self.identity.tick()
         self._resize()
         self.shards.tick()
         if not self.catching_up.is_over and self.is_replicated:

@@ -1,15 +1,14 @@
-"""What a start refuses, or warns of, because the configuration does not fit to what the data directory says.
+"""What a start refuses because the configuration does not fit to what the data directory says.
 
 The first start writes down who the members are; from then on the file's members do not count. A file that says
 something else altogether is a mistake that would look like a hang, or like two clusters, so it is named at once.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
-from makoredis.base.addresses import address_text
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
-from makoredis.cluster.membership.members import Address, notes_of
+from makoredis.cluster.membership.members import notes_of
 from makoredis.consensus.types import Configuration
 
 
@@ -45,19 +44,6 @@ def check_volatile(shard_count: int) -> None:
             f"this directory has {shard_count} shards, but durability 'memory' allows only one; start with 'interval' "
             "or 'sync', and use makoctl remove-shard first"
         )
-
-
-def moved_address(stored: Configuration, node: NodeId, listens_on: Address | None) -> str | None:
-    """What to tell if the other members look for this node elsewhere than where it listens."""
-    known: Mapping[int, Address] = notes_of(stored).addresses
-    at = known.get(int(node))
-    if listens_on is None or at is None or tuple(at) == tuple(listens_on) or not listens_on[1]:
-        return None
-    here = address_text(*listens_on)
-    return (
-        f"the other nodes dial this node at {address_text(*at)}, but it listens on {here}; if these are different "
-        f"endpoints, run on any other node: makoctl add {node} {here}"
-    )
 
 
 def _list(nodes: Collection[NodeId]) -> str:

@@ -38,6 +38,7 @@ from makoredis.consensus import (
 )
 from makoredis.consensus.core import CoreConfig, Outgoing, PeerStatus, Quiesced, ReadState, RoleChange, Status
 from makoredis.consensus.messages import AppendResponse, Message
+from makoredis.consensus.progress import Progress
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.state import RaftState
 from makoredis.consensus.types import (
@@ -287,6 +288,15 @@ class Raft:
         elif node == self.state.leader:
             heartbeat.end_patience(self.state)
             quiesce.wake(self.state)
+
+    def forget_progress(self, node: NodeId) -> None:
+        """A node has another disk now: what it has acknowledged says nothing about its log any more."""
+        state = self.state
+        old = state.peers.get(node)
+        if old is not None:
+            state.close_transfer(old)
+            new = state.peers[node] = Progress(Index(state.log.last_index + 1), state.now, old.is_witness)
+            new.heard_at, new.is_leaving, new.fill_mark = old.heard_at, old.is_leaving, min(old.fill_mark, 0)
 
     # ----- output -----
 

@@ -133,6 +133,8 @@ class RaftState:
         self.term = hard_state.term
         self.vote = hard_state.vote
         self.forgotten_index = hard_state.forgotten_index
+        self.is_barred = False
+        """Set by the driver: this disk may be the successor of one that has voted."""
         self.role = Role.FOLLOWER
         self.is_leader = False
         self.leader: NodeId | None = None
@@ -250,7 +252,7 @@ class RaftState:
     @property
     def may_vote(self) -> bool:
         """Whether the log has all that this node may ever have acknowledged (`HardState.forgotten_index`)."""
-        return self.log.last_index >= self.forgotten_index
+        return self.log.last_index >= self.forgotten_index and not self.is_barred
 
     @property
     def is_only_voter(self) -> bool:

@@ -11,7 +11,12 @@ import json
 import os
 import re
 import shutil
+import stat
+from contextlib import suppress
+from dataclasses import field
 from pathlib import Path
+
+import msgspec
 
 from makoredis.base.console import Console
 from makoredis.base.errors import StorageError
@@ -57,6 +62,14 @@ class Identity:
     node_id: NodeId
     created_ms: int
     """Wall clock in milliseconds when it was initialised."""
+    directory_id: str = ""
+    """Random. This and the rest are kept for `cluster.identity`; earlier releases did not write them."""
+    cluster_id: str = ""
+    standing: int = 0
+    admitted: tuple[int, int] = (0, 0)
+    forgotten_index: int = 0
+    lost: dict[int, int] = field(default_factory=dict)
+    former_cluster_id: str = ""
 
 
 class DataDirectory:
@@ -70,8 +83,9 @@ class DataDirectory:
         """
         self.path = path
         try:
-            path.mkdir(parents=True, exist_ok=True)
+            path.mkdir(mode=0o700, parents=True, exist_ok=True)
             _refuse_foreign(path)
+            _make_private(path)
             self._lock: int | None = _take_lock(path)
         except OSError as error:
             raise StorageError(f"{path}: {error.strerror}; check the path and its owner") from error
@@ -92,14 +106,8 @@ class DataDirectory:
         if not file.exists():
             return None
         try:
-            fields = json.loads(file.read_text())
-            identity = Identity(
-                int(fields["format_version"]),
-                str(fields["cluster"]),
-                NodeId(int(fields["node_id"])),
-                int(fields["created_ms"]),
-            )
-        except (ValueError, KeyError, TypeError) as error:
+            identity = msgspec.json.decode(file.read_bytes(), type=Identity)
+        except ValueError as error:
             raise Damaged(str(file), f"is not a valid identity file ({error!r})") from error
         except OSError as error:
             raise StorageError(f"{file}: {error.strerror}; check the disk") from error
@@ -221,6 +229,14 @@ def _refuse_foreign(path: Path) -> None:
             "set another one, or restore the file if it was lost; on a replica, you can move the directory away "
             "and start with --repair"
         )
+
+
+def _make_private(path: Path) -> None:
+    """The log has passwords in clear text. A directory of another owner, such as a volume, keeps its mode."""
+    mode = path.stat().st_mode
+    if mode & 0o077 and not mode & stat.S_ISVTX:
+        with suppress(OSError):
+            path.chmod(stat.S_IMODE(mode) & ~0o077)
 
 
 def _take_lock(path: Path) -> int:

@@ -113,13 +113,14 @@ class Store:
     def set_format(self, version: int) -> None:
         """Notes that what is written from now on may be of a later format."""
         if version != self.identity.format_version:
-            self._change_identity(replace(self.identity, format_version=version))
+            self.change_identity(replace(self.identity, format_version=version))
 
     def rename_cluster(self, name: str) -> None:
         """Makes what is here the data of another cluster."""
-        self._change_identity(replace(self.identity, cluster=name))
+        self.change_identity(replace(self.identity, cluster=name))
 
-    def _change_identity(self, identity: Identity) -> None:
+    def change_identity(self, identity: Identity) -> None:
+        """Returns when it is on the disk. Raises: StorageError."""
         self.directory.change_identity(identity)
         self.identity = identity
 

@@ -59,7 +59,7 @@ class Faults(shards_chaos.Faults):
             return self.move_slots() if self._leaving else self.join()
         self._has_removed = True
         self._leaving.append(self.rng.choice(self._staying()))
-        self._ask("MAKO", "REMOVE", self._leaving[-1].id)
+        self._ask("MAKO", "REMOVE", self._leaving[-1].id, "NOWAIT")
         return f"began to remove {self._leaving[-1]}"
 
     def die(self) -> str:
@@ -85,7 +85,7 @@ class Faults(shards_chaos.Faults):
         members = {node["id"] for node in _status(self.cluster[1])["nodes"]}
         for node in self._leaving[:]:
             if node.id in members:
-                self._ask("MAKO", "REMOVE", node.id)
+                self._ask("MAKO", "REMOVE", node.id, "NOWAIT")
             else:
                 self._leaving.remove(node)
                 self.cluster.destroy(node)

@@ -67,6 +67,19 @@ class Hosting:
             else:
                 replica.is_silent = False
 
+    def discard_first_replicas(self) -> bool:
+        """For a node that has taken part in no group: destroys the replicas that its file has made it a voter of.
+
+        Returns: whether they are gone from the disk.
+        """
+        if not self._replicas.is_available:
+            return False
+        for shard, replica in list(self._shards.replicas.items()):
+            if not replica.is_blank():
+                self._replicas.destroy(shard)
+                self._compare(self._shards.slots.set)
+        return not self._replicas.is_sweeping
+
     def tick(self, now: float) -> None:
         shards = self._shards
         self._replicas.tick()

@@ -51,6 +51,8 @@ class Membership:
         self.shards = shards
         self.metadata = shards.groups[METADATA]
         self.dial = dial
+        self.locate: Callable[[dict[NodeId, Address]], dict[NodeId, Address]] = dict
+        """From the recorded addresses to those that are dialled (`identity.addresses`)."""
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick."""
         self.avoided: set[NodeId] = set()
@@ -168,6 +170,7 @@ class Membership:
             # It waits to be added, or was removed, perhaps without having heard of it: others know who leads.
             wanted = {**self.settings.addresses, **wanted}
         wanted.pop(self.node, None)
+        wanted = self.locate(wanted)
         if wanted != self._dialled:
             self._dialled = wanted
             self.dial(wanted)

@@ -86,12 +86,9 @@ def roster(current: Configuration, addresses: Mapping[NodeId, Address], reserved
     return Roster(notes.cluster_id, next_node, known, placement.leaving, placement.replication_factor, machines)
 
 
-def founded(
-    current: Configuration, cluster_id: str, own: Mapping[NodeId, Address], labels: Labels, factor: int
-) -> Configuration:
-    """With what a cluster needs for its first join: an id, and for a sole member its address and a placement."""
+def founded(current: Configuration, own: Mapping[NodeId, Address], labels: Labels, factor: int) -> Configuration:
+    """With what a sole member needs for the first join: its address and a placement."""
     notes = notes_of(current)
-    notes = changed(notes, cluster_id=notes.cluster_id or cluster_id)
     if len(current.members()) == 1:
         notes = changed(notes, addresses={int(node): at for node, at in own.items()})
         if notes.shard_set is None:
@@ -117,11 +114,12 @@ def joined(current: Configuration, known: Roster, request: Request, answering: C
         if address == request.address:
             if old in answering:
                 raise ClientError(f"TRYAGAIN node {old} is running with the same peer address")
-            target = _without(target, NodeId(old))
+            target = without(target, NodeId(old))
     return target
 
 
-def _without(current: Configuration, node: NodeId) -> Configuration:
+def without(current: Configuration, node: NodeId) -> Configuration:
+    """On the way to be without a node that has lost its data. Raises: ClientError."""
     placement = placement_of(current)
     if not placement.replication_factor:
         return leaving(current, node)

@@ -41,6 +41,29 @@ class ShardNotes(Wire):
     """Its standing learners, and the new nodes that may turn out to be such: neither gets a vote."""
 
 
+NEVER_STARTED = ""
+UNRECORDED = "?"
+"""In place of a directory's id: a first member that has not voted yet, and one that may have before an upgrade."""
+
+
+class Directory(Wire):
+    """A member's data directory, and what its node has announced last. Fields are a file format."""
+
+    id: str
+    admitted: tuple[int, int] = (0, 0)
+    """The number of the last recovery before it was recorded, and that entry's index. A later record is greater."""
+    is_first: bool = False
+    """Whether the node has been a member since the cluster was founded."""
+    address: tuple[str, int] = ("", 0)
+    """For peers."""
+    client: tuple[str, int, int] = ("", 0, 0)
+    """Host, port and TLS port."""
+
+    @property
+    def is_recorded(self) -> bool:
+        return self.id not in (NEVER_STARTED, UNRECORDED)
+
+
 class Notes(Wire):
     """What the cluster keeps beside its members. Fields are a file format: a new one goes last, with a default."""
 
@@ -67,9 +90,13 @@ class Notes(Wire):
     last_node: int = 0
     """The highest id that a member has ever had."""
     cluster_id: str = ""
-    """Random, from the first join on: it tells clusters of the same name apart."""
+    """Random, from the first leader on: it tells clusters of the same name apart."""
     founding: int = 0
     """A checksum of the first placement, which each first member has computed from its own file; 0: unknown."""
+    directories: dict[int, Directory] = field(default_factory=dict)
+    """By member. One that was added has none until it has called."""
+    lost: dict[int, int] = field(default_factory=dict)
+    """By node, the number of the recovery that declared it lost. Its directories from before are refused."""
 
 
 _NO_NOTES = Notes()
@@ -113,6 +140,7 @@ def with_notes(configuration: Configuration, notes: Notes, leaving: Collection[N
         drained=sorted(members.intersection(notes.drained)),
         pinned={shard: node for shard, node in sorted(notes.pinned.items()) if node in members},
         placement=notes.placement and notes.placement.among(members),
+        directories={node: each for node, each in sorted(notes.directories.items()) if node in members},
     )
     return changed(configuration, notes=wire_encode(kept))
 

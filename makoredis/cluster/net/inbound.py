@@ -6,7 +6,8 @@ is left unread of its older connection is dropped.
 
 import errno
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from hmac import compare_digest
 from typing import TYPE_CHECKING, Protocol
@@ -15,14 +16,18 @@ import msgspec
 
 from makoredis.base.addresses import family_of, locate
 from makoredis.base.ids import NodeId
+from makoredis.base.record import changed, wire_encode
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, Greetings, Tls, begins_tls
 from makoredis.cluster.net.chunked_stream import PIECE, Assembly
 from makoredis.cluster.net.messages import (
     PROTOCOL_VERSION,
     Clock,
+    Credentials,
     Hello,
     PeerMessage,
     QuiescedGroup,
+    Refusal,
+    Standing,
     decode_peer_message,
 )
 from resp.parser import RequestLimits, RequestParser
@@ -36,6 +41,8 @@ LIMITS = RequestLimits(bulk_bytes_max=4 << 30, query_buffer_bytes_max=8 << 30)
 it would be sent again and again, and nothing behind it."""
 STRANGERS_MAX = 64
 """Callers that have not said yet who they are; above it the first of them is hung up on. A member says it at once."""
+REFUSALS_MAX = 256
+"""So many refusals are remembered, so that each is logged once."""
 
 CLOSED = "closed by the peer"
 _NOTHING = Assembly(lambda number: None, lambda size: None)
@@ -110,6 +117,12 @@ class Callers:
         """Those that have said hello."""
         self.hellos: dict[NodeId, Hello] = {}
         """The last one of each node, also of those that have hung up."""
+        self.screen: Callable[[Hello], Refusal | None] = _take_all
+        """Judges who a caller is (`identity.screening`)."""
+        self.passes: Callable[[PeerMessage], bool] | None = None
+        """Which messages are handled; None: all."""
+        self._refusals: dict[tuple[int, str], None] = {}
+        """Those that were logged, by incarnation and reason."""
         self.came_since = 0.0
         """The message under way came after this, monotonic seconds: this node may have been stopped meanwhile."""
         self._started_at = self.now()
@@ -234,6 +247,9 @@ class Callers:
         data = self._buffer[:size].tobytes()
         try:
             self._hear(caller, data)
+        except _Refused:
+            self._hang_up(caller)
+            return
         except (msgspec.DecodeError, _BadPeer) as error:
             self.transport.say(f"refused a peer: {error}", error.subject if isinstance(error, _BadPeer) else "")
             self._hang_up(caller)
@@ -287,14 +303,25 @@ class Callers:
         elif type(message) is Clock:
             self._check_clock(caller.node, message.clock_us)
             self.receiver.peer_stated(caller.node, message.quiesced)
-        else:
+        elif type(message) is Credentials:
+            hello = changed(self.hellos[caller.node], credentials=message)
+            self._screen(caller, hello)
+            self.hellos[caller.node] = hello
+        elif self.passes is None or self.passes(message):
             self.receiver.peer_message(caller.node, message, borrowed)
 
     def _welcome(self, caller: _Caller, hello: Hello) -> None:
         if caller.node is not None:
             raise _BadPeer(f"node {caller.node} says hello twice")
         node = NodeId(hello.node)
+        cluster_ids = (hello.credentials.cluster_id, self.transport.credentials(node).cluster_id)
+        if all(cluster_ids) and cluster_ids[0] != cluster_ids[1] and hello.cluster == self.transport.hello.cluster:
+            self._screen(caller, hello)  # whatever else differs follows from that
         self._check_hello(hello)
+        if hello.called not in (0, self.transport.hello.node):
+            reason = f"node {node} is calling node {hello.called}, which had this address before"
+            self._refuse(caller, hello, Refusal(reason))
+        self._screen(caller, hello)
         self._check_clock(node, hello.clock_us)
         self.hang_up(node)
         caller.node, self._by_node[node], self.hellos[node] = node, caller, hello
@@ -302,6 +329,35 @@ class Callers:
         if hello.peer_port:
             self.transport.call_back(node, (hello.host, hello.peer_port))
         self.receiver.peer_called(node)
+
+    def _screen(self, caller: _Caller, hello: Hello) -> None:
+        """Raises: _Refused."""
+        refusal = self.screen(hello)
+        if refusal is not None:
+            self._refuse(caller, hello, refusal)
+
+    def _refuse(self, caller: _Caller, hello: Hello, refusal: Refusal) -> None:
+        """Raises: _Refused. The reason is logged once for each process, and sent to a caller that knows the secret."""
+        if refusal.reason and (hello.incarnation, refusal.reason) not in self._refusals:
+            if len(self._refusals) >= REFUSALS_MAX:
+                del self._refusals[next(iter(self._refusals))]
+            self._refusals[hello.incarnation, refusal.reason] = None
+            self.receiver.log("warning", f"refused a peer: {refusal.reason}")
+        is_trusted = compare_digest(hello.secret, self.transport.hello.secret)
+        with suppress(OSError):
+            caller.sock.send(wire_encode(refusal if is_trusted else Refusal("it belongs to another cluster")))
+        raise _Refused
+
+    def _is_first_start(self, hello: Hello) -> bool:
+        """Whether both nodes may go by the first placement that their files gave them: neither has replaced a disk."""
+        shown, own = hello.credentials, self.transport.credentials(NodeId(hello.node))
+        for one, other in ((shown, own), (own, shown)):
+            known = other.known
+            if one.standing is Standing.REPLACING:
+                return False
+            if known is not None and known.id and not (known.is_first and known.id == one.directory):
+                return False
+        return True
 
     def _check_hello(self, hello: Hello) -> None:
         own = self.transport.hello
@@ -319,15 +375,14 @@ class Callers:
             raise _BadPeer(f"node {hello.node} belongs to cluster '{hello.cluster}', not '{own.cluster}'")
         if not compare_digest(hello.secret, own.secret):
             raise _BadPeer(f"node {hello.node} has a different masterauth; set the same secret on all nodes")
-        if hello.founding and own.founding not in (0, hello.founding):
+        if hello.founding and own.founding not in (0, hello.founding) and self._is_first_start(hello):
             raise _BadPeer(
                 f"node {hello.node} was first started with other nodes, labels, shards or replication_factor; correct "
                 "the file that differs, and start its node with --repair"
             )
-        if hello.called not in (0, own.node):
-            raise _BadPeer(f"node {hello.node} is calling node {hello.called}, which had this address before")
 
     def _check_clock(self, node: NodeId, clock_us: int) -> None:
+        self.clocks.sample(node, clock_us, self.came_since or self.now())
         refusal = self.clocks.refusal(node, clock_us)
         if refusal is not None:
             raise _BadPeer(refusal, f"the clock of node {node}")
@@ -342,6 +397,14 @@ class Callers:
                 del self._by_node[node]
                 self.receiver.peer_gone(node)
                 self.transport.forget_guest(node)
+
+
+def _take_all(hello: Hello) -> Refusal | None:
+    return None
+
+
+class _Refused(Exception):
+    """The caller has been told why its connection is not taken."""
 
 
 class _BadPeer(Exception):

@@ -4,9 +4,12 @@ A frame is one RESP array of bulk strings, each of them one encoded message. The
 `Hello` alone. Tags and field order are a wire format: append, never reorder, never reuse a tag.
 """
 
+from enum import IntEnum
+
 from makoredis.base.ids import Index, Term
 from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
+from makoredis.cluster.membership.members import Directory
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.chunked_stream import LONG_BEGINS
 from makoredis.cluster.net.feed_messages import FeedMessage
@@ -15,10 +18,50 @@ from makoredis.consensus.types import Entry
 from makoredis.placement.reports import NodeReport
 from makoredis.txn.commit.messages import Part, Watermark
 
-PROTOCOL_VERSION = 9
+PROTOCOL_VERSION = 10
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
 LONG_BYTES = 8 * 1024 * 1024
 """A longer message keeps a loop for so long that others may think the node gone (`outbox.Outbox.begin_long`)."""
+
+
+class Standing(IntEnum):
+    """How far a data directory is on its way into a cluster (`identity.driver`). The values are a file format."""
+
+    EMPTY = 0
+    REPLACING = 1
+    FOUNDING = 2
+    MEMBER = 3
+
+
+class Credentials(Wire, tag=90):
+    """Who the sender is, and what it knows of the receiver. Part of the hello, and sent again when it changes."""
+
+    cluster_id: str = ""
+    """Empty: not known yet."""
+    directory: str = ""
+    standing: Standing = Standing.EMPTY
+    admitted: tuple[int, int] = (0, 0)
+    """See `Directory.admitted`."""
+    former_cluster_id: str = ""
+    """From before `--alone`."""
+    known: Directory | None = None
+    """The committed record of the receiver."""
+    echo: int = 0
+    """The receiver's incarnation, if the sender has taken its call."""
+    moved: dict[int, tuple[str, int]] = field(default_factory=dict)
+    """The sender's callers whose new peer addresses are not recorded yet."""
+
+
+class Refusal(Wire):
+    """All that is ever sent back on a connection, just before it is closed."""
+
+    reason: str
+    """Empty: the next call may be taken."""
+    is_lost: bool = False
+    """Whether the caller must stop."""
+
+
+decode_refusal = wire_decoder(Refusal)
 
 
 class Hello(Wire, tag=1):
@@ -54,6 +97,7 @@ class Hello(Wire, tag=1):
     """The node that the caller expects at this address; 0: any."""
     founding: int = 0
     """See `Notes.founding`."""
+    credentials: Credentials = field(default_factory=Credentials)
 
 
 class Consensus(Wire, tag=2):
@@ -373,6 +417,7 @@ ShardPeerMessage = (
 )
 PeerMessage = (
     Hello
+    | Credentials
     | Consensus
     | AwaitDefinitions
     | HasDefinitions

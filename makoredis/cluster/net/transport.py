@@ -18,7 +18,7 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from itertools import count
 
-from makoredis.base.addresses import family_of
+from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
@@ -28,11 +28,14 @@ from makoredis.cluster.net.inbound import CLOSED, Callers, Receiver
 from makoredis.cluster.net.messages import (
     LONG_BYTES,
     Clock,
+    Credentials,
     Hello,
     Listeners,
     PeerMessage,
     QuiescedGroup,
+    Refusal,
     Submit,
+    decode_refusal,
     encode_peer_message,
 )
 from makoredis.cluster.net.names import Lookup
@@ -89,6 +92,14 @@ class _Link:
         self.is_plain = False
         """Whether the next call is without TLS, because the last one with it has failed."""
         self.on_event: Callable[[int], None] = _ignore
+        self.credentials = Credentials()
+        """Those that were sent last."""
+        self.response = b""
+        """What the peer has sent back on this connection."""
+        self.refused_for = ""
+        """The reason that was logged last."""
+        self.failures = 0
+        """Calls in a row that reached nobody, or were refused."""
 
 
 def _waiting_bytes(link: _Link) -> int:
@@ -97,6 +108,23 @@ def _waiting_bytes(link: _Link) -> int:
 
 def _ignore(event: int) -> None:
     """Nothing is watched yet."""
+
+
+def _no_credentials(node: NodeId) -> Credentials:
+    return Credentials()
+
+
+def _ignore_refusal(node: NodeId, refusal: Refusal) -> None:
+    """It is logged in any case."""
+
+
+def _refusal_on(link: _Link, sock: socket.socket) -> Refusal | None:
+    """Why the peer has closed a connection, if it has said so. A write may have noticed the end first."""
+    try:
+        refusal: Refusal = decode_refusal(link.response or sock.recv(RECORD_BYTES_MAX))
+    except (OSError, ValueError):
+        return None
+    return refusal
 
 
 class Transport:
@@ -130,6 +158,8 @@ class Transport:
         self._clock_due = 0.0
         self.delay_to: Callable[[NodeId], float] = lambda node: 0.0
         """How many seconds later every frame for a peer leaves; for tests and benchmarks."""
+        self.credentials: Callable[[NodeId], Credentials] = _no_credentials
+        self.on_refusal: Callable[[NodeId, Refusal], None] = _ignore_refusal
         self.links: dict[NodeId, _Link] = {}
         self._unflushed: dict[NodeId, _Link] = {}
         """Those that may have something in `out`, so that a turn does not cost more with more peers."""
@@ -172,6 +202,13 @@ class Transport:
                 if link.state == "up":
                     self._down(link, "this node announces a new address", is_failure=False)
 
+    def update_credentials(self) -> None:
+        """Sends them to the peers for which they have changed."""
+        for link in list(self.links.values()):
+            if link.state == "up" and (credentials := self.credentials(link.node)) != link.credentials:
+                link.credentials = credentials
+                self.send(link.node, credentials)
+
     def close(self) -> None:
         """Hangs up on everybody."""
         for link in self.links.values():
@@ -181,8 +218,11 @@ class Transport:
         self.greetings.close()
 
     def call_back(self, node: NodeId, address: tuple[str, int]) -> None:
-        """Dials a node that has called, if it is no member."""
-        if node not in self.links and node != self.hello.node:
+        """Dials a node that has called: a member without waiting for the back-off, any other as a guest."""
+        if node in self.links:
+            if self.links[node].state == "down":
+                self.links[node].retry_at = 0.0
+        elif node != self.hello.node:
             self.guests.add(node)
             self.links[node] = _Link(node, address, self._numbers)
             self.tick()
@@ -492,7 +532,8 @@ class Transport:
             return
         if event & ~WRITABLE:
             try:
-                data = sock.recv(RECORD_BYTES_MAX)  # nobody says anything here: this is to see the end
+                data = sock.recv(RECORD_BYTES_MAX)  # only a refusal comes here, and the end
+                link.response = data or link.response
             except BlockingIOError:
                 data = b"-"
             except OSError:
@@ -532,7 +573,8 @@ class Transport:
         link.state = "up"
         link.up_at = self.now()
         link.delay_seconds = self.delay_to(link.node)
-        hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node)
+        link.credentials, link.response = self.credentials(link.node), b""
+        hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node, credentials=link.credentials)
         link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
         self._write(link)
         self.receiver.peer_connected(link.node)
@@ -541,7 +583,9 @@ class Transport:
         was_up = link.state == "up"
         was_short = self.now() - link.up_at < SHORT_SECONDS
         if was_up and not was_short:
-            link.backoff = BACKOFF_SECONDS_MIN
+            link.backoff, link.refused_for = BACKOFF_SECONDS_MIN, ""
+        refusal = _refusal_on(link, link.sock) if was_up and is_failure and link.sock is not None else None
+        link.failures = link.failures + 1 if not was_up or (refusal is not None and refusal.reason) else 0
         if link.sock is not None:
             self.greetings.forget(link.sock.fileno())
             self.poller.unwatch(link.sock.fileno())
@@ -559,11 +603,20 @@ class Transport:
         if was_up:
             if not is_failure:
                 self.receiver.log("info", f"closed the connection to node {link.node}: {reason}")
+            elif refusal is not None:
+                self._report_refusal(link, refusal)
             elif was_short and reason == CLOSED:
                 self.say(f"connection to node {link.node} ended at once: {reason} (check that node's log)")
             else:
                 self.receiver.log("warning", f"connection to node {link.node} lost: {reason}")
             self.receiver.peer_lost(link.node)
+
+    def _report_refusal(self, link: _Link, refusal: Refusal) -> None:
+        if refusal.reason not in ("", link.refused_for):
+            link.refused_for = refusal.reason
+            place, reason = address_text(*link.address), "".join(filter(str.isprintable, refusal.reason[:300]))
+            self.receiver.log("warning", f"the node at {place}, dialled as node {link.node}, refuses: {reason}")
+        self.on_refusal(link.node, refusal)
 
     def say(self, what: str, subject: str = "") -> None:
         """Logs why a call was in vain, now and then: the next one comes soon, and is in vain too.

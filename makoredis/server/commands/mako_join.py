@@ -134,10 +134,9 @@ def _committed_roster(node: Node) -> Roster:
 def _add(node: Node, request: Request) -> Roster:
     settings, current, transport = node.settings, node.metadata.core.status().configuration, node.transport
     assert transport is not None and settings.peer_address is not None
-    cluster_id = settings.invitation.cluster_id or f"{node.rng.getrandbits(128):032x}"
     own, labels = {settings.id: settings.peer_address}, settings.labels.get(settings.id, Labels())
     answering = {settings.id, *(peer for peer in transport.links if transport.callers.has(peer))}
-    base = founded(current, cluster_id, own, labels, settings.replication_factor)
+    base = founded(node.identity.with_directories(current), own, labels, settings.replication_factor)
     target = joined(base, _roster(node, base), request, answering)
     try:
         node.membership.change(target)

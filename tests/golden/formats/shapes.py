@@ -52,8 +52,9 @@ def _place(cls: type) -> str:
 
 def are_only_longer(before: Iterable[str], now: Iterable[str]) -> bool:
     """Whether all that there was is as it was, but for new fields at the ends of records that may be missing."""
-    known = {_name(line): line for line in before}
-    for line in now:
+    old_lines, new_lines = {*before}, {*now}
+    known = {_name(line): line for line in old_lines - new_lines}  # a row's name may occur twice
+    for line in new_lines - old_lines:
         old = known.pop(_name(line), None)
         if old is None:
             if " " in line.partition(", ")[0]:

@@ -328,7 +328,7 @@ class World(Network):
     def _remove_member(self) -> None:
         """The last node. Its clients stay."""
         self._removed.add(self.members[-1])
-        self._command(f"MAKO REMOVE {self.members[-1]}")
+        self._command(f"MAKO REMOVE {self.members[-1]} NOWAIT")
 
     def _add_members(self) -> None:
         for node in self._removed:

@@ -150,7 +150,7 @@ class Placed(faults.World):
         for node in sorted(self._joining):
             self._command(self.add_command(node))
         for node in sorted(self._leaving):
-            self._command(f"MAKO REMOVE {node}")
+            self._command(f"MAKO REMOVE {node} NOWAIT")
 
     # -- peace
 

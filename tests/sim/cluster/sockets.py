@@ -174,12 +174,20 @@ class PeerSocket:
     def send(self, data: bytes) -> int:
         if self.error:
             raise ConnectionResetError(self.error, "Connection reset by peer")
+        if not self.peer:
+            return self._respond(data)
         room = self.world.window_bytes - self._flying_bytes
         if room <= 0:
             raise BlockingIOError
         segment = bytes(data[:room])
         self._transmit(segment)
         return len(segment)
+
+    def _respond(self, data: bytes) -> int:
+        """The end that was dialled sends only a refusal. It arrives with the end of the connection, if at all."""
+        if self.other is not None and self.world.is_reachable(self.process.id, self.other.process.id):
+            self.other.input += data
+        return len(data)
 
     def recv(self, size: int, flags: int = 0) -> bytes:
         if not self.input and not self.has_ended and not self.error:

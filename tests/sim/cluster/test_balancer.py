@@ -115,7 +115,7 @@ def test_a_removed_node_first_gives_its_replicas_away(leads):
     gone = world.leader(0) if leads else next(each for each in world.up() if each.id not in world.voters(0))
     other = next(each.id for each in world.up() if each is not gone)
     writer = Writer(world, other)
-    assert world.mako(f"REMOVE {gone.id}", other) == "OK"
+    assert world.mako(f"REMOVE {gone.id} NOWAIT", other) == "OK"
 
     def has_left():
         assert all(len(world.voters(shard)) == 3 for shard in range(4))
@@ -131,7 +131,7 @@ def test_a_removed_node_first_gives_its_replicas_away(leads):
 
 def test_adding_a_leaving_node_calls_its_removal_off():
     world = Placed(4, 4, labels=in_turn(4, zone="a"))
-    assert world.mako("REMOVE 4", 1) == "OK"
+    assert world.mako("REMOVE 4 NOWAIT", 1) == "OK"
     world.until(lambda: world.planned())
     assert world.mako(world.add_command(4).removeprefix("MAKO "), 1) == "OK"
     world.settle()

@@ -10,6 +10,8 @@ from tests.sim.cluster.world import World, replies
 def fail_transfer(world: World) -> Process:
     """Returns the leader."""
     leader, target = world.leader(), world.follower()
+    look_due = leader.node._look_due
+    world.until(lambda: leader.node._look_due > look_due)  # so that the transfer ends between two looks
     target.crash()
     core = leader.group().core
     core.transfer_leadership(target.id)

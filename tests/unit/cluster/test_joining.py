@@ -21,7 +21,7 @@ from makoredis.placement.model import Labels
 
 def _alone(factor: int = 3) -> Configuration:
     standalone = with_shards(located(Configuration(voters=(1,)), {}), first_set(1, version=1))
-    return founded(standalone, "id", {1: ("a", 1)}, Labels(), factor)
+    return founded(standalone, {1: ("a", 1)}, Labels(), factor)
 
 
 def _next_node(current: Configuration, reserved: tuple[int, ...] = ()) -> int:

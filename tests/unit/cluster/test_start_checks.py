@@ -5,7 +5,7 @@ import pytest
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import located
-from makoredis.cluster.start_checks import check_members, moved_address
+from makoredis.cluster.start_checks import check_members
 from makoredis.consensus.types import Configuration
 
 ALL = (NodeId(1), NodeId(2), NodeId(3))
@@ -47,16 +47,3 @@ def test_single_node_does_not_become_one_of_several_first_members() -> None:
 )
 def test_what_fits_starts(configuration: Configuration, first: list[NodeId], is_alone: bool) -> None:
     check_members(configuration, NodeId(1), first, is_alone=is_alone)
-
-
-def test_changed_address_is_said() -> None:
-    said = moved_address(stored(1, 2, 3), NodeId(2), ("b", 17000))
-    assert said is not None
-    assert said.startswith("the other nodes dial this node at b:16380, but it listens on b:17000")
-    assert said.endswith("makoctl add 2 b:17000")
-
-
-def test_address_as_known_is_not_said() -> None:
-    assert moved_address(stored(1, 2, 3), NodeId(2), ("b", 16380)) is None
-    assert moved_address(stored(1, 3), NodeId(2), ("b", 17000)) is None
-    assert moved_address(stored(1, 2, 3), NodeId(2), None) is None

@@ -1,0 +1,5 @@
+"""Which cluster a node belongs to, and which data directory each member has (docs/adr/0110).
+
+`registry` computes the metadata group's record of directories, and `driver` takes a node from an empty directory to a
+member. `screening` refuses strangers and copies, and `addresses` chooses where a member is dialled.
+"""

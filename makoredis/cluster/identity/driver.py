@@ -1,0 +1,345 @@
+"""Takes a node from an empty directory to a member, and as metadata leader records the others (docs/adr/0110).
+
+    EMPTY ── a majority of the first members is empty, and no member has data ──▶ FOUNDING ──┐
+      ├───── the cluster knows this node by another directory ──▶ REPLACING ─────────────────┤
+      └──────────────────────────────────────────────────────────────────────────────────────┴─ recorded ──▶ MEMBER
+
+An EMPTY or REPLACING node takes part in no group, and a FOUNDING one only in the metadata group. A standing is on the
+disk before the node acts on it. A sole first member, and a directory that an earlier release has used, begin as MEMBER.
+"""
+
+from contextlib import suppress
+from dataclasses import replace
+from random import Random
+from typing import Any, get_args
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal, Retryable, StorageError
+from makoredis.base.ids import Index, NodeId
+from makoredis.base.record import changed
+from makoredis.cluster.directory.hosting import Hosting
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.identity import registry
+from makoredis.cluster.identity.addresses import AddressBook
+from makoredis.cluster.identity.screening import Screening
+from makoredis.cluster.membership.driver import Membership
+from makoredis.cluster.membership.members import NEVER_STARTED, Directory, Notes, notes_of
+from makoredis.cluster.net.batch_messages import FastPathMessage
+from makoredis.cluster.net.messages import (
+    Consensus,
+    Credentials,
+    Hello,
+    Links,
+    PeerMessage,
+    Refusal,
+    SettingsNews,
+    Standing,
+)
+from makoredis.cluster.net.transport import SHORT_SECONDS, Transport
+from makoredis.consensus.quorum import has_quorum
+from makoredis.consensus.types import Configuration
+from makoredis.storage.store import Store
+
+FOUNDING_SECONDS = 1.5
+"""An empty majority waits so long for the other first members, any of which may have data."""
+BUSY_SECONDS = 1.0
+"""For so long after any news, each tick looks for the next step."""
+
+_OF_VOTERS = frozenset((Consensus, Links, *get_args(FastPathMessage)))
+
+
+def new_id(rng: Random) -> str:
+    """For a cluster or a directory."""
+    return f"{rng.getrandbits(128):032x}"
+
+
+class NodeIdentity:
+    """One node's standing in its cluster."""
+
+    def __init__(self, store: Store, membership: Membership, hosting: Hosting, rng: Random) -> None:
+        """Gives the directory an id at its first start with this release. Raises: StorageError."""
+        self._store = store
+        self._membership = membership
+        self._settings = membership.settings
+        self._shards = membership.shards
+        self._hosting = hosting
+        self._rng = rng
+        self._transport: Transport | None = None
+        self.book: AddressBook
+        """From `attach` on."""
+        self.refusal: str | None = None
+        """The error for every write, once a cluster has claimed this node's address for a member."""
+        self._busy_until = 0.0
+        self._quorum_since: float | None = None
+        self._has_met_data = False
+        self._reported = ""
+        if not store.identity.directory_id:
+            has_run = any(group.core.state.term for group in self._shards.groups.values())
+            is_member = has_run or self._latest().members() == {self._settings.id}
+            self._save(directory_id=new_id(rng), standing=int(Standing.MEMBER if is_member else Standing.EMPTY))
+        self._enforce()
+
+    def attach(self, transport: Transport) -> None:
+        """To be called before the transport listens or dials."""
+        self._transport = transport
+        self.book = AddressBook(self._settings, transport)
+        self._screening = Screening(self._settings, transport.callers)
+        self._membership.locate = lambda noted: self.book.choose(noted, notes_of(self._latest()))
+        transport.credentials = self._credentials_for
+        transport.on_refusal = self._refused
+        transport.callers.screen = self._screen
+        self._enforce()
+
+    # -- facts
+
+    @property
+    def standing(self) -> Standing:
+        return Standing(self._store.identity.standing)
+
+    @property
+    def is_admitted(self) -> bool:
+        """Whether this node's replicas take part in their groups."""
+        return self.standing is Standing.MEMBER
+
+    @property
+    def directory_id(self) -> str:
+        return self._store.identity.directory_id
+
+    @property
+    def cluster_id(self) -> str:
+        """Empty until the metadata group has committed one."""
+        return self._store.identity.cluster_id or self._settings.invitation.cluster_id
+
+    def lost(self) -> dict[int, int]:
+        """As `Notes.lost`, with what a recovery has told this node ahead of the metadata group."""
+        own, noted = self._store.identity.lost, notes_of(self._latest()).lost
+        return {node: max(own.get(node, 0), noted.get(node, 0)) for node in sorted({*own, *noted})}
+
+    def declare_lost(self, lost: dict[int, int]) -> None:
+        """Refuses these nodes from now on. Raises: StorageError."""
+        self._save(lost={**self.lost(), **lost})
+        self.tick()
+
+    def problem(self) -> str:
+        """Why this node does not vote, or takes no writes; empty if it does."""
+        if self.refusal is not None or self.is_admitted:
+            return (self.refusal or "").partition(" ")[2]
+        if self._is_displaced() and self._settings.is_witness:
+            return "this witness has lost its data directory and does not vote; remove it, and add another node"
+        if self.standing is Standing.REPLACING:
+            return (
+                "this node has lost its data directory and does not vote; it rejoins as a new replica once the other "
+                "members have a majority"
+            )
+        if self.cluster_id or self._has_met_data or not self._settings.members:
+            return "this node is empty and does not vote until a majority of the cluster has admitted it"
+        return "this node is empty and waits for the other first members"
+
+    def is_busy(self) -> bool:
+        """Whether the next step should not wait for the node's next look at its members."""
+        return self._transport is not None and (not self.is_admitted or self._transport.now() < self._busy_until)
+
+    def _latest(self) -> Configuration:
+        return self._membership.metadata.core.state.configuration
+
+    def _committed(self) -> Notes:
+        core = self._membership.metadata.core
+        return notes_of(core.configuration_at(core.state.log.commit_index))
+
+    def _callers(self) -> list[Hello]:
+        if self._transport is None:
+            return []
+        callers = self._transport.callers
+        return [hello for node, hello in sorted(callers.hellos.items()) if callers.has(node)]
+
+    def _records(self) -> list[Directory]:
+        """What this node and its callers know to be committed about this node."""
+        found = [self._committed().directories.get(self._settings.id)]
+        found += [hello.credentials.known for hello in self._callers()]
+        return [each for each in found if each is not None]
+
+    def _is_displaced(self) -> bool:
+        return any(each.id not in (NEVER_STARTED, self.directory_id) for each in self._records())
+
+    # -- the handshake
+
+    def _credentials(self) -> Credentials:
+        stored = self._store.identity
+        return Credentials(
+            self.cluster_id, stored.directory_id, self.standing, stored.admitted, stored.former_cluster_id
+        )
+
+    def _credentials_for(self, node: NodeId) -> Credentials:
+        assert self._transport is not None
+        callers = self._transport.callers
+        return changed(
+            self._credentials(),
+            known=self._committed().directories.get(node),
+            echo=callers.hellos[node].incarnation if callers.has(node) else 0,
+            moved=self.book.moved(notes_of(self._latest())),
+        )
+
+    def _screen(self, hello: Hello) -> Refusal | None:
+        refusal = self._refusal_of(hello)
+        if refusal is None:
+            assert self._transport is not None
+            before = self._transport.callers.hellos.get(NodeId(hello.node))
+            if before is not None and before.credentials.directory != hello.credentials.directory:
+                for group in self._shards.groups.values():
+                    group.core.forget_progress(NodeId(hello.node))
+            self._hurry()
+            for node, address in hello.credentials.moved.items():
+                self.book.find(NodeId(node), address)
+        return refusal
+
+    def _refusal_of(self, hello: Hello) -> Refusal | None:
+        known = notes_of(self._latest()).directories.get(hello.node)
+        return self._screening.refusal(hello, self._credentials(), known, self.lost())
+
+    def _refused(self, node: NodeId, refusal: Refusal) -> None:
+        """Raises: Fatal. Lost nodes that return together could otherwise serve their old data as a majority."""
+        if refusal.is_lost:
+            raise Fatal(
+                f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
+                "rejoin as a new replica"
+            )
+
+    def _passes(self, message: PeerMessage) -> bool:
+        """Whether a node that is not admitted handles a message."""
+        if type(message) is Consensus and message.shard == METADATA:
+            return self.standing is Standing.FOUNDING
+        if type(message) is SettingsNews:  # a first member serves its clients only once the others can count on it
+            return not self._settings.members
+        return type(message) not in _OF_VOTERS
+
+    def _enforce(self) -> None:
+        """Makes the groups and the transport follow the standing."""
+        standing = self.standing
+        for shard, group in self._shards.groups.items():
+            group.core.state.is_barred = standing < (Standing.FOUNDING if shard == METADATA else Standing.MEMBER)
+        state = self._membership.metadata.core.state
+        if not state.term:  # the first checkpoint may list this node as a voter, which it was with another directory
+            state.forgotten_index = Index(self._store.identity.forgotten_index)
+        if self._transport is not None:
+            self._transport.callers.passes = None if self.is_admitted else self._passes
+
+    # -- steps
+
+    def tick(self) -> None:
+        """Takes the next step, for this node and as metadata leader for the others."""
+        transport = self._transport
+        if transport is None:
+            return
+        for hello in self._callers():
+            if self._refusal_of(hello) is not None:  # its next call is refused with the reason
+                transport.callers.hang_up(NodeId(hello.node))
+        with suppress(StorageError):  # the disk is full; the next tick tries again
+            self._learn_cluster()
+            self._advance(transport)
+        if self._membership.metadata.is_settled():
+            with suppress(Retryable, ClientError):
+                self._lead()
+        transport.update_credentials()
+        if self.is_busy():
+            self._campaign_first()
+
+    def _save(self, **fields: Any) -> None:
+        self._store.change_identity(replace(self._store.identity, **fields))
+        self._hurry()
+
+    def _hurry(self) -> None:
+        if self._transport is not None:
+            self._busy_until = self._transport.now() + BUSY_SECONDS
+
+    def _learn_cluster(self) -> None:
+        if self._store.identity.cluster_id:
+            return
+        noted = self._committed().cluster_id
+        found = [self.cluster_id, noted if noted == notes_of(self._latest()).cluster_id else ""]
+        found += [hello.credentials.cluster_id for hello in self._callers()]
+        if cluster_id := next(filter(None, found), ""):
+            self._save(cluster_id=cluster_id)
+
+    def _advance(self, transport: Transport) -> None:
+        own = [each for each in self._records() if each.id == self.directory_id]
+        record = max(own, key=lambda each: each.admitted, default=None)
+        if self.is_admitted:
+            if record is not None and record.admitted > self._store.identity.admitted:
+                self._save(admitted=record.admitted)
+            return
+        if record is not None:
+            self._admit(record)
+        elif self.standing is Standing.EMPTY and self._is_displaced():
+            if not self._settings.is_witness:
+                self._save(standing=int(Standing.REPLACING))
+            if self._reported != self.problem():
+                self._reported = self.problem()
+                console.log("warning", self._reported)
+        elif self.standing is Standing.EMPTY and self._may_found(transport):
+            self._save(standing=int(Standing.FOUNDING))
+        self._enforce()
+
+    def _admit(self, record: Directory) -> None:
+        """Only a first member keeps the replicas that its file has given it: others could form an old majority."""
+        is_first = record.is_first or self.standing is Standing.FOUNDING
+        if is_first or self._hosting.discard_first_replicas():
+            was_replacing = self.standing is Standing.REPLACING
+            forgotten_index = 0 if is_first else record.admitted[1]
+            self._save(standing=int(Standing.MEMBER), admitted=record.admitted, forgotten_index=forgotten_index)
+            if was_replacing:
+                console.log("info", "the cluster has admitted this node's new data directory")
+
+    def _may_found(self, transport: Transport) -> bool:
+        first, callers, now = self._latest(), self._callers(), transport.now()
+        self._has_met_data |= any(hello.credentials.standing is Standing.MEMBER for hello in callers)
+        empty = {self._settings.id, *(NodeId(hello.node) for hello in callers)}
+        if self.cluster_id or self._has_met_data or not first.votes(self._settings.id) or not has_quorum(first, empty):
+            self._quorum_since = None
+            return False
+        if self._quorum_since is None:
+            self._quorum_since = now
+        missing = first.members() - empty
+        links = [link for node, link in transport.links.items() if node in missing and link.state == "up"]
+        is_awaited = any(now - link.up_at > SHORT_SECONDS for link in links)  # it listens there, and may be busy
+        return not missing or (now - self._quorum_since >= FOUNDING_SECONDS and not is_awaited)
+
+    def _campaign_first(self) -> None:
+        """A new group does not wait for an election timeout: its shards have waited for the metadata group already."""
+        present = {self._settings.id, *(NodeId(hello.node) for hello in self._callers())}
+        for group in self._shards.groups.values():
+            state = group.core.state
+            if not state.term and state.may_campaign:
+                order = (state.preferred, self._membership.metadata.leader, *state.configuration.voters)
+                able = [node for node in order if node in present and node and state.configuration.may_lead(node)]
+                if able[:1] == [self._settings.id]:
+                    group.core.campaign()
+
+    # -- the metadata leader
+
+    def with_directories(self, current: Configuration) -> Configuration:
+        """With the directories and addresses of this node and its callers."""
+        assert self._transport is not None
+        cluster_id = self.cluster_id or notes_of(current).cluster_id or new_id(self._rng)
+        target = registry.opened(current, cluster_id, is_new=self.standing is Standing.FOUNDING)
+        index = self._membership.metadata.core.state.log.last_index + 1
+        for hello in (changed(self._transport.hello, credentials=self._credentials()), *self._callers()):
+            target = registry.recorded(target, hello, self._settings.addresses.get(NodeId(hello.node)), index)
+        return target
+
+    def _lead(self) -> None:
+        """Raises: Retryable, ClientError."""
+        current = self._latest()
+        if self._membership.metadata.core.is_changing() or current.is_joint:
+            return
+        target = self.with_directories(registry.without_lost(current, self.lost()))
+        news = ""
+        for hello in self._callers():
+            if target == current and hello.credentials.standing is Standing.REPLACING:
+                target = registry.replacing(current, hello)
+                step = "removing its replicas" if hello.node in current.members() else "adding it again"
+                news = f"node {hello.node} has lost its data directory: {step}" if target != current else ""
+        if target != current:
+            self._membership.change(target)
+            self._hurry()
+            if news:
+                console.log("warning", news)

@@ -1,0 +1,164 @@
+"""Emptied disks, strangers and copies: stories on the simulated network."""
+
+import shutil
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from makoredis.cluster.identity.driver import NodeIdentity
+from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.net.messages import Standing
+from makoredis.consensus.core import ElectionRule
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.world import Network, World, replies
+
+KEYS = [f"key{number}" for number in range(100)]
+DEPLOYMENTS = {
+    "one shard": {},
+    "paxos": {"shards": 3, "election_rule": ElectionRule.PAXOS},
+    "factor": {"shards": 3, "replication_factor": 3},
+}
+
+
+def write_keys(world: World, node: int) -> None:
+    assert world.ask(node, "MSET " + " ".join(f"{key} {key}" for key in KEYS)) == "OK"
+
+
+def empty(process: Process) -> None:
+    process.crash()
+    process.wipe()
+    process.start()
+
+
+def votes_everywhere(world: World, process: Process) -> bool:
+    """By every running replica's configuration, and with its present directory."""
+    groups = [group.core.state for each in world.up() for group in each.node.shards.groups.values()]
+    is_voter = all(process.id in state.configuration.voters and not state.configuration.is_joint for state in groups)
+    return is_voter and process.node.identity.is_admitted and process.group(0).applied_index > 0
+
+
+def lose_two(world: World) -> Any:
+    """Node 2 misses the writes, node 1 stops, and node 3 loses its disk. Returns a client that reads at node 2."""
+    world.node(2).crash()
+    write_keys(world, 1)
+    world.node(1).crash()
+    empty(world.node(3))
+    world.node(2).start()
+    world.run(5000)
+    reader = world.send(2, ["MGET", *KEYS])
+    world.run(1000)
+    return reader
+
+
+@pytest.mark.parametrize("name", DEPLOYMENTS)
+def test_an_emptied_node_does_not_vote_and_rejoins_by_itself(name: str) -> None:
+    world = World(**DEPLOYMENTS[name])
+    before = world.node(3).node.identity.directory_id
+    assert replies(lose_two(world)) != [[None] * len(KEYS)]
+    assert not any(group.is_leader for each in world.up() for group in each.node.shards.groups.values())
+    assert world.node(3).node.identity.standing is Standing.REPLACING
+    assert sum("has lost its data directory and does not vote" in line for line in world.node(3).lines) == 1
+
+    world.node(1).start()
+    world.until(lambda: votes_everywhere(world, world.node(3)), 40_000)
+    recorded = notes_of(world.node(1).node.shards.cluster()).directories[3].id
+    assert before != recorded == world.node(3).node.identity.directory_id
+    world.node(1).crash()
+    world.run(3000)
+    assert world.ask(3, ["MGET", *KEYS]) == KEYS
+
+
+def test_mutation_an_emptied_node_that_votes_loses_the_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    monkeypatch.setattr(NodeIdentity, "standing", Standing.MEMBER)
+    monkeypatch.setattr(NodeIdentity, "_refusal_of", lambda self, hello: None)
+    assert replies(lose_two(world)) == [[None] * len(KEYS)]
+
+
+def test_an_empty_majority_founds_nothing_beside_a_member_with_data() -> None:
+    world = World()
+    write_keys(world, 1)
+    world.node(1).pause()
+    for number in (2, 3):
+        world.node(number).crash()
+        world.node(number).wipe()
+    for number in (2, 3):
+        world.node(number).start()
+    world.run(5000)
+    world.node(1).resume()
+    world.run(3000)
+    assert [each.node.identity.standing for each in world.up()[1:]] == [Standing.REPLACING] * 2
+
+
+def test_an_empty_majority_that_is_cut_off_founds_another_cluster_and_the_two_never_mix() -> None:
+    world = World()
+    write_keys(world, 1)
+    for process in world.up():
+        process.crash()
+    for number in (2, 3):
+        world.node(number).wipe()
+        world.node(number).start()
+    world.until(lambda: all(each.node.identity.is_admitted for each in world.up()))
+    old = world.node(1)
+    old.start()
+    last_index = old.group().core.status().last_index
+    assert world.ask(2, "SET new 1") == "OK"
+    world.run(5000)
+    assert old.node.identity.cluster_id != world.node(2).node.identity.cluster_id
+    assert old.group().core.status().last_index == last_index
+
+
+def test_a_first_member_that_starts_late_keeps_its_place() -> None:
+    world = World.__new__(World)
+    Network.__init__(world, 1, 3, shards=2)
+    world.node(1).start(), world.node(2).start()
+    world.until(world.is_led)
+    write_keys(world, 1)
+    world.node(3).start()
+    assert world.ask(3, ["MGET", *KEYS]) == KEYS
+    world.node(1).crash()
+    world.run(3000)
+    assert world.ask(3, "SET k v") == "OK"
+    assert not any("lost its data" in line for line in world.node(2).lines + world.node(1).lines)
+
+
+def test_the_old_disk_is_refused_after_its_replacement() -> None:
+    world = World()
+    process = world.node(3)
+    process.crash()
+    old = Process(world, process.settings)
+    shutil.copytree(process.folder, old.folder, dirs_exist_ok=True)
+    old.rows = process.rows
+    process.wipe()
+    process.start()
+    world.until(lambda: votes_everywhere(world, process), 40_000)
+    process.crash()
+    world.processes[process.id] = old
+    old.start()
+    world.run(12_000)
+    assert sum("refused a peer: node 3 at 127.0.1.3:7100 has another data" in line for line in world.node(1).lines) == 1
+    assert not world.node(1).node.transport.callers.has(3)
+
+
+def test_an_emptied_witness_says_what_to_do() -> None:
+    world = World(witnesses=(3,))
+    empty(world.node(3))
+    world.run(5000)
+    assert "remove it, and add another node" in world.node(3).node.identity.problem()
+    assert world.node(3).group().core.status().term == 0
+    assert world.ask(1, "SET k v") == "OK"
+
+
+def test_a_new_node_at_a_dead_members_address_is_not_taken_over() -> None:
+    """Its own file names other peers, which are not running."""
+    world = World()
+    dead = world.node(3)
+    dead.crash()
+    addresses = {1: ("127.0.1.11", 7100), 2: ("127.0.1.12", 7100), 3: dead.settings.listen}
+    stranger = world.processes[dead.id] = Process(world, replace(dead.settings, addresses=addresses))
+    stranger.start()
+    world.run(15_000)
+    assert (stranger.node.identity.standing, stranger.node.identity.cluster_id) == (Standing.EMPTY, "")
+    assert sum("refused a peer" in line for line in stranger.lines) == 2
+    assert world.leader().group().core.status().configuration.voters == (1, 2, 3)
