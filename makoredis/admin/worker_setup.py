@@ -79,11 +79,11 @@ class WorkerSetup:
             self._add(wire, missing[0], roster)
             return f"worker {missing[0]} has joined as node {roster.next_node}"
         if absent := self._without_directory(roster, nodes.values()):
-            wire.ask(b"MAKO", b"REMOVE", b"%d" % absent[0])
+            wire.ask(b"MAKO", b"REMOVE", b"%d" % absent[0], b"NOWAIT")
             return f"removing node {absent[0]}, a worker that has no directory"
         if surplus := [number for number in nodes if number > workers.count]:
             if nodes[surplus[-1]] not in roster.leaving:
-                wire.ask(b"MAKO", b"REMOVE", b"%d" % nodes[surplus[-1]])
+                wire.ask(b"MAKO", b"REMOVE", b"%d" % nodes[surplus[-1]], b"NOWAIT")
             return f"moving the shards of worker {surplus[-1]} to the others"
         return (
             self._divide(wire) if roster.addresses.keys() - roster.leaving <= {*nodes.values()} else self._advise(wire)
