@@ -1,0 +1,81 @@
+# Prometheus alert rules. Scrape /metrics on every node's `http_port`, with one job for each cluster:
+#
+#   rule_files: [alerts.yml]
+#   scrape_configs:
+#     - job_name: makoredis
+#       static_configs:
+#         - targets: ["10.0.0.1:9380", "10.0.0.2:9380", "10.0.0.3:9380"]
+#
+# Every node judges the whole cluster. The rules on the verdict take the worst view of a job.
+groups:
+  - name: makoredis
+    rules:
+      - alert: MakoredisUnavailable
+        expr: max by (job) (makoredis_health{verdict="unavailable"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: a shard has no leader, no majority or no disk space"
+          description: Run `makoctl health` at several nodes. One that is cut off from the others reports this too.
+      - alert: MakoredisDegraded
+        expr: max by (job) (makoredis_health{verdict="degraded"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} is degraded"
+          description: "`makoctl health` gives the reasons."
+      - alert: MakoredisUnderReplicated
+        expr: max by (job) (makoredis_shards_under_replicated) > 0
+        # Longer than dead_after_ms and the healing that follows.
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} shards lack a replica"
+          description: Stop no further node. `makoctl plan` says whether and when the replicas are rebuilt.
+      - alert: MakoredisNodeNotScraped
+        # If no node answers, there is no verdict. Change the pattern if your jobs have other names.
+        expr: up{job=~".*makoredis.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is down, or still loading its data"
+      - alert: MakoredisReplicaLag
+        expr: makoredis_shard_lag_entries > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a replica of shard {{ $labels.shard }} lacks {{ $value }} log entries"
+          description: "`makoctl status` names its node under LAG."
+      - alert: MakoredisWritesStalled
+        expr: max by (job, shard) (makoredis_shard_watermark_lag_seconds) > 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: writes to shard {{ $labels.shard }} do not reach a majority"
+      - alert: MakoredisDiskFilling
+        expr: makoredis_disk_free_bytes < 2 * makoredis_disk_free_bytes_min + makoredis_store_disk_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space"
+          description: A compaction may need as much space as the store has.
+      - alert: MakoredisDiskFull
+        expr: makoredis_disk_free_bytes < makoredis_disk_free_bytes_min
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes for lack of disk space"
+      - alert: MakoredisClockAhead
+        expr: makoredis_refused_clocks > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses a peer whose clock is ahead"
+          description: "`makoctl status` shows the offset."
+      - alert: MakoredisBackupOld
+        # Only the node that served a backup knows of it, and that node may be down at present.
+        expr: time() - max by (job) (max_over_time(makoredis_last_backup_timestamp_seconds[26h])) > 26 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has had no complete backup for more than a day"
+          description: Run `makoctl backup FILE`.
