@@ -11,7 +11,7 @@
 # The tests run these command lines as processes. They do not run a container engine.
 x-node: &node
   build: ../..
-  restart: on-failure
+  restart: unless-stopped
   entrypoint:
     - makoredis
     - --dir=/data

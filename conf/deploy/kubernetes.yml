@@ -11,7 +11,10 @@
 # A pod with an empty volume joins as a new node, and replaces the one that had its name. Pod 0 founds the cluster only
 # if pods 1 and 2, and all others that exist, answer that they are empty too.
 #
-# The tests run these command lines and files as processes. They do not run Kubernetes.
+# A pod is ready once it has its replicas and votes, so an update or an eviction waits until the data is safe again.
+#
+# The tests validate this file against Kubernetes's schema, and run its command lines and files as processes. They do not
+# run Kubernetes.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -24,6 +27,8 @@ stringData:
     shards: 12
     replication_factor: 3
     parameters:
+      # A quarter of the container's memory: the log, the storage buffers and the interpreter take the rest.
+      maxmemory: 1gb
       requirepass: change-me
       # What nodes have to know to be let in by the others.
       masterauth: change-me-too
@@ -74,6 +79,13 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: makoredis}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          # DoNotSchedule is stricter, but starts no pod on machines without a zone label.
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: makoredis}
       securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
       containers:
         - name: makoredis
@@ -85,6 +97,7 @@ spec:
             - --http-port=9380
             - --bind=* -::*
             - --announce-host=$(POD_NAME).makoredis.$(POD_NAMESPACE).svc
+            - --zone=$(ZONE)
             - --join=makoredis-0.makoredis:6380,makoredis-1.makoredis:6380,makoredis-2.makoredis:6380
             - --join=makoredis:6380
           env:
@@ -94,9 +107,18 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            # The planner puts a shard's replicas into different zones. From 1.35 on, Kubernetes copies this label from
+            # the machine to the pod (PodTopologyLabelsAdmission). Where it is empty, zones are not considered.
+            - name: ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             - name: MAKOREDIS_PASSWORD
               valueFrom:
                 secretKeyRef: {name: makoredis, key: password}
+          # A node serves on one thread. It has no CPU limit, because throttling delays heartbeats.
+          resources:
+            requests: {cpu: "1", memory: 4Gi}
+            limits: {memory: 4Gi}
           ports:
             - {name: redis, containerPort: 6380}
             - {name: peers, containerPort: 16380}

@@ -13,12 +13,15 @@ import yaml
 from makoredis.command_line import main
 from tests.cluster.commands import Command, Commands
 from tests.cluster.processes import ROOT, wait_for
+from tests.cluster.test_health import _get
 from tools.ports import free_ports
 
 DEPLOY = ROOT / "conf" / "deploy"
 OBJECTS = {each["kind"]: each for each in yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text("utf-8"))}
 (CONTAINER,) = OBJECTS["StatefulSet"]["spec"]["template"]["spec"]["containers"]
 SECRET = OBJECTS["Secret"]["stringData"]
+ZONES = ("a", "b", "", "")
+"""Of the pods. A cluster without zone labels passes an empty one."""
 
 
 def _hosts(commands: Commands, count: int, password: str) -> list[Command]:
@@ -29,8 +32,8 @@ def _hosts(commands: Commands, count: int, password: str) -> list[Command]:
 
 
 def _start(node: Command, words: list[str], names: dict[str, str]) -> None:
-    (http_port,) = free_ports(1)
-    local = {"=/data": f"={node.data}", "6380": str(node.port), "9380": str(http_port), **names}
+    (node.http_port,) = free_ports(1)
+    local = {"=/data": f"={node.data}", "6380": str(node.port), "9380": str(node.http_port), **names}
     local |= {"* -::*": node.host, "0.0.0.0": node.host}
     pattern = re.compile("|".join(map(re.escape, sorted(local, key=len, reverse=True))))
     node.run(*(pattern.sub(lambda found: local[found[0]], word) for word in words))
@@ -39,6 +42,7 @@ def _start(node: Command, words: list[str], names: dict[str, str]) -> None:
 def _start_pod(pods: list[Command], number: int, file: Path) -> None:
     names = {f"makoredis-{at}.makoredis": pod.host for at, pod in enumerate(pods)}
     names["$(POD_NAME).makoredis.$(POD_NAMESPACE).svc"] = pods[number].host
+    names["$(ZONE)"] = ZONES[number]
     names["=makoredis:6380"] = "=" + ",".join(pod.address for pod in pods)  # the headless service
     _start(pods[number], CONTAINER["args"], {**names, "/conf/makoredis.yml": str(file)})
 
@@ -55,6 +59,17 @@ def test_the_manifests_command_line_is_valid(tmp_path: Path) -> None:
     assert main([*words, "--config", str(file), "--dir", str(tmp_path / "data"), "--check-config"]) == 0
 
 
+def test_the_manifest_fits_the_schema() -> None:
+    validator = pytest.importorskip("kubernetes_validate.utils")
+    for each in yaml.safe_load_all((DEPLOY / "kubernetes.yml").read_text("utf-8")):
+        validator.validate(each, validator.latest_version(), strict=True)
+
+
+def test_maxmemory_leaves_the_room_that_the_manual_asks_for() -> None:
+    maxmemory = yaml.safe_load(SECRET["makoredis.yml"])["parameters"]["maxmemory"]
+    assert 3 * int(maxmemory.removesuffix("gb")) < int(CONTAINER["resources"]["limits"]["memory"].removesuffix("Gi"))
+
+
 def test_pods_form_one_cluster_and_pod_0_returns_from_an_empty_volume_as_a_new_node(tmp_path: Path) -> None:
     file = tmp_path / "makoredis.yml"
     file.write_text(SECRET["makoredis.yml"].replace("shards: 12", "shards: 2"))
@@ -63,6 +78,7 @@ def test_pods_form_one_cluster_and_pod_0_returns_from_an_empty_volume_as_a_new_n
         for number in range(3):
             _start_pod(pods, number, file)
         wait_for(lambda: pods[0].voters() == [1, 2, 3] and _holders(pods[0]) == [[1, 2, 3]] * 2, "three replicas")
+        assert [node["zone"] for node in pods[0].status()["nodes"] if node["zone"]] == ["a", "b"]
         assert pods[0].client().mset({"a": 1, "b": 2})
         for pod in pods:
             pod.kill()
@@ -71,6 +87,8 @@ def test_pods_form_one_cluster_and_pod_0_returns_from_an_empty_volume_as_a_new_n
         wait_for(lambda: "waiting to join" in pods[0].output(), "pod 0 waits for the others")
         for number in (1, 2):
             _start_pod(pods, number, file)
+        wait_for(lambda: _get(pods[0].http_port, "/ready")[0] == 200, "pod 0 is ready")
+        assert _holders(pods[1]) == [[2, 3, 4]] * 2 and pods[1].members() == [2, 3, 4], "only now may another pod go"
         wait_for(lambda: pods[0].members() == [2, 3, 4] == pods[0].voters(), "node 4 replaces node 1")
         assert pods[0].node_id() == 4
         assert pods[0].client().mget("a", "b") == [b"1", b"2"]
