@@ -102,6 +102,7 @@ def raft(server: "Server") -> Lines:
     configuration = status.configuration
     lines: Lines = {
         "raft_node": status.node,
+        "raft_election_rule": server.node.settings.election_rule.name.lower(),
         "raft_role": status.role.name.lower(),
         "raft_term": status.term,
         "raft_leader": status.leader or 0,
