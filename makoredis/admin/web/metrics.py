@@ -11,7 +11,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 
 from makoredis.admin.web.overview import Facts
 from makoredis.server.info.cluster import unserved_groups
-from makoredis.server.info.sections import section
+from makoredis.server.info.sections import keyspace, section
 from makoredis.server.info.shards import Lines, watermark_lags_us
 from makoredis.server.stats.latencies import Latencies, upper_us
 
@@ -121,7 +121,8 @@ class NodeMetrics:
     def _databases(self) -> Iterator[Metric]:
         keys = GaugeMetricFamily("redis_db_keys", "Keys of a database on this node", labels=["db"])
         expiring = GaugeMetricFamily("redis_db_keys_expiring", "Keys with a TTL", labels=["db"])
-        for name, text in section(self.server, "keyspace").items():
+        shards = self.server.node.shards
+        for name, text in keyspace(self.server, filter(shards.holds, shards.slots.shards)).items():
             facts = dict(fact.split("=") for fact in cast(str, text).split(","))
             keys.add_metric([name], int(facts["keys"]))
             expiring.add_metric([name], int(facts["expires"]))

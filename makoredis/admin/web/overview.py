@@ -66,6 +66,9 @@ class Layout:
     is_balancing: bool = True
     is_standalone: bool = False
     """Whether it is one server, with or without workers. Its replication factor waits for other machines."""
+    problem: str = ""
+    """Why this node does not vote, or takes no writes."""
+    refuses_writes: bool = False
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -219,6 +222,8 @@ def _outages(layout: Layout, shards: list[Facts]) -> Iterator[str]:
     if all(member.id != layout.node for member in layout.members):
         yield f"node {layout.node} is not a member of a cluster"
         return
+    if layout.refuses_writes:
+        yield f"node {layout.node}: {layout.problem}"
     for outage, text in _OUTAGES.items():
         if ids := [shard["id"] for shard in shards if shard["outage"] == outage]:
             yield f"{text} for {shard_names(ids)}"
@@ -228,6 +233,8 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
     for health, text in (("down", "down"), ("unreachable", "not responding to this node")):
         if ids := [node["id"] for node in nodes if node["health"] == health]:
             yield f"{_names('node', ids)} {'is' if len(ids) == 1 else 'are'} {text}"
+    if layout.problem and not layout.refuses_writes:
+        yield f"node {layout.node}: {layout.problem}"
     if ids := [node["id"] for node in nodes if node["is_disk_full"]]:
         yield f"the disk is full on {_names('node', ids)}"
     if ids := sorted({node for state in states.values() for node in state.refused_clocks} - states.keys()):

@@ -97,10 +97,19 @@ def layout(server: Server) -> Layout:
     phases = {slots.set.leaving: "removing", **dict.fromkeys(slots.set.founding, "starting")}
     shards = [ShardSlots(shard, count, phases.get(shard)) for shard, count in counts.items()]
     voters = {int(shard): [*map(int, wanted_group(configuration, shard).voters)] for shard in (METADATA, *counts)}
-    factor, is_balancing = placement.replication_factor, placement.is_balancing
     machines = {member.labels.machine for member in members}
-    is_alone = not node.is_replicated or (len(machines) == 1 and "" not in machines)
-    return Layout(node.settings.cluster, node.settings.id, members, shards, voters, factor, is_balancing, is_alone)
+    return Layout(
+        node.settings.cluster,
+        node.settings.id,
+        members,
+        shards,
+        voters,
+        placement.replication_factor,
+        placement.is_balancing,
+        is_standalone=not node.is_replicated or (len(machines) == 1 and "" not in machines),
+        problem=node.identity.problem(),
+        refuses_writes=node.identity.refusal is not None,
+    )
 
 
 def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> NodeState:

@@ -35,6 +35,8 @@ class Readiness:
     def obstacle(self) -> str:
         """Why the node is not ready; empty if it is."""
         self.look()
+        if problem := self._server.node.identity.problem():
+            return problem
         node, unserved = self._server.node, unserved_groups(self._server)
         slots = node.shards.slots
         if all(shard in unserved or shard in slots.set.founding for shard in slots.shards):
@@ -47,7 +49,7 @@ def _lack_of_votes(server: Server) -> str:
     node = server.node
     if not node.is_replicated:
         return ""
-    if not node.is_member():
+    if not (node.is_member() and node.identity.is_admitted):
         return "this node is not a member of a cluster"
     has_caught_up = node.metadata.is_settled() or node.inbox.recency.at(node.metadata.applied_index) > 0
     if not (server.admission.is_confirmed and (has_caught_up or node.settings.is_witness)):

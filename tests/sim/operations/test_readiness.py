@@ -30,6 +30,21 @@ def test_a_new_node_is_not_ready_before_every_shard_has_its_vote(factor):
     assert [world.voters(shard) for shard in range(7)] == [[1, 2, 4]] * 7
 
 
+@pytest.mark.parametrize(("size", "factor"), [(3, 0), (3, 3), (4, 3)])
+def test_a_node_with_an_emptied_disk_is_ready_only_when_every_shard_has_its_copies_again(size, factor):
+    world = Placed(size, 6, factor)
+    world.ask(1, "MSET a 1 b 2 c 3")
+    emptied = world.node(3)
+    emptied.crash()
+    emptied.wipe()
+    emptied.start()
+    assert "is empty" in obstacle(emptied)
+    world.until(lambda: not obstacle(emptied), 60_000)
+    for shard in world.numbers:
+        voters = [each for each in world.holders(shard) if each.id in each.group(shard).core.state.configuration.voters]
+        assert len(voters) >= 3
+
+
 def test_a_shard_without_a_majority_leaves_the_nodes_ready_also_after_a_restart():
     world = Placed(5, 5)
     world.settle()

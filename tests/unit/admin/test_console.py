@@ -125,6 +125,12 @@ def test_a_shard_that_is_starting_is_no_outage() -> None:
     assert overview(layout, states())["verdict"] == "healthy"
 
 
+@pytest.mark.parametrize(("refuses_writes", "verdict"), [(False, "degraded"), (True, "unavailable")])
+def test_a_node_names_its_own_problem(refuses_writes: bool, verdict: str) -> None:
+    shown = overview(replace(LAYOUT, problem="it is empty", refuses_writes=refuses_writes), states())
+    assert (shown["verdict"], shown["reasons"]) == (verdict, ["node 1: it is empty"])
+
+
 def test_a_node_that_waits_to_be_added() -> None:
     shown = overview(replace(LAYOUT, members=[]), states("1"))
     assert (shown["verdict"], shown["reasons"]) == ("unavailable", ["node 1 is not a member of a cluster"])
