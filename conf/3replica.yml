@@ -72,7 +72,7 @@ consensus: raft
 fast_path: never
 
 # Voting replicas per shard; 0: every node has every shard. With a factor, the replicas of a node that is down for
-# dead_after_ms are rebuilt on other nodes. See 6node.yml.
+# dead_after_ms are rebuilt on other nodes. See 6node.yml. `makoctl set` changes the next four keys at run time.
 replication_factor: 0
 dead_after_ms: 300000
 
