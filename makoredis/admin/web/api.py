@@ -266,7 +266,7 @@ async def _remove_node(call: Call) -> Response:
     before = await _mako(call.session, "STATUS")
     if before["leader"] == before["answered_by"] and node not in members(before):
         raise HttpError(404, f"node {node} is not a member of the cluster")
-    await _mako(call.session, "REMOVE", str(node))
+    await _mako(call.session, "REMOVE", str(node), "NOWAIT")
     is_done = await _wait(call.session, lambda status: node not in members(status))
     return json_response(200 if is_done else 202, {"node": node})
 
@@ -286,7 +286,7 @@ async def _mako(session: Session, *words: str) -> Any:
 async def _wait(session: Session, condition: Callable[[Status], bool]) -> bool:
     """Waits for an accepted change. False: it is not known to be complete, and goes on without this request."""
     with trio.move_on_after(CHANGE_SECONDS), suppress(CommandError):
-        while (status := await _mako(session, "STATUS"))["is_changing"] or not condition(status):
+        while not (status := await _mako(session, "STATUS"))["is_committed"] or not condition(status):
             await trio.sleep(RETRY_SECONDS)
         return True
     return False
