@@ -1,19 +1,25 @@
 """The files of Redis beside a data directory, and which of them hold nothing that this server has not seen.
 
 The data directory keeps a list of fingerprints: of the files that its first start loaded, and of the dumps that it
-wrote. Any other file may hold the only copy of something, so it is never overwritten.
+wrote. Any other file may hold the only copy of something, so it is never overwritten. Nor is a dump that Redis wrote:
+it may be the only one that this Redis can read.
 """
 
 import hashlib
 import json
 import os
+import time
 from pathlib import Path
 
+from makoredis.base import console
 from makoredis.base.files import replace_file
 from makoredis.server.config.parameters import ParameterTable
 
 KNOWN_FILE = "redis-files.json"
 _SAMPLE_BYTES = 1 << 16
+_OWN_MARK = b"\xfa\x0dmakoredis-ver"
+"""The second auxiliary field of a dump that makoredis wrote."""
+_OWN_MARK_WITHIN_BYTES = 128
 
 
 class RedisFiles:
@@ -61,3 +67,18 @@ def write_known(data_directory: Path, known: dict[str, list[str]]) -> None:
 def is_known(data_directory: Path, path: Path) -> bool:
     """Raises: OSError."""
     return fingerprint(path) in read_known(data_directory).get(path.name, ())
+
+
+def keep_unless_own(data_directory: Path, dump: Path) -> bool:
+    """Renames a dump that a new one must not replace. Returns whether it did. Raises: OSError."""
+    now_ms = time.time_ns() // 1_000_000
+    if not is_known(data_directory, dump):
+        aside = dump.rename(dump.with_name(f"{dump.name}.not-loaded-{now_ms}"))
+        console.log("warning", f"{dump} was never loaded here, so it is kept as {aside}")
+        return True
+    with dump.open("rb") as file:
+        if _OWN_MARK in file.read(_OWN_MARK_WITHIN_BYTES):
+            return False
+    aside = dump.rename(dump.with_name(f"{dump.name}.original-{now_ms}"))
+    console.log("info", f"the {dump.name} that was loaded is kept as {aside}; delete it when you need no way back")
+    return True
