@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from makoredis.admin.held_deadlines import HeldDeadlines
+from makoredis.admin.logged_forms import client_form
 from makoredis.admin.rdb_tool import Contents, import_contents
 from makoredis.admin.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, Wire, error_text
 from makoredis.base.errors import printable
@@ -102,7 +103,7 @@ class Replay:
                 self._db = int(request[1])
             elif request[0] == b"XCLAIM" and request[-2:] == [b"LASTID", request[5]]:
                 return [*request, b"COUNTREAD"]
-            return self.held.hold_command(self._db, request)
+            return self.held.hold_command(self._db, client_form(request))
         except (ValueError, IndexError):
             raise self._failure(request, "its arguments cannot be read") from None
 

@@ -36,17 +36,20 @@ def _higher(total: float, score: float) -> float:
     return score if score > total else total
 
 
-_AGGREGATES: dict[bytes, Aggregate] = {b"SUM": _add, b"MIN": _lower, b"MAX": _higher}
+_AGGREGATES: dict[bytes, Aggregate] = {b"SUM": _add, b"MIN": _lower, b"MAX": _higher, b"COUNT": _add}
+"""COUNT, of Redis 8.8, is the sum in which every score is 1."""
 
 
 class Source:
     """One input: a sorted set, a set, or nothing."""
 
-    __slots__ = ("value", "weight")
+    __slots__ = ("has_scores", "value", "weight")
 
     def __init__(self, value: SortedSet | Set | None) -> None:
         self.value = value
         self.weight = 1.0
+        self.has_scores = True
+        """False: every score counts as 1, as in a set."""
 
     def __len__(self) -> int:
         return 0 if self.value is None else len(self.value)
@@ -55,14 +58,15 @@ class Source:
         """Its members with their scores, unweighted."""
         value = self.value
         if isinstance(value, SortedSet):
-            return value.items()
+            return value.items() if self.has_scores else ((member, 1.0) for member, _ in value.items())
         return () if value is None else ((member, 1.0) for member in value)
 
     def get(self, member: bytes) -> float | None:
         """A member's score, unweighted; None if it is not there."""
         value = self.value
         if isinstance(value, SortedSet):
-            return value.get(member)
+            score = value.get(member)
+            return score if self.has_scores or score is None else 1.0
         return 1.0 if value is not None and member in value else None
 
 
@@ -94,7 +98,7 @@ def _sources(access: Access, name: str, arguments: tuple[bytes, ...]) -> tuple[l
 def _parse(
     access: Access, name: str, arguments: tuple[bytes, ...], is_store: bool, is_difference: bool = False
 ) -> Combination:
-    """Parses `numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]`."""
+    """Parses `numkeys key [key …] [WEIGHTS weight …] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]`."""
     sources, options = _sources(access, name, arguments)
     aggregate: Aggregate = _add
     with_scores = False
@@ -111,6 +115,8 @@ def _parse(
             if chosen is None:
                 raise SYNTAX_ERROR
             aggregate = chosen
+            for source in sources:
+                source.has_scores = following[0].upper() != b"COUNT"
             at += 1
         elif option == b"WITHSCORES" and not is_store:
             with_scores = True

@@ -67,7 +67,7 @@ def _arguments(words: Sequence[bytes]) -> tuple[bytes, list[StreamId]]:
         at += 1
         if word in POLICIES and not policy:
             policy = word
-        elif word == b"IDS" and not ids and at < len(words):
+        elif word == b"IDS" and at < len(words):
             count = ranged(words[at], 1, INT64_MAX, _COUNT_NOT_POSITIVE)
             at += 1
             if count > len(words) - at:

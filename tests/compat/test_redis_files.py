@@ -72,6 +72,7 @@ def test_a_dump_goes_there_and_back(configured: Configured, tmp_path: Path) -> N
         real.pipeline().set("text", 1, pxat=LATE).rpush("list", 1, 2).select(3).sadd("set", 1).select(0).execute()
         real.function_load(LIBRARY)
         real.save()
+    original = (tmp_path / "dump.rdb").read_bytes()
     server = configured("maxmemory 1", 'rename-command RESTORE ""', "list-max-ziplist-entries 512", "hz 20").start()
     assert f"loaded 3 keys from {tmp_path}/dump.rdb" in server.output
     client = server.client()
@@ -89,7 +90,8 @@ def test_a_dump_goes_there_and_back(configured: Configured, tmp_path: Path) -> N
     client = server.start().client()
     assert "loaded" not in server.output and client.get("last") == b"3"
     assert server.stop() == 0
-    assert [path.name for path in tmp_path.glob("*.rdb*")] == ["dump.rdb"]
+    dump, *kept = sorted(tmp_path.glob("*.rdb*"))
+    assert dump.name == "dump.rdb" and all(path.read_bytes() == original for path in kept)
     with real_server(tmp_path) as real:
         assert real.mget("text", "new", "last") == [b"1", b"2", b"3"] and real.pexpiretime("text") == LATE
         assert real.fcall("hello", 0) == b"hello" and real.info("keyspace")["db3"]["keys"] == 1
@@ -261,3 +263,27 @@ def test_the_dump_has_the_keys_of_every_shard(configured: Configured, tmp_path: 
     with real_server(tmp_path) as real:
         assert real.mget(list(keys)) == list(keys.values()) and len(real.function_list()) == 1
         assert {name: each["keys"] for name, each in real.info("keyspace").items()} == {"db0": 50, "db3": 50}
+
+
+def test_forms_that_only_a_log_has_are_loaded(configured: Configured, tmp_path: Path) -> None:
+    """As Redis 8.8 logs them. `test_replay_every_write.py` searches for more."""
+    log = commands(
+        *(f"XADD LIMIT {number}-1 f v" for number in range(1, 7)),
+        "XADD LIMIT NOMKSTREAM MAXLEN = 4 LIMIT 1 7-1 LIMIT 5",
+        "XTRIM LIMIT limit 1 MINID = 6-1",
+        "XGROUP CREATE LIMIT g 0",
+        "XACKDEL LIMIT g IDS 1 1-1 IDS 1 2-1",
+        "HSET h f 1 FIELDS 2",
+        f"HPEXPIREAT h {LATE} FIELDS 2 f FIELDS NX",
+        f"HSETEX h FIELDS 1 PXAT v PXAT {LATE} FNX",
+        "ZADD a 5 x 7 y",
+        "SADD b y z",
+        "ZUNIONSTORE union 2 a b AGGREGATE COUNT",
+        "ZINTERSTORE both 2 b a AGGREGATE count WEIGHTS 2 0.5",
+    )
+    (tmp_path / "appendonly.aof").write_bytes(log)
+    client = configured().start().client()
+    assert client.xrange("LIMIT") == [(b"6-1", {b"f": b"v"}), (b"7-1", {b"LIMIT": b"5"})]
+    assert client.hpexpiretime("h", "f", "FIELDS", "PXAT") == [LATE] * 3
+    assert dict(client.zrange("union", 0, -1, withscores=True)) == {b"x": 1, b"y": 2, b"z": 1}
+    assert dict(client.zrange("both", 0, -1, withscores=True)) == {b"y": 2.5}

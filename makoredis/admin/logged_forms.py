@@ -1,0 +1,56 @@
+"""Rewrites commands that Redis logs in a form which makoredis, like Redis 7.4, refuses from a client.
+
+* An approximate trim is logged as an exact one, and keeps its LIMIT. A Redis that replays it ignores the limit.
+* Redis 8.8 takes options behind the fields of a hash, and logs them there.
+"""
+
+from typing import Final
+
+from resp.parser import Request
+
+_WORDS_PER_FIELD: Final = {
+    **dict.fromkeys((b"HEXPIRE", b"HPEXPIRE", b"HEXPIREAT", b"HPEXPIREAT", b"HGETEX"), 1),
+    b"HSETEX": 2,
+}
+_STREAM_FLAGS: Final = (b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED")
+
+
+def client_form(request: Request) -> Request:
+    """A logged write, whose name is in capitals, as a client may send it.
+
+    Raises: ValueError or IndexError if it is malformed.
+    """
+    if request[0] in (b"XADD", b"XTRIM"):
+        return _without_limit(request)
+    if request[0] in _WORDS_PER_FIELD:
+        return _with_fields_last(request)
+    return request
+
+
+def _without_limit(request: Request) -> Request:
+    """Only options are looked at: a key or a field may be called LIMIT too."""
+    kept, at = request[:2], 2
+    while at < len(request):
+        word = request[at].upper()
+        if word in (b"MAXLEN", b"MINID"):
+            if request[at + 1] == b"~":
+                return request  # not written by Redis; its limit counts
+            length = 3 if request[at + 1] == b"=" else 2
+        elif word == b"LIMIT":
+            length = 2
+        elif word in _STREAM_FLAGS:
+            length = 1
+        else:
+            break
+        if word != b"LIMIT":
+            kept += request[at : at + length]
+        at += length
+    return kept + request[at:]
+
+
+def _with_fields_last(request: Request) -> Request:
+    start = 2
+    while request[start].upper() != b"FIELDS":
+        start += 1
+    end = start + 2 + _WORDS_PER_FIELD[request[0]] * int(request[start + 1])
+    return request[:start] + request[end:] + request[start:end]
