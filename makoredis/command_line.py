@@ -4,7 +4,8 @@ import argparse
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from makoredis.admin.container import volume_or
 from makoredis.admin.data_path import directory_in_use, expanded
 from makoredis.admin.joining import NEEDS_FACTOR, Joiner, read_seeds
 from makoredis.admin.launcher import launch
+from makoredis.admin.lookout import Lookout
 from makoredis.admin.member import configured, describes_cluster, founder
 from makoredis.admin.repair import Repair, advice, put_aside
 from makoredis.admin.serving import serve
@@ -22,6 +24,7 @@ from makoredis.admin.survivor import carry_on
 from makoredis.admin.worker_setup import WORKERS_MAX
 from makoredis.admin.workers import Workers, check_no_save_points, prepare_first_worker, recording, worker_count
 from makoredis.base import console
+from makoredis.base.addresses import Address
 from makoredis.base.config import (
     DEFAULT_DIRECTORY,
     OWN_KEYS,
@@ -36,6 +39,7 @@ from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.node import Node
+from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
 from makoredis.storage.directory import MEMBER_FILE, worker_directories
@@ -76,6 +80,9 @@ def main(arguments: list[str] | None = None) -> int:
     except OSError as error:
         print(f"makoredis: {error.strerror}: {error.filename or ''}", file=sys.stderr)
         return 1
+    except _Stopped:
+        console.log("info", "SIGTERM: stopped")
+        return 0
     except KeyboardInterrupt:
         # Ctrl-C while the data is being loaded; later it is a signal that stops the server in order.
         print("makoredis: interrupted before it was ready", file=sys.stderr)
@@ -96,7 +103,8 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
         config, _ = configured(options, file, node, placeholder)
         print(f"the configuration is valid\n{describe(file, node, config)}", end="")
         return 0
-    member = Joiner(options, file, node).run() if options.join else None
+    with _stopped_by_sigterm():
+        member = Joiner(options, file, node).run() if options.join else None
     directory = Path(configure(options, file, node).directory)
     if options.alone:
         console.log("info", carry_on(file, node, directory))
@@ -112,17 +120,49 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
     before_clients = None if new is None else recording(new, directory)
     if options.repair and not options.join:
-        before_clients = _repair(Repair(file, node, config.tls.of_tools()), directory)
+        with _stopped_by_sigterm():
+            before_clients = _repair(Repair(file, node, config.tls.of_tools()), directory)
         settings = replace(settings, members=(), witnesses=())
+    if len(settings.members) < 2:  # otherwise the file has all addresses, and no node can found a cluster alone
+        before_clients = _with_lookout(before_clients, config, read_seeds(options.join or ()))
     if has_workers:
         return Workers(config, settings, count).run(before_clients, stops_with_stdin=options.stop_with_stdin)
     return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
 
 
+class _Stopped(BaseException):
+    """SIGTERM has ended a wait."""
+
+
+@contextmanager
+def _stopped_by_sigterm() -> Iterator[None]:
+    """Process 1 of a container gets no signal that it has no handler for. Raises: _Stopped."""
+
+    def stop(number: int, frame: object) -> None:
+        raise _Stopped
+
+    before = signal.signal(signal.SIGTERM, stop)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def _with_lookout(
+    before_clients: Callable[[Node], None] | None, config: Config, seeds: list[Address]
+) -> Callable[[Node], None]:
+    def attach(node: Node) -> None:
+        node.identity.look_for = Lookout(node, config, seeds).look_for
+        if before_clients is not None:
+            before_clients(node)
+
+    return attach
+
+
 def _check_recovery(options: argparse.Namespace) -> None:
     """Raises: ConfigError."""
-    if options.alone and (options.node is None or options.join):
-        raise ConfigError("--alone needs --node NAME and a configuration file with several nodes")
+    if options.alone and (options.join or options.repair):
+        raise ConfigError("--alone continues without the other nodes; leave out --join and --repair")
     if options.repair and options.node is None and not options.join:
         raise ConfigError("--repair needs --node NAME and a configuration file with several nodes, or --join HOST:PORT")
 
@@ -216,6 +256,8 @@ def _parser() -> argparse.ArgumentParser:
 def _refuse_for_all(options: argparse.Namespace) -> None:
     """Raises: ConfigError for an option that means one node when all nodes of a file are started."""
     _check_recovery(options)
+    if options.alone:
+        raise ConfigError("--alone is for one node; add --node NAME")
     names = ("port", "bind", "http-port", "dir", "durability", "join", "workers", "observer", *_NODE_KEYS)
     given = [name for name in names if getattr(options, name.replace("-", "_")) is not None]
     if given:
@@ -236,6 +278,8 @@ def _override(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
                 setattr(node, key, checked_key(key, value))
             except ValueError as error:
                 raise ConfigError(f"--{name}{str(error).removeprefix(key)}") from None
+    if options.port and describes_cluster(file, node):
+        node.port = options.port  # so that clients are sent there
     node.observer = node.observer or bool(options.observer)
     if options.workers is not None and not 1 <= options.workers <= WORKERS_MAX:
         raise ConfigError(f"--workers: {options.workers} is not from 1 to {WORKERS_MAX}")

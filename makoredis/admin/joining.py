@@ -8,17 +8,18 @@ instead, but only when every other address answers that it has no data and is wa
 """
 
 import argparse
-import os
 import secrets
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
 from makoredis.admin.loading import Loading
+from makoredis.admin.lookout import login_at
 from makoredis.admin.member import (
     LABELS,
     LOOPBACK,
@@ -41,7 +42,7 @@ from makoredis.admin.wire import Address as Login
 from makoredis.admin.wire import Refused, Wire
 from makoredis.base import console
 from makoredis.base.addresses import Address, address_text, is_loopback, locate_all, read_address
-from makoredis.base.config import ConfigError, FileConfig, NodeConfig
+from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
 from makoredis.cluster.membership.joining import Offer, Request, Roster, proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
@@ -60,9 +61,12 @@ ASK_SECONDS = 15.0
 CHECK_SECONDS = 2.0
 """A restart waits no longer for a member to confirm that it is the same cluster."""
 RETRY_SECONDS = 0.2
+NOTICE_SECONDS = UNREACHABLE_SECONDS + 1
+"""After so long, a node that waits for a single member says what for."""
 NEEDS_FACTOR = "--workers: the cluster has no replication_factor, so every worker would hold every shard"
 _FINAL = ("ERR", "NOAUTH", "NOPERM", "WRONGPASS", "DENIED")
 _UNREACHABLE = "no server at"
+_CLOSED = ("the server has closed the connection", "connection lost")
 
 T = TypeVar("T")
 
@@ -120,6 +124,8 @@ class Joiner:
             raise ConfigError(f"--join is for a node without a list of nodes, and {file.path} has one; use one of them")
         if config.durability == "memory":
             raise ConfigError("--join: durability 'memory' is for a single node; use 'interval' or 'sync'")
+        if config.table["tls-replication"] == "yes" and config.tls.of_tools() is None:
+            raise ConfigError("--join: tls-replication needs tls-cert-file, tls-key-file and tls-ca-cert-file")
 
     def run(self) -> Member | None:
         """Joins, unless the directory is a member's already.
@@ -146,6 +152,9 @@ class Joiner:
                 roster = ask_roster(wire)
                 if roster.cluster_id != member.cluster_id:
                     place = address_text(*seed)
+                    if seed in member.seeds or (seed[0], seed[1] + PEER_PORT_OFFSET) in member.peers.values():
+                        console.log("warning", f"--join: the node at {place} is no longer the member that it was")
+                        continue
                     raise Fatal(f"--join: {self._directory} belongs to another cluster than the node at {place}")
                 others = map(read_member, worker_directories(self._directory).values())
                 self._sets_aside = all(each.node not in roster.addresses for each in (member, *others) if each)
@@ -185,7 +194,7 @@ class Joiner:
             reason = reasons[0] if reasons else "no address is that of a member"
             if len(self._seeds) == 1:
                 self._check_patience(reason, tokens, time.monotonic() - started)
-            elif reason != logged:
+            if reason != logged and (len(self._seeds) > 1 or time.monotonic() - started > NOTICE_SECONDS):
                 console.log("info", f"waiting to join: {reason}")
                 logged = reason
             time.sleep(RETRY_SECONDS)
@@ -199,7 +208,11 @@ class Joiner:
             raise Fatal(f"--join: {place} needs its password; pass --requirepass, or set MAKOREDIS_PASSWORD")
         if text.startswith(_FINAL):
             raise Fatal(f"--join: {place} refuses: {text.removeprefix('ERR ')}")
-        return text if text.startswith(_UNREACHABLE) else f"{place}: {text}"
+        if text.startswith(_UNREACHABLE):
+            return text
+        if text.startswith(_CLOSED):
+            return f"{_UNREACHABLE} {place}: {text}; check that both nodes agree on TLS (--tls-replication)"
+        return f"{place}: {text}"
 
     def _check_patience(self, reason: str, tokens: list[str], seconds: float) -> None:
         if (reason.startswith(_UNREACHABLE) and seconds > UNREACHABLE_SECONDS) or seconds > BUSY_SECONDS:
@@ -208,13 +221,8 @@ class Joiner:
             raise Fatal(f"--join: {address_text(*self._seeds[0])} is this node itself; name a running member")
 
     def _login(self, address: Address, *, is_anonymous: bool = False) -> Login:
-        table = self._config.table
-        has_tls = table["tls-replication"] == "yes" or not table.integer("port")
-        tls = self._config.tls.of_tools() if has_tls else None
-        if is_anonymous:
-            return Login(*address, "default", "", tls)
-        password = os.environ.get("MAKOREDIS_PASSWORD") or table["requirepass"]
-        return Login(*address, os.environ.get("MAKOREDIS_USER", "default"), password, tls)
+        login = login_at(self._config, address)
+        return replace(login, user="default", password="") if is_anonymous else login
 
     def _token_of(self, address: Address) -> str:
         """That of a node which is waiting to join; empty for any other. Raises: Refused."""
@@ -265,6 +273,7 @@ class Joiner:
             databases=offer.databases,
             preferred_leader=offer.preferred_leader,
             secret=offer.secret,
+            seeds=self._seeds,
             **{name: getattr(node, name) for name in LABELS},
         )
 

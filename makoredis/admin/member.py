@@ -1,7 +1,7 @@
 """`member.json`: what a node knows of its cluster when no configuration file describes that (docs/adr/0103).
 
 A node writes it when it joins, and a standalone node when the first other one joins it. The members and their addresses
-are in the log, so the file is never updated. It is readable only by its owner, because it may hold secrets.
+are in the log, so only `--alone` updates the file. It is readable only by its owner, because it may hold secrets.
 """
 
 import argparse
@@ -12,6 +12,7 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import fields, replace
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 
 import msgspec
@@ -25,7 +26,7 @@ from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.joining import DEFAULT_REPLICATION_FACTOR
 from makoredis.cluster.settings import Invitation, NodeSettings, SharedKeys
 from makoredis.server.config.config import Config
-from makoredis.storage.directory import IDENTITY_FILE, MEMBER_FILE, worker_directories
+from makoredis.storage.directory import IDENTITY_FILE, MEMBER_FILE
 from makoredis.storage.errors import Damaged
 
 LOOPBACK = "127.0.0.1"
@@ -61,6 +62,8 @@ class Member(msgspec.Struct):
     """For the peer port, unless there is a `masterauth`."""
     peers: dict[int, Address] = {}
     """The members when it joined."""
+    seeds: list[Address] = []
+    """The addresses of `--join` then."""
 
 
 def has_data(directory: Path) -> bool:
@@ -192,9 +195,10 @@ def _taken_over(
 ) -> tuple[argparse.Namespace, FileConfig, NodeConfig]:
     """Copies in which the member file fills what they leave open."""
     options, node = copy(options), copy(node)
-    if node.announce_host and not worker_directories(Path(node.dir)):  # workers would all move at once, and lose touch
-        member.host = node.announce_peer_host or node.announce_host
     member.announce_host = node.announce_host or member.announce_host
+    member.host = node.announce_peer_host or node.announce_host or _present_host(member, options.bind or "")
+    if options.peer_port or node.peer_port not in (0, node.port + PEER_PORT_OFFSET):
+        member.peer_port = node.peer_port
     if options.port is None and not file.nodes:
         options.port = member.port or None
     if options.bind is None and node.host == LOOPBACK:
@@ -202,6 +206,42 @@ def _taken_over(
     for name in LABELS:
         setattr(node, name, getattr(node, name) or getattr(member, name))
     return options, _with_keys(file, member), node
+
+
+def _present_host(member: Member, bind: str) -> str:
+    """The member's recorded host, unless `bind` leaves it out or the machine no longer has that address."""
+    if member.announce_host or not _is_address(member.host):
+        return member.host
+    hosts = [host for host in bind.split() if not host.startswith("-")]
+    if hosts and not has_wildcard(hosts):
+        # A `bind` that only keeps clients to this machine does not move the peer port.
+        able = [host for host in hosts if is_loopback(member.host) or not is_loopback(host)]
+        return able[-1] if able and all(map(_is_address, hosts)) and member.host not in hosts else member.host
+    try:
+        check_free(member.host, 0, "")
+    except ConfigError:
+        return _host_towards(member) or member.host
+    return member.host
+
+
+def _host_towards(member: Member) -> str:
+    """This machine's address on its route to another member; empty if there is none. Nothing is sent."""
+    for node, (host, port) in member.peers.items():
+        with suppress(OSError, ValueError):
+            address = locate(host)
+            with socket.socket(family_of(address), socket.SOCK_DGRAM) as probe:
+                probe.connect((address, port))
+                if node != member.node:
+                    return str(probe.getsockname()[0])
+    return ""
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def _member_settings(file: FileConfig, node: NodeConfig, config: Config, member: Member, port: int = 0) -> NodeSettings:

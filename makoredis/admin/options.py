@@ -9,7 +9,7 @@ import math
 import os
 from collections.abc import Sequence
 
-from makoredis.admin import balancing, resharding
+from makoredis.admin import balancing, recovery, resharding
 from makoredis.admin.tls_options import add_options
 from makoredis.base.addresses import PORT_MAX, read_address
 from makoredis.base.config import DEFAULT_PORT
@@ -63,6 +63,7 @@ def _parser() -> argparse.ArgumentParser:
     commands.add("spread", "unpin the shard leaders and spread them evenly over the nodes")
     balancing.add_parsers(commands.add)
     resharding.add_parsers(commands.add)
+    recovery.add_parser(commands.add)
     commands.add("snapshot", "write a checkpoint on the node at --host and --port")
     each = commands.add("each", "run a Redis command on every node, to change per-node settings such as users")
     each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")

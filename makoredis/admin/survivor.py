@@ -1,27 +1,40 @@
-"""`makoredis --config FILE --node NAME --alone`: a majority is lost for good, and one replica's data goes on.
+"""`makoredis --alone`: all other nodes are lost for good, and one stopped node's data goes on as a cluster of its own.
 
 Nobody is left who could agree to that, so somebody has to decide it. In this order:
 
 1. the log of every group here gets one more entry, by which this node is its only member: whatever is in the log before
-   counts as chosen;
-2. the cluster gets another name, the file's: a node of the old one that turns up after all is refused, and refuses this
-   one, so that there are never two histories of one cluster.
+   counts as committed. The entry has a new cluster id, and declares the other members lost;
+2. the directory takes that id, so a node of the old cluster that turns up after all is refused.
 
 What is missing is what the lost nodes had acknowledged without this one. What was interrupted is simply begun again.
+Several survivors, none of which need have every shard, use `recovery` instead.
 """
 
+import secrets
+from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from makoredis.admin.member import forget_member
+from makoredis.admin.member import describes_cluster, forget_member, founder, read_member, write_member
 from makoredis.base import console
+from makoredis.base.addresses import Address
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
-from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.ids import Index, ShardId, Term
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA, refounded
 from makoredis.cluster.group.loader import stored_set, stored_shards
-from makoredis.cluster.membership.members import located, notes_of, numbered, placement_of, set_version_of, with_shards
+from makoredis.cluster.membership.members import (
+    located,
+    notes_of,
+    numbered,
+    placement_of,
+    set_version_of,
+    with_notes,
+    with_shards,
+)
+from makoredis.cluster.net.messages import Standing
 from makoredis.consensus.types import (
     Configuration,
     Entry,
@@ -31,7 +44,8 @@ from makoredis.consensus.types import (
     encode_configuration,
 )
 from makoredis.data.config import DataConfig
-from makoredis.storage.directory import DataDirectory
+from makoredis.placement.model import Placement
+from makoredis.storage.directory import DataDirectory, Identity, worker_directories
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
@@ -42,68 +56,57 @@ from makoredis.upgrade.migration import migrate
 def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     """Makes a stopped node's data that of a cluster of its own. Returns what was done.
 
-    Raises: Fatal for data that is not this node's, and for a file that would have others begin a cluster without it.
+    Raises: Fatal for data that is not this node's, or not whole.
     """
-    first = [each.name for each in file.nodes if not each.join and each is not node]
-    if node.join or first:
-        raise Fatal(f"--alone: in {file.path}, set `join: true` for every node except {node.name}")
-    old = _name_of(path, node)
-    store = open_store(path, cluster=old, node_id=NodeId(node.id), now_ms=0)
-    try:
+    old, member = _identity_of(path), read_member(path)
+    is_described = describes_cluster(file, node) or (member is None and bool(file.nodes) and node.id == old.node_id)
+    if is_described and old.node_id != node.id:
+        raise Fatal(f"--alone: {path} belongs to node {old.node_id}, {node.name} is node {node.id}")
+    name = file.cluster if is_described or file.cluster != FileConfig().cluster else old.cluster
+    with closing(open_store(path, cluster=old.cluster, node_id=old.node_id, now_ms=0)) as store:
         migrate(store, DataConfig(), partial(console.log, "info"), has_peers=False)
-        ops = _sole_member_ops(store, node)
-        if ops and old == file.cluster:
-            raise Fatal(
-                f"--alone: in {file.path}, set `cluster` to a name other than '{old}', so that a node of the old "
-                "cluster is refused if it comes back"
-            )
-        store.write_ops(ops, sync=True)
-        store.rename_cluster(file.cluster)
-        forget_member(path)
-    finally:
-        store.close()
-    return f"this node continues alone as cluster '{file.cluster}', with its data from '{old}'"
+        before = notes_of(_stored_group(store, METADATA)[1])
+        address = node.peer_address if is_described else before.addresses.get(old.node_id)
+        if address is None:
+            raise Fatal(f"--alone: {path} has never had other nodes; start it without this option")
+        store.write_ops(_sole_member_ops(store, address, node.name if is_described else str(old.node_id)), sync=True)
+        cluster_id = notes_of(_stored_group(store, METADATA)[1]).cluster_id or old.cluster_id
+        former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
+        store.change_identity(replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former))
+        if is_described:
+            forget_member(path)
+        else:
+            member = member or founder(file, replace(node, id=old.node_id), *address)
+            member.cluster_id, member.peers, member.seeds, member.observer = cluster_id, {}, [], False
+            member.keys = {**member.keys, "cluster": name}
+            write_member(path, member)
+    return f"node {old.node_id} continues alone as cluster '{name}'; the other nodes of '{old.cluster}' are refused"
 
 
-def _name_of(path: Path, node: NodeConfig) -> str:
-    """The cluster whose data it is."""
-    directory = DataDirectory(path)
-    try:
-        identity = directory.read_identity()
-    finally:
-        directory.close()
-    if identity is None:
+def _identity_of(path: Path) -> Identity:
+    """Raises: Fatal."""
+    identity = None
+    if path.exists():
+        with closing(DataDirectory(path)) as directory:
+            identity = directory.read_identity()
+    if identity is None or (identity.directory_id and identity.standing != Standing.MEMBER):
         raise Fatal(f"--alone: {path} has no data to continue with")
-    if identity.node_id != node.id:
-        raise Fatal(f"--alone: {path} belongs to node {identity.node_id}, {node.name} is node {node.id}")
-    return identity.cluster
+    if worker_directories(path):
+        raise Fatal(f"--alone: {path} has several workers; start them, and run makoctl recover --lost")
+    return identity
 
 
-def _sole_member_ops(store: Store, node: NodeConfig) -> Ops:
+def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
-    own, states = NodeId(node.id), load_hard_states(store.engine)
+    own, states = store.identity.node_id, load_hard_states(store.engine)
     groups = {shard: _stored_group(store, shard) for shard in (METADATA, *stored_shards(store.engine))}
     # A blank replica has no data to lose: the shard is founded again.
     groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
-    alone = located(Configuration(voters=(own,)), {node.id: (node.host, node.peer_port)}, store.identity.format_version)
-    logged = [notes_of(present).shard_set for _, present in groups.values()]
-    sets = [each for each in (*logged, stored_set(store.engine)) if each is not None]
-    if sets:
-        newest = max(sets, key=lambda each: each.version)
-        missing = [int(shard) for shard in newest.replicated() if shard not in groups]
-        if placement_of(groups[METADATA][1]).replicas and (lost := sorted({*missing} - {*newest.founding})):
-            raise Fatal(
-                f"--alone: node {node.name} has no replica of shard {', '.join(map(str, lost))}; use a node that has "
-                "every shard, or restore a backup"
-            )
-        # A shard follows only what is newer than its own log, which may be ahead of the metadata group's.
-        newest = changed(newest, version=max(newest.version, *(set_version_of(each) for _, each in groups.values())))
-        latest = max((present for _, present in groups.values()), key=lambda each: notes_of(each).number)
-        alone = numbered(latest, with_shards(alone, refounded(newest, missing, own)))
+    if any(own not in present.members() or own in present.witnesses for _, present in groups.values()):
+        raise Fatal(f"--alone: node {name} has no data: it was a witness or not a member")
+    alone = _sole_member(store, {shard: present for shard, (_, present) in groups.items()}, address, name)
     ops: Ops = []
     for shard, (log, present) in groups.items():
-        if own not in present.members() or own in present.witnesses:
-            raise Fatal(f"--alone: node {node.name} has no data: it was a witness or not a member")
         if present.members() == alone.members():
             continue
         state = states.get(shard, HardState())
@@ -111,6 +114,33 @@ def _sole_member_ops(store: Store, node: NodeConfig) -> Ops:
         ops += log.append_ops([Entry(term, index, EntryKind.CONFIGURATION, encode_configuration(alone))])
         ops.append(hard_state_op(shard, HardState(term, own, state.commit)))
     return ops
+
+
+def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Address, name: str) -> Configuration:
+    """The configuration for all groups. Raises: Fatal if a shard is missing."""
+    own, cluster = store.identity.node_id, groups.get(METADATA, Configuration())
+    alone = located(Configuration(voters=(own,)), {own: address}, store.identity.format_version)
+    lost, overrides = {**notes_of(cluster).lost, **store.identity.lost}, placement_of(cluster).overrides
+    lost |= dict.fromkeys(sorted(cluster.members() - {own}), max(lost.values(), default=0) + 1)
+    placement = Placement(overrides=overrides) if overrides else None
+    notes = changed(notes_of(alone), cluster_id=secrets.token_hex(16), lost=lost, placement=placement)
+    alone = with_notes(alone, notes)
+    logged = [notes_of(present).shard_set for present in groups.values()]
+    sets = [each for each in (*logged, stored_set(store.engine)) if each is not None]
+    if not sets:
+        return alone
+    newest = max(sets, key=lambda each: each.version)
+    missing = [int(shard) for shard in newest.replicated() if shard not in groups]
+    if placement_of(cluster).replicas and (gone := sorted({*missing} - {*newest.founding})):
+        raise Fatal(
+            f"--alone: node {name} has no replica of shard {', '.join(map(str, gone))}; start all survivors and run "
+            "makoctl recover --lost, or restore a backup"
+        )
+    # A shard follows only what is newer than its own log, which may be ahead of the metadata group's.
+    newest = changed(newest, version=max(newest.version, *map(set_version_of, groups.values())))
+    latest = max(groups.values(), key=lambda each: notes_of(each).number)
+    latest = with_notes(latest, changed(notes_of(latest), last_node=max(notes_of(cluster).last_node, *lost, own)))
+    return numbered(latest, with_shards(alone, refounded(newest, missing, own)))
 
 
 def _stored_group(store: Store, shard: ShardId) -> tuple[ShardLog, Configuration]:

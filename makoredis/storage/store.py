@@ -115,10 +115,6 @@ class Store:
         if version != self.identity.format_version:
             self.change_identity(replace(self.identity, format_version=version))
 
-    def rename_cluster(self, name: str) -> None:
-        """Makes what is here the data of another cluster."""
-        self.change_identity(replace(self.identity, cluster=name))
-
     def change_identity(self, identity: Identity) -> None:
         """Returns when it is on the disk. Raises: StorageError."""
         self.directory.change_identity(identity)

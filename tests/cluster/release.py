@@ -12,13 +12,14 @@ import pytest
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node
 
 RELEASE = "da17fdfb69a5f5db5e767368b8f1a8bf087e1941"
+SECOND_RELEASE = "3a6a1d6122679d576ca50bb1a872f5295b89d51f"
 
 
 @cache
-def extract_release(folder: Path) -> Path:
+def extract_release(folder: Path, commit: str = RELEASE) -> Path:
     """Writes the release's sources into a folder, once. Skips the test in a copy without history, except in CI."""
     folder.mkdir(exist_ok=True)
-    command = ["git", "archive", RELEASE, "makoredis", "resp", "conf", "Makefile"]
+    command = ["git", "archive", commit, "makoredis", "resp", "conf", "Makefile"]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True)
     if archive.returncode:
         give_up = pytest.fail if os.environ.get("CI") else pytest.skip

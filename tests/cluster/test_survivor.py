@@ -41,10 +41,10 @@ def test_a_survivor_goes_on(tmp_path: Path, shards: int) -> None:
             node.kill()
 
         file = tmp_path / "new.yml"
-        write_file(cluster, file, "test", joining=("n1", "n2"))
-        assert "a name other than 'test'" in refusal(file, "n3")
-        write_file(cluster, file, "new", joining=("n1",))
-        assert "`join: true` for every node except n3" in refusal(file, "n3")
+        settings = write_file(cluster, file, "test", joining=())
+        settings["nodes"]["n3"]["dir"], settings["nodes"]["n2"]["dir"] = str(cluster[2].data), str(cluster[3].data)
+        file.write_text(yaml.safe_dump(settings), encoding="utf-8")
+        assert "belongs to node 2, n3 is node 3" in refusal(file, "n3")
         settings = write_file(cluster, file, "new", joining=("n1", "n2"))
 
         cluster[3].config = file

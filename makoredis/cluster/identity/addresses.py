@@ -43,14 +43,15 @@ class AddressBook:
         settings = self._settings
         for number, address in self.moved(notes).items():
             self.find(NodeId(number), address)
-        in_file = {} if settings.invitation.cluster_id else settings.addresses  # a member file is never updated
+        in_file = {} if settings.invitation.cluster_id else settings.addresses  # a member file's are older than the log
         own = notes.directories.get(settings.id)
         home = own.address if own is not None and own.address[1] else notes.addresses.get(settings.id)
         # A node whose file has moved it may be a copy, which must not dial the originals.
         trusts_file = home not in (None, settings.peer_address)
         chosen = {}
         for node, address in noted.items():
-            sources = (self._found.get(node), in_file.get(node), None if trusts_file and node in in_file else address)
+            recorded = None if trusts_file and node in in_file else address
+            sources = (self._found.get(node), in_file.get(node), recorded, settings.addresses.get(node))
             chosen[node] = self._next(node, [*dict.fromkeys(each for each in sources if each is not None)])
         return chosen
 

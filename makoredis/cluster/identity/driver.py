@@ -8,6 +8,7 @@ An EMPTY or REPLACING node takes part in no group, and a FOUNDING one only in th
 disk before the node acts on it. A sole first member, and a directory that an earlier release has used, begin as MEMBER.
 """
 
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
@@ -23,6 +24,7 @@ from makoredis.cluster.identity import registry
 from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership
+from makoredis.cluster.membership.joining import Search
 from makoredis.cluster.membership.members import NEVER_STARTED, Directory, Notes, notes_of
 from makoredis.cluster.net.batch_messages import FastPathMessage
 from makoredis.cluster.net.messages import (
@@ -69,6 +71,8 @@ class NodeIdentity:
         """From `attach` on."""
         self.refusal: str | None = None
         """The error for every write, once a cluster has claimed this node's address for a member."""
+        self.look_for: Callable[[Sequence[NodeId], Notes], None] | None = None
+        """Is given the members that have not called (`admin.lookout`)."""
         self._busy_until = 0.0
         self._quorum_since: float | None = None
         self._has_met_data = False
@@ -120,6 +124,20 @@ class NodeIdentity:
         self._save(lost={**self.lost(), **lost})
         self.tick()
 
+    def searched(self, search: Search) -> None:
+        """Another node looks for a member at this node's client port. If this one has taken that member's place as a
+        new cluster of its own, its clients must not take it for the old one."""
+        settings, stored = self._settings, self._store.identity
+        is_meant = (search.cluster, search.node) == (settings.cluster, settings.id)
+        is_other = search.cluster_id not in ("", self.cluster_id) and search.directory != self.directory_id
+        has_been_alone = notes_of(self._latest()).last_node <= settings.id and not stored.former_cluster_id
+        if is_meant and is_other and has_been_alone and self._latest().members() == {settings.id} and not self.refusal:
+            self.refusal = (
+                f"MISCONF node {search.sender} of a running cluster has a member at this address, whose data this node "
+                "lacks, so writes are refused; restart this node with --repair --join HOST:PORT (with a file: --repair)"
+            )
+            console.log("warning", self.problem())
+
     def problem(self) -> str:
         """Why this node does not vote, or takes no writes; empty if it does."""
         if self.refusal is not None or self.is_admitted:
@@ -146,7 +164,8 @@ class NodeIdentity:
         core = self._membership.metadata.core
         return notes_of(core.configuration_at(core.state.log.commit_index))
 
-    def _callers(self) -> list[Hello]:
+    def callers(self) -> list[Hello]:
+        """Those that are connected."""
         if self._transport is None:
             return []
         callers = self._transport.callers
@@ -155,7 +174,7 @@ class NodeIdentity:
     def _records(self) -> list[Directory]:
         """What this node and its callers know to be committed about this node."""
         found = [self._committed().directories.get(self._settings.id)]
-        found += [hello.credentials.known for hello in self._callers()]
+        found += [hello.credentials.known for hello in self.callers()]
         return [each for each in found if each is not None]
 
     def _is_displaced(self) -> bool:
@@ -230,7 +249,7 @@ class NodeIdentity:
         transport = self._transport
         if transport is None:
             return
-        for hello in self._callers():
+        for hello in self.callers():
             if self._refusal_of(hello) is not None:  # its next call is refused with the reason
                 transport.callers.hang_up(NodeId(hello.node))
         with suppress(StorageError):  # the disk is full; the next tick tries again
@@ -242,6 +261,9 @@ class NodeIdentity:
         transport.update_credentials()
         if self.is_busy():
             self._campaign_first()
+        missing = sorted(self._latest().members().difference([self._settings.id], (h.node for h in self.callers())))
+        if missing and self.look_for is not None and self.is_admitted:
+            self.look_for(missing, notes_of(self._latest()))
 
     def _save(self, **fields: Any) -> None:
         self._store.change_identity(replace(self._store.identity, **fields))
@@ -256,7 +278,7 @@ class NodeIdentity:
             return
         noted = self._committed().cluster_id
         found = [self.cluster_id, noted if noted == notes_of(self._latest()).cluster_id else ""]
-        found += [hello.credentials.cluster_id for hello in self._callers()]
+        found += [hello.credentials.cluster_id for hello in self.callers()]
         if cluster_id := next(filter(None, found), ""):
             self._save(cluster_id=cluster_id)
 
@@ -290,7 +312,7 @@ class NodeIdentity:
                 console.log("info", "the cluster has admitted this node's new data directory")
 
     def _may_found(self, transport: Transport) -> bool:
-        first, callers, now = self._latest(), self._callers(), transport.now()
+        first, callers, now = self._latest(), self.callers(), transport.now()
         self._has_met_data |= any(hello.credentials.standing is Standing.MEMBER for hello in callers)
         empty = {self._settings.id, *(NodeId(hello.node) for hello in callers)}
         if self.cluster_id or self._has_met_data or not first.votes(self._settings.id) or not has_quorum(first, empty):
@@ -305,7 +327,7 @@ class NodeIdentity:
 
     def _campaign_first(self) -> None:
         """A new group does not wait for an election timeout: its shards have waited for the metadata group already."""
-        present = {self._settings.id, *(NodeId(hello.node) for hello in self._callers())}
+        present = {self._settings.id, *(NodeId(hello.node) for hello in self.callers())}
         for group in self._shards.groups.values():
             state = group.core.state
             if not state.term and state.may_campaign:
@@ -322,7 +344,7 @@ class NodeIdentity:
         cluster_id = self.cluster_id or notes_of(current).cluster_id or new_id(self._rng)
         target = registry.opened(current, cluster_id, is_new=self.standing is Standing.FOUNDING)
         index = self._membership.metadata.core.state.log.last_index + 1
-        for hello in (changed(self._transport.hello, credentials=self._credentials()), *self._callers()):
+        for hello in (changed(self._transport.hello, credentials=self._credentials()), *self.callers()):
             target = registry.recorded(target, hello, self._settings.addresses.get(NodeId(hello.node)), index)
         return target
 
@@ -333,7 +355,7 @@ class NodeIdentity:
             return
         target = self.with_directories(registry.without_lost(current, self.lost()))
         news = ""
-        for hello in self._callers():
+        for hello in self.callers():
             if target == current and hello.credentials.standing is Standing.REPLACING:
                 target = registry.replacing(current, hello)
                 step = "removing its replicas" if hello.node in current.members() else "adding it again"

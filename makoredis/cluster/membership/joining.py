@@ -67,6 +67,27 @@ class Roster(Struct):
     machines: dict[int, str]
 
 
+class Search(Struct):
+    """From a member that misses others (`admin.lookout`)."""
+
+    cluster: str
+    cluster_id: str
+    sender: int
+    node: int = 0
+    """The member whose client address this is; 0: not known."""
+    directory: str = ""
+    """That member's."""
+
+
+class Found(Struct):
+    """The response."""
+
+    cluster_id: str
+    node: int
+    address: Address | None
+    """For peers."""
+
+
 def proof(secret: str, request: bytes) -> bytes:
     """Shows that the sender knows `masterauth`, without putting that into the slow log. Empty without a secret."""
     key = secret.encode("utf-8", "surrogateescape")

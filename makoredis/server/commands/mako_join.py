@@ -1,25 +1,32 @@
-"""MAKO JOIN: a member's side of `makoredis --join` (docs/adr/0103).
+"""MAKO JOIN and MAKO RECOVER: a member's side of `makoredis --join` and `makoctl recover` (docs/adr/0103, 0111).
 
     MAKO JOIN OFFER <request> <proof>    checks the new node, and returns the settings for it; changes nothing
     MAKO JOIN ROSTER                     the members and the next id, from the metadata leader
     MAKO JOIN ADD <request> <proof>      adds the node; a standalone node opens its peer port first
+    MAKO JOIN FIND <search>              which node this is, for a member that misses one
+    MAKO RECOVER STATE                   this node's replicas, and what it knows to be committed
+    MAKO RECOVER AUDIT <timestamps>      its cross-shard transactions that other shards may have lost
+    MAKO RECOVER FENCE <lost nodes>      refuses these nodes from now on
+    MAKO RECOVER FORCE <order>           makes a replica here the only voter of its group
 
-It is an administrative command on the client port, so passwords, ACLs and protected mode apply.
+They are administrative commands on the client port, so passwords, ACLs and protected mode apply.
 """
 
 from hmac import compare_digest
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
 from makoredis.base import console
 from makoredis.base.addresses import PORT_MAX, address_text, read_address
 from makoredis.base.config import zone_name
-from makoredis.base.errors import Busy, ClientError, NotLeader, printable
+from makoredis.base.errors import Busy, ClientError, NotLeader, StorageError, printable
 from makoredis.base.ids import NODE_ID_MAX
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.identity import recovery
+from makoredis.cluster.identity.plan import Order
 from makoredis.cluster.membership.growth import grow
-from makoredis.cluster.membership.joining import Offer, Request, Roster, founded, joined, proof, roster
+from makoredis.cluster.membership.joining import Found, Offer, Request, Roster, Search, founded, joined, proof, roster
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node
@@ -35,12 +42,19 @@ from resp.replies import Reply
 if TYPE_CHECKING:
     from makoredis.server.server import Server
 
+T = TypeVar("T")
+
 
 @session_command("MAKO|JOIN", "Lets a new node join the cluster; `makoredis --join` sends it.")
 def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) -> Reply:
     step = step.upper()
-    if (step, len(words)) not in ((b"OFFER", 2), (b"ROSTER", 0), (b"ADD", 2)):
+    if (step, len(words)) not in ((b"OFFER", 2), (b"ROSTER", 0), (b"ADD", 2), (b"FIND", 1)):
         raise ClientError("ERR syntax error")
+    if step == b"FIND":
+        node = server.node
+        node.identity.searched(_read(words[0], Search))
+        server.conditions.refresh()
+        return msgspec.json.encode(Found(node.identity.cluster_id, node.settings.id, node.settings.peer_address))
     if session is server.scripting.nobody:  # on the metadata leader
         return msgspec.json.encode(_add(server.node, _decoded(words[0])) if words else _committed_roster(server.node))
     if words:
@@ -55,6 +69,37 @@ def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) ->
             _open_peer_port(server, session)
     server.router.jobs.administer(session, METADATA, [b"MAKO", b"JOIN", step, *words], is_change=bool(words))
     return NO_REPLY
+
+
+@session_command("MAKO|RECOVER", "Recovers this node's groups from a lost majority; `makoctl recover` sends it.")
+def mako_recover(server: "Server", session: Session, step: bytes, *words: bytes) -> Reply:
+    node, step = server.node, step.upper()
+    if (step, len(words)) not in ((b"STATE", 0), (b"AUDIT", 1), (b"FENCE", 1), (b"FORCE", 1)):
+        raise ClientError("ERR syntax error")
+    if not node.is_replicated:
+        raise ClientError("ERR this is a standalone node")
+    if step == b"STATE":
+        return msgspec.json.encode(recovery.survey(node))
+    if step == b"AUDIT":
+        return msgspec.json.encode(recovery.audit(node, _read(words[0], dict[int, int])))
+    if step == b"FORCE":
+        recovery.carry_out(node, _read(words[0], Order))
+        return b"true"
+    lost = _read(words[0], dict[int, int])
+    if node.settings.id in lost or not all(1 <= each <= NODE_ID_MAX for each in (*lost, *lost.values())):
+        raise ClientError("ERR the lost nodes must be other nodes, each with a positive number")
+    try:
+        node.identity.declare_lost(lost)
+    except StorageError as error:
+        raise ClientError(f"ERR {error}") from None
+    return b"true"
+
+
+def _read(text: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.json.decode(text, type=kind)
+    except ValueError as error:
+        raise ClientError(f"ERR invalid request: {printable(str(error).encode()[:200])}") from None
 
 
 def _decoded(text: bytes) -> Request:

@@ -152,7 +152,8 @@ class Config:
     def load_tls(self) -> None:
         """Reads certificates and keys, if anybody needs them. Raises: BadTls."""
         table = self.table
-        if not table.integer("tls-port") and not self.has_tls_peers:
+        dials_members = table["tls-replication"] == "yes" and table["tls-cert-file"]
+        if not table.integer("tls-port") and not self.has_tls_peers and not dials_members:
             return
         settings = TlsSettings(
             certificate=table["tls-cert-file"],

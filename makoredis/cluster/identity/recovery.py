@@ -1,0 +1,159 @@
+"""A survivor's part in `makoctl recover`: it describes its replicas, and carries out the orders of the `plan`."""
+
+from collections.abc import Iterator, Mapping
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError
+from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.record import changed
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.identity.plan import Audit, Order, ReplicaState, Survivor, Transaction
+from makoredis.cluster.identity.registry import without_lost
+from makoredis.cluster.membership.members import notes_of, numbered, wanted_members, with_notes, with_shards
+from makoredis.cluster.net.messages import Standing
+from makoredis.cluster.node import Node
+from makoredis.cluster.reports import group_name
+from makoredis.consensus.force import force
+from makoredis.consensus.types import Configuration, EntryKind
+from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload, encode_payload
+
+KEYS_MAX = 16
+"""Of a transaction, so many keys are listed for each shard."""
+ENTRIES_PER_HEARTBEAT = 256
+"""A search of the log lets the node's followers know this often that it lives."""
+
+
+def survey(node: Node) -> Survivor:
+    """What the plan needs to know of this node."""
+    shards, identity = node.shards, node.identity
+    watermarks: dict[int, list[tuple[int, int]]] = {}
+    facts: list[ClosedEpochs] = []
+    for knowledge in (shards.knowledge, shards.definitions.knowledge):
+        for shard, mark in knowledge.watermarks.items():
+            watermarks.setdefault(shard, []).append(mark)
+        for (shard, epoch), ts in knowledge.proven.items():
+            watermarks.setdefault(shard, []).append((epoch, ts))
+        facts += [fact for each in knowledge.closed.values() for fact in each]
+    for shard, group in shards.groups.items():
+        if rows_ts := getattr(group.snapshot.local[shard], "rows_ts", 0):  # a checkpoint has only what is committed
+            watermarks.setdefault(shard, []).append((0, rows_ts))
+    cluster, lost = shards.cluster(), identity.lost()
+    pending = {each for each, number in lost.items() if notes_of(cluster).lost.get(each, 0) < number}
+    return Survivor(
+        node.settings.id,
+        identity.cluster_id,
+        [hello.node for hello in identity.callers() if hello.credentials.standing is Standing.MEMBER],
+        lost,
+        sorted(pending | (cluster.members() - wanted_members(cluster)).intersection(lost)),
+        max(notes_of(core.state.configuration).number for core in node.cores().values()),
+        shards.slots.set,
+        {shard: _state_of(group) for shard, group in shards.groups.items()},
+        watermarks,
+        shards.knowledge.global_ts,
+        facts,
+    )
+
+
+def _state_of(group: ShardReplica) -> ReplicaState:
+    state = group.core.state
+    log, members = state.log, changed(state.configuration, notes=b"")
+    last = next((entry for entry in reversed(log.entries) if entry.kind == EntryKind.NORMAL), None)
+    local = group.snapshot.local[group.shard]
+    closed_ts = local.complete_to if last is None else decode_payload(last.payload).closed_ts
+    has_data = bool(log.last_index) and not state.is_barred and state.node not in members.witnesses
+    return ReplicaState(
+        members, state.term, log.last_term, log.last_index, closed_ts, has_data, state.may_vote, group.is_settled()
+    )
+
+
+def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
+    """The cross-shard transactions in this node's logs that some shards may lack.
+
+    Args:
+        closed_ts: by such shard, up to where it has all.
+    """
+    transactions, since_ts = [], {}
+    for shard, group in node.shards.replicas.items():
+        if not _state_of(group).has_data:
+            continue
+        log, local = group.core.state.log, group.snapshot.local[shard]
+        first = next((entry for entry in log.entries if entry.kind == EntryKind.NORMAL), None)
+        begins_ts = local.complete_to if first is None else decode_payload(first.payload).closed_ts
+        since_ts[int(shard)] = begins_ts if log.base_index else 0
+        for record in _records(node, group):
+            cross = record.cross
+            if cross is None or cross.id is None:
+                continue
+            if any(ts == record.ts > closed_ts.get(other, ts) for other, _, ts in cross.dependencies):
+                keys = [*dict.fromkeys(effect.key for effect in record.effects if effect.key is not None)][:KEYS_MAX]
+                names = [repr(key[:200])[2:-1] for key in keys]
+                transactions.append(Transaction(cross.id, record.ts, shard, cross.dependencies, names))
+    return Audit(transactions, since_ts)
+
+
+def _records(node: Node, group: ShardReplica) -> Iterator[TransactionRecord]:
+    yield from group.snapshot.local[group.shard].unsettled()
+    for entry in group.core.state.log.entries:
+        if not entry.index % ENTRIES_PER_HEARTBEAT:
+            node.keep_alive()
+        if entry.kind == EntryKind.NORMAL:
+            yield from decode_payload(entry.payload).transactions
+
+
+def carry_out(node: Node, order: Order) -> None:
+    """Makes this node's replica the only voter of its group. Raises: ClientError."""
+    group = node.shards.groups.get(ShardId(order.shard))
+    if group is None or order.node != node.settings.id or not node.identity.lost():
+        raise ClientError("ERR this order is not for this node, or no node was declared lost")
+    state, seen = group.core.state, order.replica
+    # A surviving leader may go on appending until it notices that it has no majority.
+    has_changed = state.log.last_term != seen.last_term or state.log.last_index < seen.last_index
+    if has_changed or state.term >= order.term or state.installing is not None:
+        raise ClientError(f"ERR {group_name(group.shard)} has changed since the plan was made; run the command again")
+    keep = _last_consistent(group, order)
+    current = state.membership.at(keep)
+    members = _forced_cluster(node, current, order) if group.shard == METADATA else _forced_shard(current, order)
+    final_ts = max(order.final_ts, _state_of(group).closed_ts)
+    closing = encode_payload(EntryPayload(order.term, final_ts, [], facts=order.facts))
+    force(state, Term(order.term), keep, closing, members)
+    console.log("warning", f"{group_name(group.shard)} has lost its majority, and continues from this node's replica")
+
+
+def _last_consistent(group: ShardReplica, order: Order) -> Index:
+    """An uncommitted entry of a failed leader may close an epoch elsewhere than the group has closed it since."""
+    log = group.core.state.log
+    for entry in log.entries[log.commit_index - log.base_index :]:
+        for fact in decode_payload(entry.payload).facts if entry.kind == EntryKind.NORMAL else ():
+            if fact.shard != group.shard or fact in order.facts:
+                continue
+            overlaps = any(each.first <= fact.last and fact.first <= each.last for each in order.facts)
+            is_passed = any(fact.first <= epoch <= fact.last and ts > fact.final_ts for epoch, ts in order.watermarks)
+            if overlaps or (is_passed and fact.last):
+                return Index(entry.index - 1)
+    return log.last_index
+
+
+def _forced_shard(current: Configuration, order: Order) -> Configuration:
+    """Its number is reset, so that it follows the metadata group back to a full set of voters."""
+    own = NodeId(order.node)
+    learners = current.members().intersection(order.survivors).difference(current.witnesses, [own])
+    members = Configuration(voters=(own,), learners=tuple(sorted(learners)))
+    return with_notes(members, changed(notes_of(current), goal=[], number=0))
+
+
+def _forced_cluster(node: Node, current: Configuration, order: Order) -> Configuration:
+    """The lost nodes stay learners until every shard is without them. A witness cannot be a learner, and is dropped."""
+    own, notes = NodeId(order.node), notes_of(current)
+    others = current.members().difference(current.witnesses, [own])
+    members = Configuration(voters=(own,), learners=tuple(sorted(others)))
+    placement = notes.placement
+    if placement is not None and own in placement.labels:
+        labels = {**placement.labels, own: changed(placement.labels[own], is_observer=False)}
+        placement = changed(placement, labels=labels, leaving=[each for each in placement.leaving if each != own])
+    goal = sorted({own, *members.members().intersection(notes.goal)}) if notes.goal else []
+    base = with_notes(members, changed(notes, goal=[], number=order.number, placement=placement))
+    target = with_notes(base, changed(notes_of(base), goal=goal))
+    if notes.shard_set is not None and order.shard_set.version > notes.shard_set.version:
+        target = with_shards(target, order.shard_set)
+    return numbered(base, without_lost(target, node.identity.lost()))

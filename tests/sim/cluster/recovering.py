@@ -1,0 +1,42 @@
+"""Runs `makoctl recover` against simulated nodes."""
+
+from collections.abc import Collection
+from typing import Any
+
+import hiredis
+
+from makoredis.admin.recovery import Recovery
+from makoredis.admin.wire import Refused
+from tests.sim.cluster.world import MS, Client, Network, replies
+
+PATIENCE_MS = 30_000
+
+
+def recovery(world: Network, lost: Collection[int]) -> Recovery:
+    """Through the first running node."""
+
+    def ask(node: int, *words: bytes) -> bytes:
+        process = world.processes.get(node)
+        if process is None or not process.is_up:
+            raise Refused(f"no server at node {node}")
+        client = Client(process, [[*words]])
+        for _ in range(PATIENCE_MS // 5):
+            world.run_until(world.clock.now + 5 * MS)
+            for reply in replies(client):
+                client.close()
+                if isinstance(reply, hiredis.ReplyError):
+                    raise Refused(str(reply))
+                return reply.encode("latin-1")
+        raise AssertionError(f"node {node} does not answer {words[:3]}")
+
+    return Recovery(ask, world.up()[0].id, lost)
+
+
+def recover(world: Network, lost: Collection[int]) -> dict[str, Any]:
+    """With `--yes`. Returns the report once the recovery is over."""
+    tool = recovery(world, lost)
+    report, end = tool.carry_out(), world.clock.now + PATIENCE_MS * MS
+    while left := tool.unfinished():
+        assert world.clock.now < end, left
+        world.run_until(world.clock.now + 200 * MS)
+    return report
