@@ -4,11 +4,12 @@ An index has an entry for each of them, and a query's word asks for several: `ru
 that stem have, and `run`, which has no entry but itself.
 """
 
-from collections.abc import Iterable
-from functools import lru_cache
-from typing import Any, Final
-
-import Stemmer
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import cache, lru_cache
+from importlib import import_module
+from types import ModuleType
+from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.search.definition import Attribute, Definition, Kind
@@ -28,9 +29,32 @@ Synonyms = dict[str, list[str]]
 """By word, the entries of its groups."""
 
 
+@cache
+def _library() -> ModuleType | None:
+    """PyStemmer, or else the same algorithms in Python, which install anywhere. Version 3 of both has other stems."""
+    with suppress(ImportError):
+        compiled = import_module("Stemmer")
+        if compiled.version().startswith("2."):
+            return compiled
+    with suppress(ImportError):
+        return import_module("snowballstemmer")
+    return None
+
+
+def python_stemmer(language: str) -> Callable[[str], str] | None:
+    """snowballstemmer's own; its `stemmer()` would prefer any version of PyStemmer. None: it lacks the language."""
+    kind = getattr(import_module("snowballstemmer"), f"{language.title()}Stemmer", None)
+    return None if kind is None else lambda word: str(kind().stemWord(word))  # one each: a process may have many nodes
+
+
 @lru_cache(64)
-def _stemmer(language: str) -> Any:
-    return Stemmer.Stemmer(language, 0) if language in Stemmer.algorithms() else None
+def _stemmer(language: str) -> Callable[[str], str] | None:
+    library = _library()
+    if library is None:
+        return None
+    if library.__name__ != "Stemmer":
+        return python_stemmer(language)
+    return library.Stemmer(language, 0).stemWord if language in library.algorithms() else None
 
 
 @lru_cache(1 << 16)
@@ -38,19 +62,18 @@ def stem_of(word: str, language: str) -> str:
     """A word's stem; the word if there is none."""
     stemmer = _stemmer(language)
     try:
-        stem: str = word if stemmer is None else stemmer.stemWord(word)
+        word.encode()
     except UnicodeEncodeError:
         return word  # not UTF-8
-    return stem
+    return word if stemmer is None else stemmer(word)
 
 
 @lru_cache(1 << 16)
 def sound_of(word: str) -> str:
     """How a word sounds in English, roughly: equal for `John` and `Jon`; empty for a number."""
-    from doublemetaphone import doublemetaphone  # few indexes need it
+    from makoredis.search.text.metaphone import primary_code  # few indexes need it
 
-    sound: str = doublemetaphone(word)[0]
-    return sound[:_SOUND_LETTERS_MAX]
+    return primary_code(word, _SOUND_LETTERS_MAX)
 
 
 def synonyms_of(definition: Definition) -> Synonyms:
@@ -87,6 +110,8 @@ def entries_of_term(term: Term, definition: Definition) -> list[str]:
     if expander == "PHONETIC" or (expander == "DEFAULT" and _has_sound(term, attributes)):
         entries.append("<" + sound_of(term.text))
     if expander in ("DEFAULT", "SBSTEM"):
+        if _library() is None:
+            raise ClientError("ERR this node has no stemmer; install snowballstemmer<3, or search with VERBATIM")
         stem = stem_of(term.text, term.modifiers.language or definition.language.decode())
         entries += ["+" + stem] if stem == term.text else ["+" + stem, stem]
     return entries

@@ -1,0 +1,61 @@
+"""Stems and sounds are the same on every platform, whichever libraries it has."""
+
+import re
+import subprocess
+import sys
+from random import Random
+
+import pytest
+
+from makoredis.search.text import entries
+from makoredis.search.text.metaphone import primary_code
+from tools.server_command import ROOT
+
+WORDS = sorted({word for page in ROOT.glob("docs/*.md") for word in re.findall(r"\w+", page.read_text().lower())})
+PIECES = """
+a e i o u y b c d f g h j k l m n p q r s t v w x z a e i o u c g ch cc gh gn sch sc th tt mc er ae ey ie ai oi au ou
+van_ von_ san_ _ caesar ia arac aris or ym em ar es id it ed oo uy et anger jose umb ugar eim oek olm olz tion om wicz
+witz ewski owsky cz li gy gg ç ñ 1
+""".split()  # noqa: SIM905
+
+
+def test_sounds():
+    sounds = {"john": "JN", "jon": "JN", "thumb": "0M", "laugh": "LF", "schmidt": "XMT", "highlights": "HLTS", "42": ""}
+    assert {word: entries.sound_of(word) for word in sounds} == sounds
+    assert entries.sound_of("b\udcffd") == "PT"
+
+
+def test_sounds_are_those_of_the_c_library():
+    reference = pytest.importorskip("doublemetaphone").doublemetaphone
+    rng = Random(0)
+    made_up = ["".join(rng.choices(PIECES, k=rng.randint(1, 5))).replace("_", " ") for _ in range(100_000)]
+    assert [word for word in WORDS + made_up if primary_code(word, 4) != reference(word)[0][:4]] == []
+
+
+def test_the_stems_of_both_libraries_agree():
+    compiled = pytest.importorskip("Stemmer")
+    for language in compiled.algorithms():
+        words = [*(WORDS if language == "english" else WORDS[::20]), "häuser", "книгами", "γλώσσες", "الكتاب", "été"]
+        stem = entries.python_stemmer(language)
+        assert list(map(stem, words)) == compiled.Stemmer(language).stemWords(words), language
+
+
+@pytest.mark.parametrize(
+    ("missing", "answer"), [(["Stemmer"], "[1, b'd']"), (["Stemmer", "snowballstemmer"], "install snowballstemmer")]
+)
+def test_a_server_without_a_stemmer(missing, answer):
+    source = f"""
+import sys; sys.modules.update(dict.fromkeys({missing}))
+import makoredis, redis
+with makoredis.open() as db:
+    client = db.redis(protocol=2)
+    client.execute_command("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+    client.hset("d", "t", "running")
+    assert client.execute_command("FT.SEARCH", "i", "running", "VERBATIM", "NOCONTENT") == [1, b"d"]
+    try:
+        print(client.execute_command("FT.SEARCH", "i", "runs", "NOCONTENT"))
+    except redis.ResponseError as error:
+        print(error)
+"""
+    done = subprocess.run([sys.executable, "-c", source], cwd=ROOT, capture_output=True, text=True, timeout=120)
+    assert answer in done.stdout, done.stderr
