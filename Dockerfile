@@ -12,16 +12,13 @@
 # * a password, as above, or (preferred) in the configuration file: `parameters: {requirepass: …}`;
 # * `--protected-mode no`, if the network that the port is published to is trusted.
 FROM python:3.12 AS build
-# plyvel has no wheel for aarch64: there it is built against Debian's LevelDB, and needs that library to run.
-RUN apt-get update && apt-get install -y --no-install-recommends libleveldb-dev
 COPY . /src
 RUN MAKOREDIS_REQUIRE_COMPILED=1 pip wheel --wheel-dir /wheels /src
 
 FROM python:3.12-slim
 
 RUN --mount=from=build,source=/wheels,target=/wheels \
-    apt-get update && apt-get install -y --no-install-recommends libleveldb1d && rm -rf /var/lib/apt/lists/* \
-    && pip install --no-cache-dir --no-index /wheels/* \
+    pip install --no-cache-dir --no-index /wheels/* \
     && useradd --system --uid 999 --no-create-home makoredis \
     && install -d -o makoredis -g makoredis /data
 

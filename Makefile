@@ -1,7 +1,8 @@
 # Everything that people do with makoredis by hand; `make help` lists it.
 #
 # `make setup` creates .venv once, from the fastest Python on the PATH (PYTHON= for another), and installs makoredis there
-# with its hot modules compiled (setup.py). Stamp files remember that, so it costs nothing until something changes.
+# with its hot modules compiled (setup.py); `make run` does the same without the tools for tests and checks. Stamp files
+# remember that, so it costs nothing until something changes.
 
 VENV := .venv
 SOURCES := $(shell find makoredis makobench resp -regex '.*\.\(py\|json\|lua\|html\|yml\)')
@@ -25,23 +26,35 @@ QUICK := tests/test_tidy.py tests/golden tests/unit tests/compat/test_strings.py
 help: ## Shows this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(VENV)/.ready ## Creates .venv with everything that running and testing needs
+setup: $(VENV)/.tools $(VENV)/.ready ## Creates .venv with everything that running and testing needs
 
 $(VENV)/.packages: pyproject.toml
+	@test -d $(VENV) || echo "Choosing a Python and creating $(VENV)."
 	@PYTHON="$(PYTHON)" sh tools/make_venv.sh $(VENV)
-	$(PIP) 'setuptools>=70.1' 'mypy>=2.0'
-	$(PIP) --no-build-isolation -e '.[test,dev]'
+	@echo "Installing the packages that the server and its build need. That takes about half a minute."
+	@$(RUN) -m tools.requirements build > $(VENV)/build.txt
+	@$(PIP) -r $(VENV)/build.txt
+	@$(PIP) --no-build-isolation -e .
+	@touch $@
+
+$(VENV)/.tools: $(VENV)/.packages
+	@echo "Installing the tools for tests and checks."
+	@$(RUN) -m tools.requirements test dev > $(VENV)/tools.txt
+	@$(PIP) -r $(VENV)/tools.txt
 	@touch $@
 
 $(VENV)/.ready: $(VENV)/.packages setup.py $(SOURCES)
 	@test setup.py -ot $@ || rm -rf build
-	@echo "Installing makoredis. Compiling its hot modules takes a minute or two the first time."
-	$(PIP) --no-build-isolation --no-deps --force-reinstall $(PACKAGE)
-	@$(VENV)/bin/makoredis --version | grep -qw compiled || \
+	@echo "Installing makoredis."
+	@test -n "$(MAKOREDIS_PLAIN)" || test "$(PACKAGE)" != . || \
+		echo "Compiling its hot modules takes about two minutes the first time; MAKOREDIS_PLAIN=1 skips that."
+	@$(PIP) --no-build-isolation --no-deps --force-reinstall $(PACKAGE)
+	@test -z "$(MAKOREDIS_PLAIN)" || echo "Not compiled, so requests cost a fifth more; 'make clean setup' compiles."
+	@test -n "$(MAKOREDIS_PLAIN)" || $(VENV)/bin/makoredis --version | grep -qw compiled || \
 		echo "Not compiled, so requests cost a fifth more; '$(RUN) -m pip install -v .' says why."
 	@touch $@
 
-run: setup ## Serves on 127.0.0.1:6380 with data in ./makoredis-data (PORT=, DIR=, ARGS=)
+run: $(VENV)/.ready ## Serves on 127.0.0.1:6380 with data in ./makoredis-data (PORT=, DIR=, ARGS=)
 	@exec $(VENV)/bin/makoredis --port $(PORT) --dir $(DIR) $(ARGS)
 
 test: setup ## Runs the tests, in a quarter of an hour (ARGS= for a part; ARGS='-n 0 -s' one at a time, with output)
@@ -65,7 +78,7 @@ lane-servers:
 lane-simulations:
 	nice -n 8 $(LANE) -n 2 --dist loadfile $(SIMULATIONS)
 
-test-quick: $(VENV)/.packages ## Runs the unit tests and a few of every other kind, in under three minutes; no build
+test-quick: $(VENV)/.tools ## Runs the unit tests and a few of every other kind, in under three minutes; no build
 	$(RUN) -m pytest -n 2 $(QUICK) $(ARGS)
 
 test-shards: setup ## The part of `make test` that compares three nodes with three shards to a real redis-server
@@ -74,11 +87,11 @@ test-shards: setup ## The part of `make test` that compares three nodes with thr
 test-long: setup ## Runs the soak tests too: many crashes, a million keys
 	$(RUN) -m pytest -m 'long or not long' $(ARGS)
 
-check: $(VENV)/.packages ## Lints and type-checks
+check: $(VENV)/.tools ## Lints and type-checks
 	$(RUN) -m ruff check .
 	$(RUN) -m mypy makoredis makobench resp
 
-format: $(VENV)/.packages ## Sorts imports and applies the linter's safe fixes
+format: $(VENV)/.tools ## Sorts imports and applies the linter's safe fixes
 	$(RUN) -m ruff check --fix .
 
 docs: setup ## Writes the generated pages of docs/ anew

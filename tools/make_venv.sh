@@ -21,10 +21,11 @@ def work():
     return time.perf_counter() - started
 print(int(min(work() for _ in range(5)) * 1e6))'
 
-# Succeeds if plyvel is installed, has a wheel for the interpreter, or can be built for it.
+# Succeeds if plyvel is installed, can be built for the interpreter, or it or a fork has a wheel (pyproject.toml).
 plyvel_probe='
 import importlib.util, os, platform, shlex, subprocess, sys, sysconfig
-has_wheel = sys.version_info < (3, 13) and platform.machine() == "x86_64" and platform.libc_ver()[0] == "glibc"
+has_wheel = sys.version_info < (3, 15) and platform.machine() in ("x86_64", "aarch64")
+has_wheel = has_wheel and platform.libc_ver()[0] == "glibc"
 if not has_wheel and not importlib.util.find_spec("plyvel"):
     compiler = os.environ.get("CXX") or sysconfig.get_config_var("CXX") or "c++"
     command = shlex.split(compiler + " " + os.environ.get("CPPFLAGS", ""))

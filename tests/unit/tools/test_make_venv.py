@@ -34,7 +34,7 @@ def make_venv(
     for program in ("sort", "sed", "rm"):
         (folder / program).symlink_to(shutil.which(program))
     for minor in minors:
-        path = folder / f"python3.{minor}"
+        path = folder / (f"python3.{minor}" if minor < 15 else "python3")
         path.write_text(INTERPRETER.format(python=sys.executable, version=(3, minor), machine=machine))
         path.chmod(0o755)
     environment = {"PATH": str(folder), "CXX": shutil.which("true" if has_headers else "false"), "PYTHON": chosen}
@@ -45,7 +45,7 @@ def make_venv(
 
 
 def test_an_interpreter_without_a_wheel_is_passed_over(tmp_path: Path) -> None:
-    assert make_venv(tmp_path, [12, 13, 14], "x86_64", has_headers=False) == ([], "python3.12")
+    assert make_venv(tmp_path, [12, 15], "x86_64", has_headers=False) == ([], "python3.12")
 
 
 def test_a_moment_of_load_does_not_select_the_slower_interpreter(tmp_path: Path) -> None:
@@ -54,17 +54,21 @@ def test_a_moment_of_load_does_not_select_the_slower_interpreter(tmp_path: Path)
     assert make_venv(tmp_path, [11, 12], "x86_64", has_headers=False) == ([], "python3.12")
 
 
-@pytest.mark.parametrize(("minor", "machine"), [(13, "x86_64"), (12, "aarch64")])
-def test_with_headers_no_wheel_is_needed(tmp_path: Path, minor: int, machine: str) -> None:
-    assert make_venv(tmp_path, [minor], machine, has_headers=True) == ([], f"python3.{minor}")
+@pytest.mark.parametrize(("minor", "machine"), [(14, "x86_64"), (11, "aarch64")])
+def test_with_a_wheel_no_headers_are_needed(tmp_path: Path, minor: int, machine: str) -> None:
+    assert make_venv(tmp_path, [minor], machine, has_headers=False) == ([], f"python3.{minor}")
+
+
+def test_with_headers_no_wheel_is_needed(tmp_path: Path) -> None:
+    assert make_venv(tmp_path, [12], "riscv64", has_headers=True) == ([], "python3.12")
 
 
 @pytest.mark.parametrize(
     ("minors", "machine", "chosen", "package"),
     [
-        ([13], "x86_64", "", "libleveldb-dev"),
-        ([11, 12], "aarch64", "", "libleveldb-dev"),
-        ([12, 13], "x86_64", "python3.13", "libleveldb-dev"),
+        ([15], "x86_64", "", "libleveldb-dev"),
+        ([11, 12], "riscv64", "", "libleveldb-dev"),
+        ([12, 15], "x86_64", "python3", "libleveldb-dev"),
         ([10], "x86_64", "", "python3-venv"),
         ([10, 12], "x86_64", "python3.10", "python3-venv"),
     ],
