@@ -27,7 +27,7 @@ from makoredis.search.rdb.encode import sections
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.state.conditions import Conditions
-from makoredis.server.transfer.redis_files import RedisFiles, fingerprint, is_known, read_known, write_known
+from makoredis.server.transfer.redis_files import RedisFiles, fingerprint, keep_unless_own, read_known, write_known
 from makoredis.server.turn.clock import TurnClock
 from makoredis.version import VERSION
 from resp.replies import OK, Error, Reply
@@ -199,12 +199,8 @@ class Saves:
         fingerprints = [fingerprint(new)]
         if dump.exists():
             shutil.copymode(dump, new)
-            if is_known(data, dump):
+            if not keep_unless_own(data, dump):
                 fingerprints.append(fingerprint(dump))
-            else:
-                aside = dump.with_name(f"{dump.name}.not-loaded-{time.time_ns() // 1_000_000}")
-                dump.rename(aside)
-                console.log("warning", f"{dump} was never loaded here, so it is kept as {aside}")
         write_known(data, {**read_known(data), dump.name: fingerprints})
         new.replace(dump)
         sync_directory(dump.parent)
