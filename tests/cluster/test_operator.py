@@ -125,6 +125,9 @@ def test_a_dump_is_private(tmp_path: Path) -> None:
         node = commands.new()
         assert node.run(str(tmp_path / "redis.conf"), "--port", str(node.port)).ready().client().save()
         assert (tmp_path / "dump.rdb").stat().st_mode & 0o777 == 0o600
+        (tmp_path / "dump.rdb").chmod(0o644)  # as Redis leaves it
+        assert node.client().save()
+        assert (tmp_path / "dump.rdb").stat().st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize(

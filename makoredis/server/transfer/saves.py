@@ -8,7 +8,6 @@ reads it again: it is there for backup jobs and for going back to Redis (docs/ad
 import errno
 import gc
 import os
-import shutil
 import signal
 import time
 from collections.abc import Iterator
@@ -197,10 +196,8 @@ class Saves:
         dump, new, data = self._dump(), self._temporary(), Path(self.config.directory)
         assert dump is not None
         fingerprints = [fingerprint(new)]
-        if dump.exists():
-            shutil.copymode(dump, new)
-            if not keep_unless_own(data, dump):
-                fingerprints.append(fingerprint(dump))
+        if dump.exists() and not keep_unless_own(data, dump):
+            fingerprints.append(fingerprint(dump))
         write_known(data, {**read_known(data), dump.name: fingerprints})
         new.replace(dump)
         sync_directory(dump.parent)
