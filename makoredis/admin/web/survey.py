@@ -28,6 +28,8 @@ REUSE_SECONDS = 0.5
 """HTTP requests within this time share one survey, however many consoles are open."""
 WAIT_SECONDS = 2.0
 """For the report of a connected node."""
+HUNG_SECONDS = 3.0
+"""A node that has been silent for so long is not waited for. Even an idle one reports its links more often."""
 FRESH_SECONDS = 5.0
 """A connected node counts as up for this long after its last report."""
 NO_HISTORY = 1 << 62
@@ -91,7 +93,9 @@ class Survey:
         if round not in self._rounds:
             return True
         now, own = self._server.node.now(), round.reports[0].state
-        if now < round.deadline and not {report.state.node for report in round.reports}.issuperset(round.asked):
+        transport, arrived = self._server.node.transport, {report.state.node for report in round.reports}
+        silences = [transport.callers.silent_seconds(NodeId(peer)) for peer in {*round.asked} - arrived if transport]
+        if now < round.deadline and any(seconds < HUNG_SECONDS for seconds in silences):
             return False
         self._rounds.remove(round)
         fresh = {peer: state for peer, (at, state) in self._states.items() if at > now - FRESH_SECONDS}
