@@ -20,7 +20,7 @@ from makoredis.admin import collector, first_start
 from makoredis.admin.loading import Loading
 from makoredis.admin.ping import ADDRESS_FILE
 from makoredis.admin.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
-from makoredis.admin.stopping import transfer_leaderships
+from makoredis.admin.stopping import Stopping
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base import console
 from makoredis.base.addresses import address_text
@@ -300,19 +300,12 @@ async def _run(server: Server, recorder: Recorder, announce: Callable[[], None],
 
 
 async def _stop_on_signal(server: Server, signals: AsyncIterator[int]) -> None:
-    """A second signal does not wait for the transfers."""
-
-    async def stop() -> None:
-        await transfer_leaderships(server)
-        server.stop_event.set()
-
-    async with trio.open_nursery() as nursery:
-        async for number in signals:
-            console.log("info", f"{signal.Signals(number).name}: stopping")
-            if nursery.child_tasks:
-                server.stop_event.set()
-            else:
-                nursery.start_soon(stop)
+    async for number in signals:
+        console.log("info", f"{signal.Signals(number).name}: stopping")
+        if server.node.balancer.is_stopping:  # a second signal does not wait
+            server.stop_event.set()
+        else:
+            Stopping(server, server.stop_event.set).begin()
 
 
 async def _stop_with_stdin(server: Server) -> None:

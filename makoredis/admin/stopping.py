@@ -1,60 +1,70 @@
-"""Before a node stops on a signal, it transfers its leaderships. The other nodes' clients then wait for no election."""
+"""A stop on a signal, in such an order that the other nodes' clients wait neither for an election nor for a lock.
 
-import trio
+1. The node reports that it cannot lead, so that no leadership returns to it, and transfers those that it has.
+2. It pauses its own clients, and finishes their requests. Their cross-shard transactions hold locks on other nodes.
+"""
 
-from makoredis.admin.web.bridge import Bridge
+from collections.abc import Callable
+from math import inf
+
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.membership.driver import successors, try_transfer
-from makoredis.cluster.node import Node
 from makoredis.server.server import Server
 
-POLL_SECONDS = 0.01
-ELECTIONS_MAX = 3
-"""After so many election timeouts the node stops anyway. A transfer that fails takes one."""
+TRANSFER_ELECTIONS = 2
+"""The time for the first step, in election timeouts. A transfer that fails takes one, and the second step has one."""
+PAUSE_MS = 3_600_000
+"""Longer than any stop."""
 
 
-async def transfer_leaderships(server: Server) -> None:
-    """Returns when another node leads each group that can be transferred, or when the time is over."""
-    node = server.node
-    if node.transport is None:
-        return
-    transfers, bridge = _Transfers(node), Bridge(server.reactor)
-    try:
-        with trio.move_on_after(ELECTIONS_MAX * node.settings.election_ticks * node.settings.tick_seconds):
-            while await bridge.call(transfers.advance):  # inside a turn, so that the messages leave
-                await trio.sleep(POLL_SECONDS)
-    finally:
-        bridge.close()
-    if transfers.done:
-        console.log("info", f"leaderships transferred: {len(transfers.done)}")
+class Stopping:
+    """Runs on the node's ticks."""
 
-
-class _Transfers:
-    """Each group is transferred once, and each successor tried once: the other nodes may be stopping too."""
-
-    def __init__(self, node: Node) -> None:
-        self._node = node
+    def __init__(self, server: Server, stop: Callable[[], None]) -> None:
+        self._server = server
+        self._node = node = server.node
+        self._stop = stop
+        self._election_seconds = node.settings.election_ticks * node.settings.tick_seconds
+        self._transfers_until = node.now() + TRANSFER_ELECTIONS * self._election_seconds
+        self._requests_until = inf
         self._tried: dict[ShardId, list[NodeId]] = {}
-        self.done: set[ShardId] = set()
+        """Each successor is tried once: the other nodes may be stopping too."""
 
-    def advance(self) -> bool:
-        """Begins the transfers that are due. Returns whether any is in progress."""
+    def begin(self) -> None:
+        """May be called between turns."""
+        if not self._node.shards.peers():
+            self._stop()
+            return
+        self._node.balancer.is_stopping = True
+        self._server.clients.defer(self._node.wake)
+        self._server.polls.add(self._advance)
+
+    def _advance(self) -> bool:
+        """Returns whether the node has stopped."""
+        server, now = self._server, self._node.now()
         groups = self._node.shards.groups
-        return bool([shard for shard in groups if shard not in self.done and self._advance(shard)])
+        if now < self._transfers_until and [shard for shard in groups if self._transfer(shard)]:
+            return False
+        if self._requests_until == inf:
+            self._requests_until = now + self._election_seconds
+            server.pause.start(server.clock.now_ms + PAUSE_MS, writes_only=False)
+        if now < self._requests_until and (server.router.is_waiting() or len(self._node.shards.coordinator)):
+            return False
+        if transferred := [shard for shard in self._tried if shard in groups and not groups[shard].is_leader]:
+            console.log("info", f"leaderships transferred: {len(transferred)}")
+        self._stop()
+        return True
 
-    def _advance(self, shard: ShardId) -> bool:
+    def _transfer(self, shard: ShardId) -> bool:
+        """Begins a group's transfer if that is due. Returns whether one is in progress."""
         node, group = self._node, self._node.shards.groups[shard]
-        status = group.core.status()
-        if not group.is_leader:
-            if shard in self._tried and status.leader is not None:
-                self.done.add(shard)
-            # The successor may need this node's vote.
-            return shard in self._tried and status.leader is None and node.is_connected(self._tried[shard][-1])
+        status, tried = group.core.status(), self._tried.get(shard, [])
+        if not group.is_leader:  # the successor may need this node's vote
+            return bool(tried) and status.leader is None and node.is_connected(tried[-1])
         if status.transferring_to is not None:
             self._tried.setdefault(shard, [status.transferring_to])
             return node.is_connected(status.transferring_to)
-        tried = self._tried.get(shard, [])
         able = [peer for peer in successors(group) if node.is_connected(peer) and peer not in tried]
         if able:
             self._tried[shard] = [*tried, able[0]]

@@ -51,6 +51,8 @@ class Balancer:
         self.connectivity = connectivity
         self.reporter = Reporter(settings, shards, keepers)
         self.silence = Silence()
+        self.is_stopping = False
+        """Whether the node is about to stop. It reports like a full one, which gets no leadership and no replica."""
         self._log = log
         self._at_rest: Cluster | None = None
         """The last state for which the planner had no step."""
@@ -61,7 +63,8 @@ class Balancer:
     def tick(self, now: float, *, is_full: bool) -> None:
         """Reports and plans. The statuses of `membership` have to be current."""
         connectivity, status = self.connectivity, self.membership.statuses[METADATA]
-        connectivity.tick(self.membership, now, self.reporter.report(self.membership.statuses, is_full=is_full))
+        report = self.reporter.report(self.membership.statuses, is_full=is_full or self.is_stopping)
+        connectivity.tick(self.membership, now, report)
         configuration = status.configuration
         self._log_overrides(placement_of(configuration).overrides)
         silent = connectivity.unlinked(configuration.members()) if status.node in configuration.voters else ()
