@@ -20,7 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from makoredis.admin import backup_tool, balancing, resharding
+from makoredis.admin import backup_tool, balancing, recovery, resharding
 from makoredis.admin.options import parse
 from makoredis.admin.tls_options import tls_of
 from makoredis.admin.wire import Address, Failed, Refused, plain
@@ -211,6 +211,8 @@ def run(client: Client, options: argparse.Namespace) -> Any:
         return _with_health(client, with_leaders_view(client, _status(client)))
     if command == "each":
         return _each(client, options)
+    if command == "recover":
+        return recovery.run(client, options)
     if command in resharding.COMMANDS:
         return resharding.run(client, options)
     if command in balancing.COMMANDS:
