@@ -22,8 +22,8 @@ FILE_KEYS = {
     "shards": "Number of shards. To change it on a running cluster, use `makoctl add-shard` and `makoctl "
     "remove-shard`.",
     "first_shards": "Number of shards that get slots when the cluster is created (0: all). The others start empty.",
-    "replication_factor": "Voting replicas per shard; a change counts once every member has it. 0: every node has "
-    "every shard.",
+    "replication_factor": "Voting replicas per shard. 0: every node has every shard. `makoctl set` changes this key "
+    "and the next three at run time; an edit of this one counts once every member has it.",
     "dead_after_ms": "With `replication_factor`, the replicas of a node that is down this long are rebuilt elsewhere.",
     "leader_region": "Leaders are kept in this region while it is healthy.",
     "preferred_leader": "Name of the node that leads its shards while it is healthy.",
