@@ -4,10 +4,13 @@ import json
 import os
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+import redis
 
-from makoredis.admin import backup_tool, makoctl
+from makoredis.admin import backup_tool, makoctl, options, resharding
+from makoredis.admin.wire import Refused
 from makoredis.command_line import main
 from tests.cluster.commands import Commands
 from tests.cluster.processes import Cluster, wait_for
@@ -146,6 +149,19 @@ def test_check_config_refuses_what_a_start_would(tmp_path: Path, capsys, lines: 
     assert text in capsys.readouterr().err
 
 
-def test_a_file_without_nodes_may_name_a_region(tmp_path: Path) -> None:
-    (tmp_path / "cluster.yml").write_text("leader_region: east\nreplication_factor: 3\n")
-    assert main(["--config", str(tmp_path / "cluster.yml"), "--region", "west", "--check-config"]) == 0
+def test_a_file_without_nodes_may_name_a_region_and_its_password_holds_at_a_start(tmp_path: Path) -> None:
+    (file := tmp_path / "node.yml").write_text("leader_region: east\nparameters: {requirepass: pw}\n")
+    with Commands(tmp_path) as commands:
+        node = commands.new().start("--config", str(file), "--region", "east").ready()
+        for _ in range(2):
+            assert node.client(password="pw").config_set("requirepass", "")
+            assert node.client().set("k", "v") and node.stop() == 0
+            with pytest.raises(redis.AuthenticationError):
+                node.start("--config", str(file)).ready().client().get("k")
+
+
+def test_a_migration_that_was_stopped_is_no_success() -> None:
+    unmoved = {"runs": [[0, 16383, 1]], "shards": [{"id": 1}, {"id": 2}], "moves": []}
+    client = Mock(call=lambda *words: unmoved, wait_for=lambda look, condition, what: look())
+    with pytest.raises(Refused, match="100 slots did not move"):
+        resharding.run(client, options.parse(["reshard", "0", "99", "2"]))

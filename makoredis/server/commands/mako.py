@@ -208,6 +208,8 @@ def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) 
         if session.closed_reason is None:
             is_done = encode(OK, session.protocol).__eq__
             administer(session, METADATA, [*argv, _PROGRESS], is_change=False, then=ask_later, is_final=is_done)
+            if (outstanding := server.router.requests.waiting.get(session.id)) is not None:
+                outstanding.follows_commit = True  # a timeout must not say that nothing was executed
         return True
 
     administer, ask_later = server.router.jobs.administer, partial(server.polls.add, ask_for_progress)

@@ -36,6 +36,16 @@ def test_a_removal_shows_as_a_change_until_it_ends_or_is_cancelled():
     assert str(*replies(client)) == "ERR the removal of node 4 was cancelled"
 
 
+def test_a_removal_that_loses_its_leader_does_not_claim_to_have_had_no_effect():
+    world = Placed(4, 4)
+    world.ask(4, "CONFIG SET request-timeout-ms 1000")
+    client = world.send(4, "MAKO REMOVE 3")
+    world.until(lambda: world.planned())
+    world.isolate(world.node(4))
+    world.until(lambda: client.replies)
+    assert client.replies.startswith(b"-UNKNOWN")
+
+
 def test_nowait_returns_while_the_node_is_a_member():
     world = Placed(4, 4)
     assert "syntax" in str(world.mako("REMOVE 4 PROGRESS"))
