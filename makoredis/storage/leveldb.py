@@ -21,6 +21,7 @@ from makoredis.base.errors import StorageError
 _INSTALLED = import_module("plyvel._plyvel" if find_spec("plyvel") else "plyvel_next._plyvel")
 _DEFAULT_ENV = "_ZN7leveldb3Env7DefaultEv"
 """`leveldb::Env::Default()`, which owns those variables."""
+_MFD_CLOEXEC = 1
 
 _used: list[ModuleType] = []
 """By this process and its ancestors. They stay referenced, so that no inherited database is ever destroyed."""
@@ -70,7 +71,10 @@ def _library_of(extension: Path) -> Path:
 
 def _in_memory(files: ExitStack, content: bytes) -> str:
     """The path of a file with this content. Each differs, or the loader would take the file for an earlier one."""
-    file = files.enter_context(open(os.memfd_create("leveldb"), "wb"))  # noqa: SIM115 - the stack closes it
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(b"leveldb", _MFD_CLOEXEC)  # conda's `os` lacks it
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    file = files.enter_context(open(descriptor, "wb"))  # noqa: SIM115 - the stack closes it
     file.write(content)
     file.flush()
     return f"/proc/self/{'./' * next(_serial)}fd/{file.fileno()}"
