@@ -90,8 +90,8 @@ def test_a_dump_goes_there_and_back(configured: Configured, tmp_path: Path) -> N
     client = server.start().client()
     assert "loaded" not in server.output and client.get("last") == b"3"
     assert server.stop() == 0
-    dump, *kept = sorted(tmp_path.glob("*.rdb*"))
-    assert dump.name == "dump.rdb" and all(path.read_bytes() == original for path in kept)
+    dump, kept = sorted(tmp_path.glob("*.rdb*"))
+    assert dump.name == "dump.rdb" and kept.name.startswith("dump.rdb.original-") and kept.read_bytes() == original
     with real_server(tmp_path) as real:
         assert real.mget("text", "new", "last") == [b"1", b"2", b"3"] and real.pexpiretime("text") == LATE
         assert real.fcall("hello", 0) == b"hello" and real.info("keyspace")["db3"]["keys"] == 1

@@ -4,6 +4,7 @@ import contextlib
 import os
 import resource
 import socket
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -366,10 +367,13 @@ def test_who_has_not_said_hello_cannot_fill_the_memory() -> None:
 def test_a_message_of_lists_within_lists_is_refused() -> None:
     fields = msgspec.msgpack.decode(HELLO)
     one_more = b"\xdc" + (len(fields) + 1).to_bytes(2)
-    nested = one_more + b"".join(map(msgspec.msgpack.encode, fields)) + b"\x91" * 10_000 + b"\x01"
-    with called(encode_command([nested])) as (transport, said):
+    # Python 3.14 recurses until the stack is full, which takes more than a stranger may send.
+    before, depth = (encode_command([HELLO]), 1_000_000) if sys.version_info >= (3, 14) else (b"", 10_000)
+    nested = one_more + b"".join(map(msgspec.msgpack.encode, fields)) + b"\x91" * depth + b"\x01"
+    data, expected = before + encode_command([nested]), ["refused a peer: its message is nested too deeply"]
+    with called(*(data[at : at + 16_000] for at in range(0, len(data), 16_000))) as (transport, said):
         assert transport.callers.by_fd == {}
-        assert said == ["refused a peer: its message is nested too deeply"]
+        assert said == (["node 2 has called", *expected, "node 2 has gone"] if before else expected)
 
 
 def test_callers_that_say_nothing_are_hung_up_on_when_more_come() -> None:
