@@ -93,7 +93,8 @@ class Connectivity:
         self._report(peers, heard, now, membership.metadata.leader, own)
         reports = {self.node: self._own, **{peer: self._reports[peer] for peer in heard}}
         self._compare({node: len(report.linked) for node, report in reports.items()}, now)
-        membership.avoided = {*self._lesser_since, *self._avoided_until}
+        unable = [node for node, report in reports.items() if not report.can_lead]
+        membership.avoided = {*self._lesser_since, *self._avoided_until, *unable}
         led = [group for group in membership.shards.groups.values() if group.is_leader]
         if self.node in self._lesser_since:
             for group in led:
