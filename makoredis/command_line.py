@@ -64,6 +64,8 @@ def main(arguments: list[str] | None = None) -> int:
         return follow.main(words[1:])
     # As redis-server: whoever closes the terminal stops nothing by it.
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    if os.getpid() == 1:  # it gets no signal that it has no handler for, so it could not be stopped while it loads
+        signal.signal(signal.SIGTERM, lambda number, frame: os._exit(128 + number))
     try:
         options, file = _read(words)
         if len(file.nodes) > 1 and options.node is None and not options.check_config:
@@ -136,7 +138,7 @@ class _Stopped(BaseException):
 
 @contextmanager
 def _stopped_by_sigterm() -> Iterator[None]:
-    """Process 1 of a container gets no signal that it has no handler for. Raises: _Stopped."""
+    """For a wait that can end at any point. Raises: _Stopped."""
 
     def stop(number: int, frame: object) -> None:
         raise _Stopped

@@ -164,7 +164,7 @@ class Workers:
         return self._directory if number == 1 else self._directory / f"{WORKER_PREFIX}{number}"
 
     def peer_address(self, number: int) -> tuple[str, int]:
-        """For a worker that has yet to join."""
+        """It follows the first worker's, also when that changes."""
         host, port = self._settings.addresses[self._settings.id]
         return host, _shifted(port, number)
 
@@ -251,7 +251,7 @@ class Workers:
         if number == 1:
             return settings
         member = read_member(self.directory(number))
-        assert member is not None and first.peer_address is not None
+        assert member is not None
         config.directory = str(self.directory(number))
         table.set_at_start("unixsocket", "")
         table.set_at_start("http-port", str(_shifted(table.integer("http-port"), number)))
@@ -265,8 +265,8 @@ class Workers:
             members=(),
             witnesses=(),
             has_joined=True,
-            listen=(self._listen[0], member.peer_port - first.peer_address[1] + self._listen[1]),
-            addresses={**peers, **first.addresses, node: (member.host, member.peer_port)},
+            listen=(self._listen[0], _shifted(self._listen[1], number)),
+            addresses={**peers, **first.addresses, node: self.peer_address(number)},
             clients={**first.clients, node: first.clients[first.id]},
         )
 

@@ -216,7 +216,8 @@ class NodeIdentity:
         return self._screening.refusal(hello, self._credentials(), known, self.lost())
 
     def _refused(self, node: NodeId, refusal: Refusal) -> None:
-        """Raises: Fatal. Lost nodes that return together could otherwise serve their old data as a majority."""
+        """Raises: Fatal for a lost node. Several that return together could serve their old data as a majority."""
+        self._quorum_since = None  # that node may have data, and may still hear this one's predecessor
         if refusal.is_lost:
             raise Fatal(
                 f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
@@ -321,8 +322,9 @@ class NodeIdentity:
         if self._quorum_since is None:
             self._quorum_since = now
         missing = first.members() - empty
-        links = [link for node, link in transport.links.items() if node in missing and link.state == "up"]
-        is_awaited = any(now - link.up_at > SHORT_SECONDS for link in links)  # it listens there, and may be busy
+        # A member that listens and says nothing may be busy.
+        links = [link for node, link in transport.links.items() if node in missing]
+        is_awaited = any(link.state in ("up", "on trial") and now - link.up_at > SHORT_SECONDS for link in links)
         return not missing or (now - self._quorum_since >= FOUNDING_SECONDS and not is_awaited)
 
     def _campaign_first(self) -> None:

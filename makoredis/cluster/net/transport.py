@@ -75,7 +75,7 @@ class _Link:
         """Where that is, while it is asked for."""
         self.sock: socket.socket | None = None
         self.state = "down"
-        """down, dialling, greeting (the TLS handshake is under way) or up."""
+        """down, dialling, greeting (the TLS handshake is under way), on trial (`_up`) or up."""
         self.out: list[bytes] = []
         self.is_held = False
         """Whether everything in `out` may wait."""
@@ -96,8 +96,6 @@ class _Link:
         """Those that were sent last."""
         self.response = b""
         """What the peer has sent back on this connection."""
-        self.refused_for = ""
-        """The reason that was logged last."""
         self.failures = 0
         """Calls in a row that reached nobody, or were refused."""
 
@@ -168,6 +166,8 @@ class Transport:
         """Nodes that called and are no members: they are dialled as long as their call lasts."""
         self._said: dict[str, float] = {}
         """What was said of peers that were refused, and when."""
+        self._refusals: dict[NodeId, dict[tuple[str, int], str]] = {}
+        """By member and address, why this node's calls have been refused since that member's last call."""
         self.held_at = 0.0
         """When the first of the messages that wait was sent; 0: none waits, for all that is known."""
         self.held_last_at = 0.0
@@ -219,6 +219,7 @@ class Transport:
 
     def call_back(self, node: NodeId, address: tuple[str, int]) -> None:
         """Dials a node that has called: a member without waiting for the back-off, any other as a guest."""
+        self._refusals.pop(node, None)
         if node in self.links:
             if self.links[node].state == "down":
                 self.links[node].retry_at = 0.0
@@ -464,6 +465,9 @@ class Transport:
                 # The peer's machine is gone, or the way there: nothing will come on what it has dialled either.
                 self._down(link, "it does not respond")
                 self.callers.hang_up(link.node)
+            elif link.state == "on trial" and (link.node not in self._refusals or link.retry_at <= self.now()):
+                self._refusals.pop(link.node, None)
+                self._use(link)
             elif link.state == "dialling" and link.retry_at <= self.now():
                 self._down(link, "no answer")
             elif link.state == "down" and link.retry_at <= self.now():
@@ -570,12 +574,22 @@ class Transport:
         self.greetings.begin(wrapped, done, failed)
 
     def _up(self, link: _Link) -> None:
+        """Says hello. Where the last call was refused, the node hears of this one only when it has lasted."""
         link.state = "up"
         link.up_at = self.now()
         link.delay_seconds = self.delay_to(link.node)
         link.credentials, link.response = self.credentials(link.node), b""
         hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node, credentials=link.credentials)
         link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
+        is_on_trial = link.address in self._refusals.get(link.node, ())
+        self._write(link)
+        if not is_on_trial:
+            self.receiver.peer_connected(link.node)
+        elif link.state == "up":
+            link.state, link.retry_at = "on trial", self.now() + DIAL_SECONDS
+
+    def _use(self, link: _Link) -> None:
+        link.state = "up"
         self._write(link)
         self.receiver.peer_connected(link.node)
 
@@ -583,8 +597,9 @@ class Transport:
         was_up = link.state == "up"
         was_short = self.now() - link.up_at < SHORT_SECONDS
         if was_up and not was_short:
-            link.backoff, link.refused_for = BACKOFF_SECONDS_MIN, ""
-        refusal = _refusal_on(link, link.sock) if was_up and is_failure and link.sock is not None else None
+            link.backoff = BACKOFF_SECONDS_MIN
+        has_said_hello = was_up or link.state == "on trial"
+        refusal = _refusal_on(link, link.sock) if has_said_hello and is_failure and link.sock is not None else None
         link.failures = link.failures + 1 if not was_up or (refusal is not None and refusal.reason) else 0
         if link.sock is not None:
             self.greetings.forget(link.sock.fileno())
@@ -600,20 +615,20 @@ class Transport:
         link.lanes = Lanes(self._numbers)
         link.out.clear()
         link.is_held = False
+        if refusal is not None:
+            self._report_refusal(link, refusal)
         if was_up:
             if not is_failure:
                 self.receiver.log("info", f"closed the connection to node {link.node}: {reason}")
-            elif refusal is not None:
-                self._report_refusal(link, refusal)
-            elif was_short and reason == CLOSED:
+            elif refusal is None and was_short and reason == CLOSED:
                 self.say(f"connection to node {link.node} ended at once: {reason} (check that node's log)")
-            else:
+            elif refusal is None:
                 self.receiver.log("warning", f"connection to node {link.node} lost: {reason}")
             self.receiver.peer_lost(link.node)
 
     def _report_refusal(self, link: _Link, refusal: Refusal) -> None:
-        if refusal.reason not in ("", link.refused_for):
-            link.refused_for = refusal.reason
+        if refusal.reason not in ("", self._refusals.get(link.node, {}).get(link.address)):
+            self._refusals.setdefault(link.node, {})[link.address] = refusal.reason
             place, reason = address_text(*link.address), "".join(filter(str.isprintable, refusal.reason[:300]))
             self.receiver.log("warning", f"the node at {place}, dialled as node {link.node}, refuses: {reason}")
         self.on_refusal(link.node, refusal)

@@ -3,6 +3,7 @@
 import shutil
 from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Standing
 from makoredis.consensus.core import ElectionRule
 from tests.sim.cluster.node import Process
+from tests.sim.cluster.sockets import PeerSocket
 from tests.sim.cluster.world import Network, World, replies
 
 KEYS = [f"key{number}" for number in range(100)]
@@ -91,6 +93,20 @@ def test_an_empty_majority_founds_nothing_beside_a_member_with_data() -> None:
     assert [each.node.identity.standing for each in world.up()[1:]] == [Standing.REPLACING] * 2
 
 
+def test_nor_while_that_member_takes_their_predecessors_for_alive(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As when machines lose power, and others have their addresses at once."""
+    world = World()
+    with monkeypatch.context() as patched:
+        patched.setattr(PeerSocket, "reset", lambda self: None)
+        world.node(2).crash(), world.node(3).crash()
+    for number in (2, 3):
+        world.node(number).wipe()
+        world.node(number).start()
+    world.node(1).hang_up(2), world.node(1).hang_up(3)
+    world.run(8000)
+    assert [each.node.identity.standing for each in world.up()[1:]] == [Standing.REPLACING] * 2
+
+
 def test_an_empty_majority_that_is_cut_off_founds_another_cluster_and_the_two_never_mix() -> None:
     world = World()
     write_keys(world, 1)
@@ -158,7 +174,12 @@ def test_a_new_node_at_a_dead_members_address_is_not_taken_over() -> None:
     addresses = {1: ("127.0.1.11", 7100), 2: ("127.0.1.12", 7100), 3: dead.settings.listen}
     stranger = world.processes[dead.id] = Process(world, replace(dead.settings, addresses=addresses))
     stranger.start()
-    world.run(15_000)
+    world.run(5000)
+    inbox = world.node(1).node.inbox
+    inbox.peer_connected = connected = Mock(wraps=inbox.peer_connected)
+    world.run(10_000)
+    assert not connected.called, "the members take the stranger for a peer"
+    assert sum("refuses" in line for line in world.node(1).lines) == 1
     assert (stranger.node.identity.standing, stranger.node.identity.cluster_id) == (Standing.EMPTY, "")
     assert sum("refused a peer" in line for line in stranger.lines) == 2
     assert world.leader().group().core.status().configuration.voters == (1, 2, 3)
