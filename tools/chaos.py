@@ -5,6 +5,7 @@
     python -m tools.chaos placement [--seconds N] [--seed S] …           six shards on nodes that join, leave and die
     python -m tools.chaos failover [--count N]                           from kill -9 of the leader to the next write
 
+The first two also empty disks, run strangers at members' addresses, and lose a majority for good.
 With `--quiesce-ms N` clients rest now and then, until the cluster is silent, and faults happen then too. With `--tls`
 nodes speak TLS to each other, with `--delay-ms N` they are that far apart. `--consensus` and `--fast-path` set those
 keys of the configuration file.
@@ -21,7 +22,7 @@ from pathlib import Path
 from random import Random
 
 from tests.certificates import Authority
-from tests.cluster import placement_chaos, shards_chaos
+from tests.cluster import disasters, placement_chaos, shards_chaos
 from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts, write_history
@@ -32,14 +33,15 @@ SECONDS = 600
 class Faults:
     """Does something bad to a cluster, and repairs it after a while."""
 
-    def __init__(self, cluster: Cluster, rng: Random) -> None:
+    def __init__(self, cluster: Cluster, rng: Random, *, has_disasters: bool = False) -> None:
         self.cluster = cluster
         self.rng = rng
+        self.disasters = [*disasters.Disasters(cluster, rng).kinds().values()] if has_disasters else []
 
     def one(self) -> str:
         """Returns: what was done."""
         faults = (self.kill_leader, self.kill_one, self.kill_all, self.pause, self.cut, self.slow_down, self.restart)
-        return self.rng.choice(faults)()
+        return self.rng.choice([*faults, *self.disasters])()
 
     def _wait(self, least: float, most: float) -> None:
         time.sleep(self.rng.uniform(least, most))
@@ -98,6 +100,7 @@ def run(
     history: Path | None,
     *,
     is_quiet: bool = False,
+    has_disasters: bool = False,
     quiesce_ms: int = 0,
     **settings: object,
 ) -> str:
@@ -123,7 +126,7 @@ def run(
         clients: list[Client] = [*appenders, *bankers]
         for client in clients:
             client.start()
-        faults, count, end = Faults(cluster, rng), 0, time.monotonic() + seconds
+        faults, count, end = Faults(cluster, rng, has_disasters=has_disasters), 0, time.monotonic() + seconds
         while time.monotonic() < end:
             time.sleep(rng.uniform(0.2, 2))
             if time.monotonic() > end - seconds / 2:
@@ -205,6 +208,8 @@ def _do(options: argparse.Namespace, settings: dict[str, object]) -> int:
     print(f"seed {options.seed}")
     if options.what == "placement":
         settings |= placement_chaos.SETTINGS | {"make_faults": placement_chaos.Faults}
+    if options.what == "shards":
+        settings["make_faults"] = disasters.Faults
     if options.what != "faults":
         if options.execution is not None:
             settings["execution"] = options.execution
@@ -223,7 +228,8 @@ def _do(options: argparse.Namespace, settings: dict[str, object]) -> int:
                 )
             )
         return 0
-    print(run(options.seconds, options.seed, options.history, quiesce_ms=options.quiesce_ms, **settings))
+    settings |= {"quiesce_ms": options.quiesce_ms, "has_disasters": True}
+    print(run(options.seconds, options.seed, options.history, **settings))  # type: ignore[arg-type]
     return 0
 
 

@@ -5,6 +5,7 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers.
+`mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`.
 Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
@@ -19,7 +20,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_
 from itertools import takewhile
 from typing import NamedTuple
 
-from tests.sim.cluster import chaos, crowd, foretold, listening, mixed, placed, resizing
+from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, placed, resizing
 from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
@@ -38,6 +39,8 @@ SERVERS = {
     "mixed": mixed.Crowd,
     "mixed-foretold": mixed.Foretold,
     "mixed-listening": mixed.Listening,
+    "mistakes": disasters.Crowd,
+    "lost-majority": disasters.LostMajority,
 }
 KINDS = ("model", "cluster", *SERVERS)
 

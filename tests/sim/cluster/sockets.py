@@ -232,7 +232,7 @@ class PeerSocket:
             self.process.notify(self.fd)
 
     def _call(self) -> None:
-        target = self.world.processes.get(self.peer)
+        target = self.world.strangers.get(self.peer) or self.world.processes.get(self.peer)
         if self.is_closed or self.error:
             return
         if target is None or not target.is_up or not self.world.is_reachable(self.process.id, self.peer):

@@ -53,6 +53,8 @@ class Network:
         self.processes = {node: Process(self, settings_for(node, members, **settings)) for node in members}
         self.dead: dict[NodeId, Process] = {}
         """Nodes that never return. They are in neither `members` nor `processes`."""
+        self.strangers: dict[NodeId, Process] = {}
+        """What runs at the address of a member that is down. It is not in `processes`."""
         self._settings = settings
 
     def add_node(self, labels: Labels | None = None, **settings: Any) -> Process:

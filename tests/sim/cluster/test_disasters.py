@@ -1,0 +1,45 @@
+"""Emptied disks, strangers and lost majorities among the other faults."""
+
+from collections import Counter
+
+import pytest
+
+from makoredis.cluster.identity.driver import NodeIdentity
+from tests.sim.cluster.disasters import Crowd, LostMajority
+
+
+def events_of(kind: type, seeds: range, until: tuple[str, ...]) -> Counter[str]:
+    """Runs seeds until each of these events has happened."""
+    events: Counter[str] = Counter()
+    for seed in seeds:
+        world = kind(seed)
+        world.run()
+        events += world.events
+        if all(events[name] for name in until):
+            break
+    return events
+
+
+def test_emptied_disks_and_strangers_lose_nothing() -> None:
+    events = events_of(Crowd, range(20), ("emptied disks", "strangers"))
+    assert events["emptied disks"] and events["strangers"]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_lost_majority_is_recovered(seed: int) -> None:
+    world = LostMajority(seed)
+    world.run()
+    assert world.events["forced groups"]
+
+
+def test_mutation_a_stranger_that_is_not_screened_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(NodeIdentity, "_refusal_of", lambda self, hello: None)
+    with pytest.raises(AssertionError, match="a stranger has taken part"):
+        events_of(Crowd, range(20), ("never",))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(100))
+def test_much_more_of_it(seed: int) -> None:
+    for kind in (Crowd, LostMajority):
+        kind(seed).run()
