@@ -649,7 +649,7 @@ class Transport:
 def _keep_short(sock: socket.socket, size: int) -> None:
     """How much the system takes of a connection beyond what it is sending; 0: as much as ever. Others wait for that."""
     with suppress(OSError):  # it has ended, which the next event tells
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, size)
+        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, "TCP_NOTSENT_LOWAT", 25), size)  # conda lacks the name
 
 
 def is_cut(sock: socket.socket) -> bool:
