@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import field
 
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import record
 from makoredis.base.tls import Tls
 from makoredis.consensus.core import ElectionRule
@@ -116,6 +117,8 @@ class NodeSettings:
     invitation: Invitation = field(default_factory=Invitation)
     last_client_id: int = 0
     """Client ids begin above it, so that those of workers behind one port differ."""
+    level_max: int = LEVEL_MAX
+    """The highest feature level that the node supports; simulations lower it."""
 
     @property
     def quiesce_ticks(self) -> int:

@@ -31,7 +31,7 @@ from makoredis.txn.entries import ClosedEpochs, decode_payload
 from makoredis.txn.state.checkpoint import decode_checkpoint, known_facts
 
 MAGIC = b"makoredis backup\n"
-FORMAT_VERSION = 3
+FORMAT_VERSION = 4
 """In formats 1 (one shard) and 2 (several), the rows and entries of group 0 follow the head (`upgrade.format2`)."""
 ENTRIES_BYTES = 1 << 20
 """Read from the log at a time."""
