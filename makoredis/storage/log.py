@@ -171,8 +171,8 @@ class LoadedLog:
     """Deletes rows that an interrupted truncation left; usually empty."""
 
 
-def load_log(reader: Reader, shard: ShardId) -> LoadedLog:
-    """Reads and verifies a shard's whole log.
+def load_log(reader: Reader, shard: ShardId, after: int = 0) -> LoadedLog:
+    """Reads and verifies a shard's whole log, and returns the entries behind the index `after`.
 
     Raises:
         Damaged: an entry is missing or not what was written; the message says which.
@@ -194,7 +194,8 @@ def load_log(reader: Reader, shard: ShardId) -> LoadedLog:
         if previous_term != previous:
             what = f"follows an entry of term {previous_term}, but the entry before it is of term {previous}"
             raise Damaged(f"{place}, {describe_key(key)}", what)
-        entries.append(Entry(term, index, kind, payload))
+        if index > after:
+            entries.append(Entry(term, index, kind, payload))
         log.terms.extend(index, term)
         previous = term
         expected += 1

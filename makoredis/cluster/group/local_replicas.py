@@ -28,8 +28,9 @@ from makoredis.storage.layout import (
 from makoredis.storage.log import hard_state_op
 from makoredis.storage.state import DELETE_ROWS
 
-_TABLES = (b"t", b"l", b"f", b"s", b"p", b"g")
-"""Where a shard has rows beside its checkpoint and hard state (`storage.layout`)."""
+_TABLES = (b"t", b"f", b"s", b"p", b"g", b"l")
+"""Where a shard has rows beside its checkpoint and hard state (`storage.layout`). The log is last: an archiver may
+still need it."""
 SWEEP_BYTES_MAX = 4 << 20
 """Read in one tick to find the rows to delete."""
 
@@ -42,6 +43,7 @@ class LocalReplicas:
         self._store = loader.store
         self._disk = loader.disk
         self._shards = loader.shards
+        self._retention = loader.keepers.retention
         self._garbage: dict[ShardId, deque[tuple[bytes, bytes]]] = {}
         """By shard, ranges of rows that are still to be deleted. An entry stays until the disk has finished."""
         self._unwritten = 0
@@ -54,7 +56,10 @@ class LocalReplicas:
 
     @property
     def is_sweeping(self) -> bool:
-        return bool(self._garbage)
+        return not all(map(self._has_only_kept_log, self._garbage))
+
+    def _has_only_kept_log(self, shard: ShardId) -> bool:
+        return shard in self._retention.orphans and len(self._garbage[shard]) == 1
 
     def stored_set(self) -> ShardSet | None:
         """The last one that was given to `store_set`."""
@@ -78,7 +83,8 @@ class LocalReplicas:
                 start = shard_range(table, shard)[1]
 
     def can_create(self, shard: ShardId) -> bool:
-        """Whether nothing is left of an earlier replica."""
+        """Whether nothing is left of an earlier replica. A log that was kept of it has to make way now."""
+        self._retention.orphans.pop(shard, None)
         return shard not in self._garbage
 
     def create(self, shard: ShardId, members: Configuration) -> None:
@@ -96,6 +102,9 @@ class LocalReplicas:
         Args:
             kept: what a later replica of the shard begins with; None: this one has promised nothing that still counts.
         """
+        log = self._loader.keepers.of[shard].checkpointer.committed_log()
+        if log is not None:
+            self._retention.keep_orphan(shard, log)
         self._stop(shard)
         hard_state = (hard_state_key(shard), None) if kept is None else hard_state_op(shard, kept)
         self._unwritten += 1
@@ -119,12 +128,13 @@ class LocalReplicas:
         if self._unwritten or not self._store.is_open:
             return
         for shard, ranges in list(self._garbage.items()):
-            while ranges:
+            while ranges and not self._has_only_kept_log(shard):
                 ops = self._next_rows(ranges)
                 if ops:
                     self._delete(ops)
                     return
-            del self._garbage[shard]
+            if not ranges:
+                del self._garbage[shard]
 
     def _next_rows(self, ranges: deque[tuple[bytes, bytes]]) -> Ops:
         start, stop = ranges.popleft()

@@ -27,6 +27,7 @@ from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
 from makoredis.cluster.state.cleaner import QUEUE_BYTES_MAX, Cleaner
+from makoredis.cluster.state.log_retention import KeptLog, LogRetention
 from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.consensus.types import SnapshotMetadata
@@ -36,6 +37,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.storage.engine import Ops, ops_size
+from makoredis.storage.layout import log_key
 from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, CheckpointWriter, StateTable
 from makoredis.storage.store import Store
 from makoredis.txn.shard.participant import Participant
@@ -153,6 +155,9 @@ class ShardCheckpointer:
         """Of the changed keys that the checkpoint under way began with."""
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
+        self.retention = LogRetention()
+        self._kept: deque[tuple[int, int]] = deque()
+        """Checkpoints whose log is not truncated yet: the index of each, and the bytes since the one before."""
         self.disposal = Disposal()
         self.pace = Pace(CAPTURE_SECONDS_PER_TICK, CAPTURE_KEYS_BETWEEN_LOOKS)
         self.cleaning_pace = Pace(CAPTURE_SECONDS_PER_TICK)
@@ -321,11 +326,41 @@ class ShardCheckpointer:
         self.count += 1
         self.last_success_at, self.last_duration_seconds = time.time(), time.monotonic() - self._started
         self._versions = (self._versions[1], self._versions[1])
+        log_bytes = self.replica.log_size.bytes
         self.replica.log_size.cut(index)
         self.replica.core.checkpointed(index)
-        self.cleaner.cut(self.replica.log.truncate_prefix_ops(index))
+        self._kept.append((index, log_bytes - self.replica.log_size.bytes))
+        self.truncate_log()
         if is_full:
             self.cleaner.restart()
+
+    # -- the log on the disk
+
+    def note_kept_log(self) -> None:
+        """At a start: the log may begin before the checkpoint, because an archiver had not fetched it."""
+        shard, base, index = self.replica.shard, self.replica.log.base_index, self.table.checkpoint.index
+        if base < index:
+            self._kept.append((index, self.store.engine.approximate_size(log_key(shard, base), log_key(shard, index))))
+
+    def truncate_log(self) -> None:
+        """Deletes the entries that a checkpoint holds and that no archiver needs."""
+        index, fetched = 0, self.retention.fetched_index(self.replica.shard)
+        while self._kept and self._kept[0][0] <= fetched:
+            index = self._kept.popleft()[0]
+        if index:
+            self.cleaner.cut(self.replica.log.truncate_prefix_ops(Index(index)))
+
+    def kept_bytes(self) -> int:
+        """Of the entries that only archivers need."""
+        return sum(size for index, size in self._kept if index > self.replica.log.base_index)
+
+    def committed_log(self) -> KeptLog | None:
+        """The entries that an archiver can read here; None on a witness, which has no payloads."""
+        replica = self.replica
+        if replica.is_witness():
+            return None
+        last_index = min(replica.core.status().persisted_index, replica.applied_index)
+        return KeptLog(replica.log.base_index, last_index, self.kept_bytes() + replica.log_size.bytes)
 
     # -- when a snapshot of the leader takes the state's place
 

@@ -3,6 +3,7 @@
 from makoredis.base.ids import ShardId
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.log_retention import LogRetention
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
 
@@ -15,11 +16,14 @@ class Keepers:
         """By group; each has the group's checkpointer."""
         self.has_room = False
         """Whether a checkpoint fits on the disk although writes are refused. The reclaimer sets it."""
+        self.retention = LogRetention()
         self._finished_at = 0.0
         self._budget = Budget()
 
     def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
+        checkpointer.retention = self.retention
+        checkpointer.note_kept_log()
         self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
 
     def remove(self, shard: ShardId) -> None:

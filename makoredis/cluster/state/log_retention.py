@@ -1,0 +1,60 @@
+"""Keeps on disk the log entries that an archiver has not fetched (docs/adr/0119).
+
+An archiver places a *hold* on every node: for each group, the index up to which it has the log. A checkpoint truncates
+only what every hold has, and a destroyed replica leaves its log behind until then. Nothing here decides for how long:
+`server.transfer.archives` lets a hold lapse when it costs too much.
+"""
+
+from makoredis.base.record import Wire, field
+from makoredis.cluster.state.budget import UNLIMITED
+
+
+class Hold(Wire):
+    """What one archiver still needs. Fields are a file format."""
+
+    bytes_max: int
+    """Of the log that one node keeps for it."""
+    fetched: dict[int, int] = field(default_factory=dict)
+    """By group, the last index that is in the archive."""
+    last_shard: int = -1
+    """Groups up to this number are removed unless they are in `fetched`. Those above it are new, and kept whole."""
+    restorable_ts: int = 0
+    """The newest restorable moment; 0: none yet."""
+    has_lapsed: bool = False
+    """Whether this node has stopped keeping the log for it."""
+
+    def fetched_index(self, shard: int) -> int:
+        return self.fetched.get(shard, 0 if shard > self.last_shard else UNLIMITED)
+
+
+class KeptLog(Wire):
+    """Committed entries on this node's disk. Fields are a file format."""
+
+    base_index: int
+    """The one before the first."""
+    last_index: int
+    bytes: int = 0
+
+
+class LogRetention:
+    """One node's holds, and the logs of its destroyed replicas."""
+
+    def __init__(self) -> None:
+        self.holds: dict[str, Hold] = {}
+        """By the archive's location."""
+        self.orphans: dict[int, KeptLog] = {}
+        """By shard. `LocalReplicas` deletes such a log when it is no longer listed."""
+
+    def fetched_index(self, shard: int) -> int:
+        """Up to where a group's log may be deleted."""
+        indexes = [hold.fetched_index(shard) for hold in self.holds.values() if not hold.has_lapsed]
+        return min(indexes, default=UNLIMITED)
+
+    def keep_orphan(self, shard: int, log: KeptLog) -> None:
+        """A replica is destroyed. Its log stays if an archiver needs any of it."""
+        if log.last_index > max(log.base_index, self.fetched_index(shard)):
+            self.orphans[shard] = log
+
+    def release_orphans(self) -> None:
+        """Gives up those that no archiver needs any more."""
+        self.orphans = {shard: log for shard, log in self.orphans.items() if log.last_index > self.fetched_index(shard)}

@@ -1,0 +1,271 @@
+"""A node's part in continuous backup: it takes archivers' holds, and hands out committed log entries.
+
+The archiver (`makoredis.admin.archive`) is a client. It sends `MAKO ARCHIVE HOLD` to every node about once a second,
+and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records in bulk strings.
+
+A hold lapses, until the archiver's next request, when the kept log exceeds its bound or the disk runs short.
+"""
+
+from collections.abc import Callable
+from typing import Annotated
+
+import msgspec
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, StorageError
+from makoredis.base.files import replace_file
+from makoredis.base.ids import Index, ShardId
+from makoredis.base.record import Wire, changed, wire_decoder, wire_encode
+from makoredis.cluster.directory.shard_set import ShardSet
+from makoredis.cluster.net.messages import Advance
+from makoredis.cluster.node import Node
+from makoredis.cluster.state.log_retention import Hold, KeptLog
+from makoredis.consensus.types import EntryKind
+from makoredis.storage.disk import Durability
+from makoredis.storage.errors import Damaged
+from makoredis.storage.layout import log_key
+from makoredis.storage.log import decode_record, read_entries
+
+HOLDS_FILE = "archives"
+SAVE_SECONDS = 30.0
+"""How old the positions in that file may be. After a restart, old positions only keep more of the log."""
+LOOK_SECONDS = 0.2
+HOLDS_MAX = 8
+READ_BYTES = 512 * 1024
+"""Read and sent within one turn: about a millisecond."""
+OTHER_HISTORY = "ERR this node belongs to another cluster than the archive"
+DIVERGED = "ERR this log does not continue the archive's"
+
+_Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+
+
+class HoldRequest(Wire):
+    history: str
+    """As in `Description`; empty before the archive has one."""
+    location: str
+    hold: Hold | None
+    """None only asks for the description."""
+
+
+class Description(Wire):
+    """The reply to a `HoldRequest`."""
+
+    history: str
+    """The cluster's name and id. A survivor that goes on alone has another name."""
+    node: int
+    members: list[int]
+    shard_set: ShardSet
+    logs: dict[int, KeptLog]
+    """By group, what can be read here."""
+    led: list[int]
+    recoveries: int
+    """The number of the last recovery from a lost majority, which may have dropped committed entries."""
+
+
+class ReadRequest(Wire):
+    history: str
+    shard: _Number
+    after_index: _Number
+    after_term: int
+    """0 if it is unknown."""
+
+
+class Entries(Wire):
+    """The reply to a `ReadRequest`."""
+
+    payloads: list[tuple[int, bytes]]
+    """With their indexes. Entries of the consensus core itself are left out."""
+    last_index: int
+    last_term: int
+    has_more: bool
+    set_version: int
+    """Of the newest shard set that this node knows to exist, after it has applied these entries."""
+
+
+class _Saved(Wire):
+    """Fields are a file format."""
+
+    holds: dict[str, Hold]
+    orphans: dict[int, KeptLog]
+
+
+_decode_hold: Callable[[bytes], HoldRequest] = wire_decoder(HoldRequest)
+_decode_read: Callable[[bytes], ReadRequest] = wire_decoder(ReadRequest)
+_decode_saved: Callable[[bytes], _Saved] = wire_decoder(_Saved)
+
+
+class Archives:
+    """Of one node."""
+
+    def __init__(self, node: Node, reclaim: Callable[[], None]) -> None:
+        """
+        Args:
+            reclaim: has the store return the disk space of what was deleted.
+        """
+        self._node = node
+        self._reclaim = reclaim
+        self._retention = node.keepers.retention
+        self._path = node.store.directory.path / HOLDS_FILE
+        self._look_due = self._save_due = 0.0
+        self._load()
+        self._saved = self._state()
+
+    def info(self) -> dict[str, int]:
+        """Fields of INFO. Of several archives the stalest counts; one without a restorable moment counts from 1970."""
+        holds = self._retention.holds.values()
+        restorable_ms = min((hold.restorable_ts // 1000 for hold in holds), default=0)
+        return {
+            "archives": len(holds),
+            "archive_restorable_ms": restorable_ms,
+            "archive_age_ms": max(0, self._node.shards.wall_us // 1000 - restorable_ms) if holds else 0,
+            "archive_kept_log_bytes": self._kept_bytes(),
+        }
+
+    def _kept_bytes(self) -> int:
+        """Of the log that is on the disk only for archivers."""
+        orphaned = sum(log.bytes for log in self._retention.orphans.values())
+        return orphaned + sum(each.kept_bytes() for each in self._node.keepers.checkpointers())
+
+    # -- the archiver's requests
+
+    def command(self, action: bytes, argument: bytes) -> bytes | int:
+        """MAKO ARCHIVE. Raises: ClientError."""
+        try:
+            if action == b"HOLD":
+                return wire_encode(self._hold(_decode_hold(argument)))
+            if action == b"READ":
+                return wire_encode(self._read(_decode_read(argument)))
+            if action == b"FORGET":
+                return int(self._retention.holds.pop(argument.decode(), None) is not None)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            raise ClientError("ERR invalid archive request") from None
+        raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET location")
+
+    def _hold(self, request: HoldRequest) -> Description:
+        node, holds = self._node, self._retention.holds
+        history = self._checked_history(request.history)
+        led = [int(shard) for shard, group in node.shards.groups.items() if group.is_settled()]
+        if request.hold is not None:
+            if request.location not in holds and len(holds) >= HOLDS_MAX:
+                raise ClientError(f"ERR this node serves {HOLDS_MAX} archives; drop one with MAKO ARCHIVE FORGET")
+            holds[request.location] = request.hold
+            self._close_logs(led)
+        logs = {shard: log for shard in (*node.shards.groups, *self._retention.orphans) if (log := self._log(shard))}
+        members = sorted(map(int, node.metadata.core.status().configuration.members()))
+        recoveries = max(node.identity.lost().values(), default=0)
+        return Description(history, node.settings.id, members, node.shards.slots.set, logs, led, recoveries)
+
+    def _read(self, request: ReadRequest) -> Entries:
+        node, shard, after = self._node, ShardId(request.shard), request.after_index
+        self._checked_history(request.history)
+        log, group = self._log(shard), node.shards.groups.get(shard)
+        if log is None or after < log.base_index:
+            raise ClientError("TRYAGAIN this node does not have these entries")
+        version = node.shards.knowledge.heard_version
+        if after >= log.last_index:
+            is_current = group is not None and group.is_settled() and 0 < request.after_term <= group.term
+            if group is not None and is_current and group.core.status().last_index < after:
+                raise ClientError(DIVERGED)
+            return Entries([], after, request.after_term, False, version)
+        try:
+            engine, key = node.store.engine, log_key(shard, after + 1)
+            entries = read_entries(engine, shard, Index(after + 1), Index(log.last_index), READ_BYTES)
+            _, previous_term, _, _ = decode_record(key, engine.get(key) or b"", engine.place)
+        except StorageError as error:
+            if isinstance(error, Damaged):
+                self._retention.orphans.pop(shard, None)
+            raise ClientError(f"ERR {error}") from None
+        if request.after_term not in (0, previous_term):
+            raise ClientError(DIVERGED)
+        payloads = [(int(entry.index), entry.payload) for entry in entries if entry.kind == EntryKind.NORMAL]
+        last = entries[-1]
+        return Entries(payloads, last.index, last.term, last.index < log.last_index, version)
+
+    def _checked_history(self, expected: str) -> str:
+        """A standalone node has no cluster id. Its directory's id counts, also when it has become a member."""
+        node, identity = self._node, self._node.identity
+        if node.durability is Durability.MEMORY:
+            raise ClientError("ERR durability 'memory' writes no log to archive; use 'interval' or 'sync'")
+        if (node.is_replicated and not identity.cluster_id) or not node.is_member():
+            raise ClientError("TRYAGAIN this node is not a member of a cluster yet")
+        name = node.store.identity.cluster
+        history = f"{name}/{identity.cluster_id or identity.directory_id}"
+        if expected not in ("", history, f"{name}/{identity.directory_id}"):
+            raise ClientError(f"{OTHER_HISTORY}: {history}, not {expected}")
+        return history
+
+    def _close_logs(self, led: list[int]) -> None:
+        """Has idle groups log that they have no transaction up to now. That makes the present moment restorable."""
+        shards = self._node.shards
+        for shard in led:
+            shards.wake(ShardId(shard))
+        shards.peer_message(shards.node, Advance(dict.fromkeys(led, shards.wall_us)), shards.turn_began)
+
+    def _log(self, shard: int) -> KeptLog | None:
+        if not self._node.store.is_open:
+            return None
+        keeper = self._node.keepers.of.get(ShardId(shard))
+        return self._retention.orphans.get(shard) if keeper is None else keeper.checkpointer.committed_log()
+
+    # -- the bounds
+
+    def tick(self) -> None:
+        retention, now = self._retention, self._node.now()
+        if now < self._look_due or not (retention.holds or self._saved.holds):
+            return
+        self._look_due = now + LOOK_SECONDS
+        self._release()
+        for location, hold in sorted(retention.holds.items(), key=lambda pair: pair[1].restorable_ts):
+            if not hold.has_lapsed and (reason := self._reason_to_lapse(hold)):
+                console.log("warning", f"the log is no longer kept for the archive {location}: {reason}")
+                retention.holds[location] = changed(hold, has_lapsed=True)
+                self._release()
+                self._reclaim()
+        state = self._state()
+        if _outline(state) != _outline(self._saved) or (state != self._saved and now >= self._save_due):
+            self._save(state, now)
+
+    def _release(self) -> None:
+        self._retention.release_orphans()
+        for checkpointer in self._node.keepers.checkpointers():
+            checkpointer.truncate_log()
+
+    def _reason_to_lapse(self, hold: Hold) -> str:
+        """Deleting needs a compaction, so the disk must have room for the kept log once more."""
+        node, kept = self._node, self._kept_bytes()
+        if kept > hold.bytes_max:
+            return f"more than {hold.bytes_max:,} bytes were not fetched"
+        is_short = kept and node.store.space.free_bytes() < 2 * node.settings.disk_free_bytes_min + kept
+        return "the disk is short of space" if is_short else ""
+
+    # -- the file
+
+    def _state(self) -> _Saved:
+        return _Saved(dict(self._retention.holds), dict(self._retention.orphans))
+
+    def _save(self, state: _Saved, now: float) -> None:
+        self._saved, self._save_due = state, now + SAVE_SECONDS
+        try:
+            if state.holds:
+                replace_file(self._path, wire_encode(state))
+            else:
+                self._path.unlink(missing_ok=True)
+        except OSError as error:
+            console.log("warning", f"{self._path}: {error.strerror}; a restart may leave a gap in the archive")
+
+    def _load(self) -> None:
+        try:
+            saved = _decode_saved(self._path.read_bytes())
+        except FileNotFoundError:
+            return
+        except (OSError, msgspec.DecodeError) as error:
+            console.log("warning", f"{self._path} is ignored, which may leave a gap in the archive: {error}")
+            return
+        groups = self._node.shards.groups
+        self._retention.holds = saved.holds
+        self._retention.orphans = {shard: log for shard, log in saved.orphans.items() if shard not in groups}
+
+
+def _outline(state: _Saved) -> object:
+    """The part of the state whose changes are saved at once."""
+    return {name: (hold.has_lapsed, not hold.restorable_ts) for name, hold in state.holds.items()}, state.orphans
