@@ -37,6 +37,7 @@ from makoredis.base.config import (
 )
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
@@ -47,7 +48,9 @@ from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.version import VERSION, build_kind
 
-_VERSIONS = f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION})"
+_VERSIONS = (
+    f"makoredis {VERSION} (peer protocol {PROTOCOL_VERSION}, disk format {FORMAT_VERSION}, feature level {LEVEL_MAX})"
+)
 _NODE_KEYS = ("zone", "region", "machine", "announce-host", "peer-port")
 
 

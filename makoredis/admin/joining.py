@@ -44,6 +44,7 @@ from makoredis.base import console
 from makoredis.base.addresses import Address, address_text, is_loopback, locate_all, read_address
 from makoredis.base.config import PEER_PORT_OFFSET, ConfigError, FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.membership.joining import Offer, Request, Roster, proof
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.net.names import wait_for_own_name
@@ -80,7 +81,7 @@ def read_seeds(texts: Sequence[str]) -> list[Address]:
 
 
 def request_of(config: Config, labels: Labels, cluster: str = "") -> Request:
-    return Request(PROTOCOL_VERSION, FORMAT_VERSION, cluster, config.table["tls-cluster"], labels)
+    return Request(PROTOCOL_VERSION, FORMAT_VERSION, cluster, config.table["tls-cluster"], labels, level_max=LEVEL_MAX)
 
 
 def ask_roster(wire: Wire) -> Roster:

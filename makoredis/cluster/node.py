@@ -25,6 +25,7 @@ from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.identity.driver import NodeIdentity
+from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.membership.connectivity import Connectivity
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of
@@ -54,6 +55,7 @@ from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.store import Store, open_store
 from makoredis.txn.state.checkpoint import decode_checkpoint
 from makoredis.upgrade.migration import migrate
+from makoredis.version import VERSION
 
 LOOK_SECONDS = 0.2
 """How often a node looks at its members and its disk. It takes longer than everything else that a tick does, and
@@ -119,6 +121,7 @@ class Node:
         self.resizer: Resizer
         self.slot_gossip: SlotGossip
         self.identity: NodeIdentity
+        self.levels: Levels
 
     # -- starting
 
@@ -149,6 +152,7 @@ class Node:
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.rng)
+        self.levels = self.identity.levels
         if not self.is_replicated:
             self._replay(progress)
         blob = checkpointer.table.checkpoint.blob
@@ -259,6 +263,8 @@ class Node:
             cluster_client_ports=settings.cluster_client_ports.get(settings.id, (0, 0)),
             zone=self.zone_of(settings.id),
             founding=notes_of(self.metadata.core.status().configuration).founding,
+            level_max=settings.level_max,
+            software=VERSION,
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional

@@ -22,6 +22,7 @@ from makoredis.base.console import Console
 from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.base.ids import NodeId
+from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import record
 from makoredis.storage.errors import Damaged, DirectoryRefused
 from makoredis.storage.layout import FORMAT_VERSION
@@ -70,6 +71,8 @@ class Identity:
     forgotten_index: int = 0
     lost: dict[int, int] = field(default_factory=dict)
     former_cluster_id: str = ""
+    level: int = FIRST_LEVEL
+    """The directory may hold the stored forms of the feature levels up to this one."""
 
 
 class DataDirectory:
@@ -115,6 +118,11 @@ class DataDirectory:
             raise DirectoryRefused(
                 f"{file}: format version {identity.format_version}, this makoredis reads up to {FORMAT_VERSION}; "
                 "use the version that wrote it"
+            )
+        if identity.level > LEVEL_MAX:
+            raise DirectoryRefused(
+                f"{self.path}: is at feature level {identity.level}, and this makoredis supports only up to "
+                f"{LEVEL_MAX}; start the later version that wrote it"
             )
         return identity
 

@@ -23,7 +23,7 @@ from makoredis.consensus.types import Configuration, Entry, EntryKind, decode_co
 from makoredis.data.config import DataConfig
 from makoredis.data.effects import Effect, ExchangeDatabases, FlushDatabase, SwapDatabases
 from makoredis.storage.engine import OP_OVERHEAD_BYTES, Op, Ops, Reader, ops_size
-from makoredis.storage.layout import checkpoint_key, seal, shard_range, table_range, unseal
+from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, seal, shard_range, table_range, unseal
 from makoredis.storage.log import ShardLog, encode_record, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import Checkpoint, load_checkpoint
 from makoredis.storage.store import Store
@@ -33,7 +33,7 @@ from makoredis.upgrade.exact_checkpoint import GROUP_0, Incomplete, blank_replic
 from makoredis.upgrade.format2 import decode_blob, decode_notes, decode_payload
 
 FORMAT = 3
-"""The format that a migrated directory has."""
+"""The format that the conversion produces. Format 4 only adds to it, so a directory is merely marked with that."""
 SHARD_1 = ShardId(1)
 POSITION_KEY = b"u" + bytes(4)
 BATCH_BYTES = 1 << 20
@@ -67,14 +67,15 @@ def migrate(store: Store, config: DataConfig, progress: Callable[[str], None], *
     """
     engine = store.engine
     if store.identity.format_version >= FORMAT and engine.get(POSITION_KEY) is None:
+        store.set_format(FORMAT_VERSION)
         return
     if load_checkpoint(engine, GROUP_0).metadata is None:  # its first start never got as far as writing anything
-        store.set_format(FORMAT)
+        store.set_format(FORMAT_VERSION)
         return
-    progress(f"upgrading {store.directory.path} to format {FORMAT}, which earlier releases do not read")
+    progress(f"upgrading {store.directory.path} to format {FORMAT_VERSION}, which earlier releases do not read")
     if engine.get(POSITION_KEY) is None:
         store.write_ops([_position_op(_Position())], sync=True)
-    store.set_format(FORMAT)
+    store.set_format(FORMAT_VERSION)
     writer = _Writer(store, progress)
     if _position(engine).index is None:
         _make_checkpoint_exact(store, writer, config, has_peers=has_peers)
@@ -84,7 +85,7 @@ def migrate(store: Store, config: DataConfig, progress: Callable[[str], None], *
     if has_keys:
         writer.write("moving the keys", _move_ops(engine))
     store.write_ops(_last_ops(engine, groups), sync=True)
-    progress(f"upgraded {store.directory.path} to format {FORMAT}")
+    progress(f"upgraded {store.directory.path} to format {FORMAT_VERSION}")
 
 
 class _Writer:

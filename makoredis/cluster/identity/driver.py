@@ -22,6 +22,7 @@ from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity import registry
 from makoredis.cluster.identity.addresses import AddressBook
+from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.joining import Search
@@ -82,10 +83,11 @@ class NodeIdentity:
             is_member = has_run or self._latest().members() == {self._settings.id}
             self._save(directory_id=new_id(rng), standing=int(Standing.MEMBER if is_member else Standing.EMPTY))
         self._enforce()
+        self.levels = Levels(store, membership)
 
     def attach(self, transport: Transport) -> None:
         """To be called before the transport listens or dials."""
-        self._transport = transport
+        self._transport = self.levels.transport = transport
         self.book = AddressBook(self._settings, transport)
         self._screening = Screening(self._settings, transport.callers)
         self._membership.locate = lambda noted: self.book.choose(noted, notes_of(self._latest()))
@@ -196,6 +198,7 @@ class NodeIdentity:
             known=self._committed().directories.get(node),
             echo=callers.hellos[node].incarnation if callers.has(node) else 0,
             moved=self.book.moved(notes_of(self._latest())),
+            level=self.levels.active,
         )
 
     def _screen(self, hello: Hello) -> Refusal | None:
@@ -213,7 +216,7 @@ class NodeIdentity:
 
     def _refusal_of(self, hello: Hello) -> Refusal | None:
         known = notes_of(self._latest()).directories.get(hello.node)
-        return self._screening.refusal(hello, self._credentials(), known, self.lost())
+        return self._screening.refusal(hello, self._credentials(), known, self.lost()) or self.levels.refusal(hello)
 
     def _refused(self, node: NodeId, refusal: Refusal) -> None:
         """Raises: Fatal for a lost node. Several that return together could serve their old data as a majority."""
@@ -247,6 +250,7 @@ class NodeIdentity:
 
     def tick(self) -> None:
         """Takes the next step, for this node and as metadata leader for the others."""
+        self.levels.tick()
         transport = self._transport
         if transport is None:
             return
@@ -345,6 +349,8 @@ class NodeIdentity:
         assert self._transport is not None
         cluster_id = self.cluster_id or notes_of(current).cluster_id or new_id(self._rng)
         target = registry.opened(current, cluster_id, is_new=self.standing is Standing.FOUNDING)
+        if self.standing is Standing.FOUNDING and not notes_of(current).directories:
+            target = self.levels.founded(target)
         index = self._membership.metadata.core.state.log.last_index + 1
         for hello in (changed(self._transport.hello, credentials=self._credentials()), *self.callers()):
             target = registry.recorded(target, hello, self._settings.addresses.get(NodeId(hello.node)), index)

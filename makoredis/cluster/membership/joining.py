@@ -42,6 +42,8 @@ class Request(Struct):
     node: int = 0
     """The id that it claims; 0 while it only asks for the `Offer`."""
     address: Address = ("", 0)
+    level_max: int = 1
+    """The highest feature level that it supports."""
 
 
 class Offer(Struct):

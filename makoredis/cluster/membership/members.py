@@ -78,7 +78,7 @@ class Notes(Wire):
     pinned: dict[int, int] = field(default_factory=dict)
     """By shard, who shall lead it, if somebody has said so."""
     format: int = 1
-    """A format of data that all members read (`storage.layout`). Kept for a later version that raises it."""
+    """The format of data that the cluster was founded with, or migrated to from format 2 (`storage.layout`)."""
     shard_set: ShardSet | None = None
     """Which shards there are; None: not recorded."""
     placement: Placement | None = None
@@ -97,6 +97,8 @@ class Notes(Wire):
     """By member. One that was added has none until it has called."""
     lost: dict[int, int] = field(default_factory=dict)
     """By node, the number of the recovery that declared it lost. Its directories from before are refused."""
+    level: int = 1
+    """The feature level that the members have agreed on (`identity.levels`)."""
 
 
 _NO_NOTES = Notes()

@@ -50,6 +50,8 @@ class Credentials(Wire, tag=90):
     """The receiver's incarnation, if the sender has taken its call."""
     moved: dict[int, tuple[str, int]] = field(default_factory=dict)
     """The sender's callers whose new peer addresses are not recorded yet."""
+    level: int = 1
+    """The active feature level. It is sent before anything of that level (`identity.levels`)."""
 
 
 class Refusal(Wire):
@@ -98,6 +100,10 @@ class Hello(Wire, tag=1):
     founding: int = 0
     """See `Notes.founding`."""
     credentials: Credentials = field(default_factory=Credentials)
+    level_max: int = 1
+    """The caller supports the feature levels up to this one."""
+    software: str = ""
+    """Its version."""
 
 
 class Consensus(Wire, tag=2):

@@ -590,6 +590,7 @@ class Transport:
 
     def _use(self, link: _Link) -> None:
         link.state = "up"
+        self.update_credentials()  # they may have changed since the hello, and must come before other messages
         self._write(link)
         self.receiver.peer_connected(link.node)
 

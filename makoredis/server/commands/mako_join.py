@@ -124,6 +124,8 @@ def _check_fit(server: "Server", request: Request) -> None:
     node, tls_cluster = server.node, server.config.table["tls-cluster"]
     if request.protocol != PROTOCOL_VERSION or request.format < FORMAT_VERSION:
         raise ClientError("ERR the new node has another peer protocol or disk format; compare `makoredis --version`")
+    if request.level_max < node.levels.active:
+        raise ClientError(f"ERR the cluster is at feature level {node.levels.active}; upgrade the new node first")
     if request.cluster not in ("", node.settings.cluster):
         wanted = printable(request.cluster.encode()[:64])
         raise ClientError(f"ERR this is cluster '{node.settings.cluster}', not '{wanted}'")

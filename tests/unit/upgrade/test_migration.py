@@ -42,7 +42,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slots import slot_of
 from makoredis.storage import state
 from makoredis.storage.errors import Damaged
-from makoredis.storage.layout import BATCH_NUMBER_KEY, shard_range
+from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, shard_range
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.txn.entries import decode_payload
@@ -241,7 +241,7 @@ def test_it_continues_after_every_batch(tmp_path: Path, seed: int) -> None:
     untouched = stored(original)
     count = 0
     for count, path in enumerate(interrupted(original, tmp_path), 1):
-        assert format_of(path) == 3 or stored(path) == untouched, f"the release would misread it after {count} batches"
+        assert format_of(path) == FORMAT_VERSION or stored(path) == untouched, f"misread after {count} batches"
         run_migration(path)
         assert_has_state(path, history, ENTRIES)
         left = {key[:5] for key in stored(path)}
