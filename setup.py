@@ -21,15 +21,18 @@ HOT = {
     "resp": "replies numbers encode parser",
     "makoredis/base": "clock",
     "makoredis/data": "access keyspace config deadlines listpack hyperloglog_sparse slots slot_table murmur "
-    "json_text",
-    "makoredis/data/effects": "string_values",
+    "json_text encoding",
+    "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
+    "bodies/streams bodies/strings",
     "makoredis/data/rdb": "lzf listpack reader writer module decode_stream encode_stream",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "deadlines sorted_set_arguments sorted_set_ranges table geohash streams "
-    "streams_read streams_groups stream_arguments",
+    "streams_read streams_groups stream_arguments streams_pending streams_references keys string_ranges "
+    "lists_blocking sets_combined sorted_set_changes sorted_set_aggregates hashes_expiry scan scan_options long "
+    "connection comparisons",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store",
@@ -37,15 +40,16 @@ HOT = {
     "shard/in_place shard/locks shard/output shard/participant shard/pending shard/proposals shard/write_times "
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",
     "makoredis/cluster": "node shards directory/leaders directory/slot_migration directory/slots group/batched_disk "
-    "group/commit_delay group/log_owner group/log_size group/replica net/inbound net/inbox net/outbox net/transport "
-    "net/long_values state/definitions watermark/announcer",
-    "makoredis/server": "server turn/clock turn/timer lookup/routes lookup/keys state/conditions state/monitors "
-    "state/oversize stats/latencies stats/counters sessions/clients sessions/session net/reactor notify/feed "
-    "notify/source notify/stream request/accounts request/dispatch request/handlers request/in_flight "
-    "request/recovery request/router scripts/bounds scripts/scripting",
-    "makoredis/server/batching": "batcher execute leader multi_shard request waiters waiting",
-    "makoredis/server/jobs": "definitions job jobs performing snapshot_reads transactions",
-    "makoredis/server/crossshard": "combining delta_fetch group_commit parts solo workspace",
+    "group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
+    "net/inbound net/inbox net/outbox net/transport net/long_values state/definitions watermark/announcer",
+    "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
+    "state/monitors state/oversize stats/latencies stats/counters sessions/clients sessions/request sessions/session "
+    "net/reactor notify/feed notify/source notify/stream scripts/scripting",
+    "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
+    "watching wire",
+    "makoredis/server/request": "accounts cutter dispatch fast_path in_flight long_requests recovery router "
+    "transactions waiting",
+    "makoredis/server/crossshard": "at_shards contention delta_fetch fetching member parts scheduler workspace",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"

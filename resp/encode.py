@@ -1,7 +1,7 @@
 """Replies to bytes, for RESP2 and RESP3.
 
-One table per protocol maps `type(reply)` to its encoder; there is no chain of tests, so the common kinds cost one dict
-look-up. Small integers and the headers of short bulk strings are pre-encoded.
+One table per protocol maps `type(reply)` to its encoder; the commonest kinds are tested for first, and the
+others cost one dict look-up. Small integers and the headers of short bulk strings are pre-encoded.
 
 Measured (CPython 3.11, one core of a busy machine): bulk string 0.23 µs, integer 0.15 µs, status 0.14 µs; an array of
 600 strings 24 µs if all are equally long, 41 µs otherwise. hiredis' `pack_command` produces the same bytes in 75 µs: it
@@ -48,12 +48,22 @@ _BULK_HEADERS: Final = tuple(b"$%d\r\n" % length for length in range(1024))
 _BULK_HEADERS_INNER: Final = tuple(b"\r\n$%d\r\n" % length for length in range(1024))
 _ARRAY_HEADERS: Final = tuple(b"*%d\r\n" % count for count in range(1024))
 _INTEGERS: Final = tuple(b":%d\r\n" % value for value in range(10_000))
-_JOIN_COUNT_MIN: Final = 4
+_JOIN_COUNT_MIN: Final = 32
 """From this many elements on, an array of strings is joined at once; below, one by one is as fast."""
 
 
 def encode(reply: Reply, protocol: int) -> bytes:
     """Encodes one reply for a session that speaks RESP `protocol` (2 or 3)."""
+    if type(reply) is bytes:  # compiled, these tests are quicker than the table
+        return _bulk(reply)
+    if type(reply) is Simple:
+        return reply.encoded
+    if type(reply) is int:
+        return _integer(reply)
+    if reply is None:
+        return b"$-1\r\n" if protocol == 2 else b"_\r\n"
+    if type(reply) is list:
+        return _array(encoder_table(protocol), reply)
     try:
         encoder = (_RESP2_ENCODERS if protocol == 2 else _RESP3_ENCODERS)[type(reply)]
     except KeyError:
@@ -94,9 +104,7 @@ def encode_runs(replies: Sequence[Any], counts: Sequence[int], protocol: int) ->
         if len(lengths) == 1 and (length := lengths.pop()) < len(_BULK_HEADERS):
             separator = _BULK_HEADERS_INNER[length]
             first = _BULK_HEADERS[length]
-            return [
-                first + separator.join(replies[end - count : end]) + b"\r\n" for count, end in zip(counts, ends)
-            ]
+            return [first + separator.join(replies[end - count : end]) + b"\r\n" for count, end in zip(counts, ends)]
     pieces = encode_all(replies, protocol)
     return [b"".join(pieces[end - count : end]) for count, end in zip(counts, ends)]
 
@@ -131,7 +139,17 @@ def _array(encoders: EncoderTable, items: Sequence[Any]) -> bytes:
         body = _join_bulks(items)
         if body is not None:
             return header + body
-    return header + _each(encoders, items)
+    if type(items) is not list or count >= _JOIN_COUNT_MIN:
+        return header + _each(encoders, items)
+    pieces = [header]
+    for item in items:
+        if type(item) is bytes and len(item) < 1024:
+            pieces.append(_BULK_HEADERS[len(item)])
+            pieces.append(item)
+            pieces.append(b"\r\n")
+        else:
+            pieces.append(encode(item, 2 if encoders is _RESP2_ENCODERS else 3))
+    return b"".join(pieces)
 
 
 def _each(encoders: EncoderTable, items: Iterable[Any]) -> bytes:

@@ -313,3 +313,19 @@ def test_folders_stay_small_and_name_all_their_files(package: str) -> None:
         assert len(names) <= FOLDER_FILES_MAX, _name(folder)
         if folder.name != "commands":  # one file per family of commands
             assert not names - set(re.findall(r"`(\w+)`", ast.get_docstring(_tree(index)) or "")), _name(index)
+
+
+def test_the_folders_of_the_server_import_one_way() -> None:
+    """In the order of their list. A handler's first parameter, the `Server`, is imported for the type checker alone."""
+    server = ROOT / "makoredis/server"
+    listed = (ast.get_docstring(_tree(server / "__init__.py")) or "").partition("* ")[2]
+    order = ["server", *re.findall(r"`(\w+)`", listed)]
+    wrong = []
+    for path in server.glob("*/*.py"):
+        for node in ast.walk(_tree(path)):
+            if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("makoredis.server."):
+                folder = node.module.split(".")[2]
+                is_for_types = folder == "server" and node not in _tree(path).body
+                if order.index(folder) < order.index(path.parent.name) and not is_for_types:
+                    wrong.append(f"{_name(path)}: {node.module}")
+    assert not wrong, "\n".join(wrong)

@@ -33,12 +33,12 @@ from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.feed_messages import Definitions
 from makoredis.cluster.net.inbox import Inbox
 from makoredis.cluster.net.long_values import LongValues
-from makoredis.cluster.net.messages import PROTOCOL_VERSION, Hello, PeerMessage
+from makoredis.cluster.net.messages import PROTOCOL_VERSION, Hello
 from makoredis.cluster.net.outbox import BYTE_SECONDS, Outbox
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.reports import CatchingUp, GroupReports
 from makoredis.cluster.settings import NodeSettings
-from makoredis.cluster.shards import Shards
+from makoredis.cluster.shards import Outside, Shards
 from makoredis.cluster.start_checks import check_members, check_volatile
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.definitions import CommittedDefinitions
@@ -49,10 +49,12 @@ from makoredis.consensus.raft import Raft
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
+from makoredis.fastpath.pool import Record
 from makoredis.placement.model import Labels
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.store import Store, open_store
+from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.checkpoint import decode_checkpoint
 from makoredis.upgrade.migration import migrate
 from makoredis.version import VERSION
@@ -66,9 +68,7 @@ and what commands make of that; the disk thread refuses more than 256 MiB."""
 
 
 class Clients(Protocol):
-    """What the node needs of the layer that serves clients (`makoredis.server.request.router`)."""
-
-    def peer_message(self, sender: NodeId, message: PeerMessage) -> None: ...
+    """What the node needs of the layer that serves clients (`makoredis.server.server`)."""
 
     def peer_connected(self, node: NodeId) -> None: ...
 
@@ -76,6 +76,10 @@ class Clients(Protocol):
 
     def run_part(self, access: Access, operation: bytes) -> bytes:
         """Runs what a shard has to do for a transaction (`txn.commit.messages.Part`)."""
+        ...
+
+    def replay(self, participant: Participant, records: list[Record]) -> int:
+        """See `FastNode`."""
         ...
 
 
@@ -151,6 +155,7 @@ class Node:
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
+        self.inbox.add_receivers()
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.rng)
         self.levels = self.identity.levels
         if not self.is_replicated:
@@ -170,13 +175,15 @@ class Node:
     def _make_shards(self, count: int, disk: JointDisk) -> Shards:
         settings = self.settings
         slots = SlotMap(count, settings.first_shards)  # until a recorded set is known
-        shards = Shards(settings.id, self.incarnation, slots, self.outbox.send, self.rng)
-        self.outbox.groups = shards.groups
-        shards.peers = self._peers
-        shards.mover.long_values = self.long_values
-        shards.write_logs = disk.write_all
-        shards.flush_peers = self.outbox.flush
-        shards.leaders.is_connected = self.is_connected
+        outbox = self.outbox
+        outside = Outside(
+            outbox.send, self.inbox.take, outbox.flush, self._peers, self.is_connected, disk, self.long_values,
+            self._replay_records,
+        )  # fmt: skip
+        # Without a lease, and with synchronous execution, a leader accepts nothing on the fast path.
+        uses_fast_path = settings.fast_path != "never" and settings.lease_reads and not settings.is_synchronous
+        shards = Shards(settings.id, self.incarnation, slots, outside, self.rng, uses_fast_path=uses_fast_path)
+        outbox.groups = shards.groups
         shards.sessions.close_processes(self.store.directory.begin_process(self.incarnation))
         heartbeat_us = int(settings.tick_seconds * 1e6)
         shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
@@ -200,6 +207,9 @@ class Node:
 
     def _run_part(self, access: Access, operation: bytes) -> bytes:
         return self.clients.run_part(access, operation)
+
+    def _replay_records(self, participant: Participant, records: list[Record]) -> int:
+        return self.clients.replay(participant, records)
 
     def _peers(self) -> list[NodeId]:
         return [] if self.transport is None else list(self.transport.links)
@@ -231,7 +241,8 @@ class Node:
     def _drive(self) -> None:
         """One turn without clients, at the start and at the end. Raises: DiskFull."""
         self.shards.set_time(_wall_us(), self.now())
-        self.shards.gather(self.now())
+        self.shards.gather(self.now)
+        self.shards.stir()
         self.shards.end_turn()
         time.sleep(0.0002)
         self.disk_written()
@@ -345,6 +356,7 @@ class Node:
 
     def wake(self) -> None:
         """Something has changed among the nodes: no group sleeps through it."""
+        self.shards.stir()
         for core in self.cores().values():
             core.wake()
 
@@ -390,6 +402,8 @@ class Node:
         """
         for token in self.disk.take_completed():
             token.written()
+            if not token.is_log:
+                self.shards.stir()
         if self.disk.state is DiskState.FAILED:
             assert self.disk.failure is not None
             raise self.disk.failure

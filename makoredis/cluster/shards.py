@@ -10,9 +10,10 @@ The pure machines in `makoredis.txn` say what to do; here it is done. Invariants
   matter of the table of requests (`makoredis.txn.dedup.records`).
 """
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from functools import partial
 from random import Random
+from typing import Any
 
 from makoredis.base.ids import NodeId, ShardId, Term
 from makoredis.base.record import record, wire_encode
@@ -20,10 +21,12 @@ from makoredis.cluster.directory.leaders import SILENT_SECONDS_MIN, Leaders
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.directory.slot_migration import Mover, MoveTicket
 from makoredis.cluster.directory.slots import SlotMap
+from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.fast_path import FastNode
-from makoredis.cluster.group.log_owner import nothing
-from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.group.replica import Roster, ShardReplica
 from makoredis.cluster.membership.members import wanted_group
+from makoredis.cluster.net.batch_messages import FreezePool, PoolFrozen, RecordBatch
+from makoredis.cluster.net.long_values import LongValues
 from makoredis.cluster.net.messages import (
     Advance,
     Announced,
@@ -33,9 +36,7 @@ from makoredis.cluster.net.messages import (
     PeerMessage,
     ReplicaCount,
     SessionsClosed,
-    ShardPeerMessage,
     ShardSetNews,
-    Submit,
     Submitted,
     ToCoordinator,
     ToShard,
@@ -48,8 +49,10 @@ from makoredis.cluster.watermark.in_doubt import end_epoch_if_in_doubt
 from makoredis.cluster.watermark.replicated import Replicated
 from makoredis.consensus.messages import Wake, encode_message
 from makoredis.consensus.types import Configuration
+from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SlotTable
+from makoredis.fastpath.pool import Record
 from makoredis.txn.commit.coordinator import Coordinator, Finished
 from makoredis.txn.commit.messages import (
     Answer,
@@ -79,6 +82,8 @@ AUTHORS_KEEP_US = 1_000_000
 _WAKE = encode_message(Wake(Term(0)))
 """Restarts the timers of a quiesced replica, in whatever term."""
 
+Program = Callable[[Access], bytes]
+
 ANY_ATTEMPT = -1
 """Of a ticket whose answer is in the log: it is the same for all of them."""
 
@@ -106,62 +111,70 @@ class Logged:
     ts: int
 
 
-def _session_of(ticket: Hashable) -> int:
-    return ticket.session if isinstance(ticket, Ticket) else 0
+class Outside:
+    """What the shards need of their node."""
+
+    def __init__(
+        self,
+        send: Callable[[NodeId, PeerMessage], None],
+        receive: Callable[[NodeId, PeerMessage], None],
+        flush: Callable[[], None],
+        peers: Callable[[], list[NodeId]],
+        is_connected: Callable[[NodeId], bool],
+        disk: JointDisk,
+        long_values: LongValues,
+        replay: Callable[[Participant, list[Record]], int],
+    ) -> None:
+        self.send = send
+        """Has a message sent to another node, or drops it."""
+        self.receive = receive
+        """Handles a message here."""
+        self.flush = flush
+        """Has messages leave before the turn's end."""
+        self.peers = peers
+        self.is_connected = is_connected
+        self.disk = disk
+        self.long_values = long_values
+        self.replay = replay
+        """See `FastNode`."""
 
 
 class Shards:
     """The shards of one node."""
 
     def __init__(
-        self,
-        node: NodeId,
-        incarnation: int,
-        slots: SlotMap,
-        send: Callable[[NodeId, PeerMessage], None],
-        rng: Random,
+        self, node: NodeId, incarnation: int, slots: SlotMap, outside: Outside, rng: Random, *, uses_fast_path: bool
     ) -> None:
-        """
-        Args:
-            send: has a message sent to another node, or drops it.
-        """
         self.node = node
         self.incarnation = incarnation
         self.slots = slots
-        self.send = send
+        self.send = send = outside.send
+        self.peers = outside.peers
+        self._outside = outside
         self.rng = rng
         self.knowledge = Knowledge(slots.shards)
         self.snapshot = Snapshot([], self.knowledge)
         self.definitions = Snapshot([], Knowledge([METADATA]))
         """Of the metadata group alone."""
         self.coordinator = Coordinator(node, incarnation, self.knowledge)
-        self.coordinator.session_of = _session_of
         self.replicas: dict[ShardId, ShardReplica] = {}
         """Of the shards with keys that are placed on this node."""
         self.groups: dict[ShardId, ShardReplica] = {}
         """These and the metadata group's."""
-        self._everyone: list[ShardReplica] = []
-        """The same for what is done in every turn: a list is gone over in a fraction of the time."""
+        self.roster = Roster()
         self._active: list[ShardReplica] = []
         """Those that have had work since the last turn's end. The rounds of `end_turn` go over these only."""
-        self.leaders = Leaders(node, self.groups)
-        self.announcer = Announcer(self.leaders, self.knowledge, lambda: self.peers(), send)
-        self.mover = Mover(self.replicas, self.submit_own, slots)
+        self.leaders = Leaders(node, self.groups, self.roster, outside.is_connected)
+        self.announcer = Announcer(self.leaders, self.knowledge, outside.peers, send)
+        self.mover = Mover(self.replicas, self.submit_own, slots, outside.long_values)
         self.replicated = Replicated(node, self.replicas, self._held, self.leaders.of, send, rng)
         self.sessions = ClosedSessions(self)
-        self.fast_path = FastNode(node, send)
+        self.fast_path = FastNode(node, self.tell, outside.replay, is_used=uses_fast_path)
         self.freshness = Freshness(self)
         self.set_news: dict[NodeId, ShardSetNews] = {}
         """The last from each peer, for `resizing`."""
         self._removed_versions = 0
         """What replicas that are gone have added to `version`."""
-        self.peers: Callable[[], list[NodeId]] = list  # who else is connected
-        self.write_logs: Callable[[], bool] = lambda: False
-        """Has written what the shards' logs have collected (`batched_disk`). Returns whether that has been reported."""
-        self.flush_peers: Callable[[], None] = nothing  # before the turn's end
-        self.time_us = 0
-        """The wall clock as it would be had nobody set it since the start."""
-        self.wall_us = 0
         self.resolve_after_us = RESOLVE_AFTER_US
         """For the participants of this node."""
         self.turn_began = 0.0
@@ -175,14 +188,14 @@ class Shards:
         """When the cores have to be told of the time again, monotonic seconds."""
         self._is_stirred = True
         """Whether another node has said something since the last turn's end, or time has passed."""
+        self._facts_seen = 0
         self._has_written = False  # logs, since the last time that everything was performed
 
     def add(self, replica: ShardReplica) -> None:
         """A group's replica is loaded."""
         self.groups[replica.shard] = replica
-        self._everyone.append(replica)
+        replica.announce()
         replica.flush_peers = partial(self._flush_early, replica)
-        replica.wall_us = self.wall_us
         if replica.shard != METADATA:
             self.replicas[replica.shard] = replica
             replica.gathering.keeps_clients = len(self.slots.shards) == 1
@@ -198,9 +211,10 @@ class Shards:
         """Stops a shard's replica and forgets it."""
         replica = self.replicas.pop(shard)
         del self.groups[shard]
-        self._everyone.remove(replica)
         self._active = [each for each in self._active if each is not replica]
         replica.stop()
+        replica.is_listed = True  # so it is never listed again
+        self.roster.replicas = [each for each in self.roster.replicas if each is not replica]
         self._take_ended(replica)
         self._removed_versions += self.snapshot.local.pop(shard).version
         self.leaders.quiesced.discard(shard)
@@ -263,6 +277,8 @@ class Shards:
         """A group is about to be used. If it is quiesced, its leader may have gone unnoticed."""
         replica = self.groups.get(shard)
         if replica is not None:
+            if replica.core.quiesced() is not None:
+                replica.announce()
             replica.core.wake()
         elif self.leaders.rouse(shard):
             for node in self.holders(shard):
@@ -281,24 +297,34 @@ class Shards:
         """A turn begins."""
         if not self.time_us:
             self._started_us = wall_us - int(now * 1e6)
-        self.wall_us = wall_us
+        roster = self.roster
         self.turn_began = now
         self.leaders.set_time(now)
-        self.time_us = self.coordinator.now_us = time_us = self._started_us + int(now * 1e6)
-        ahead_us = wall_us - time_us
-        for replica in self._everyone:
-            replica.wall_us = wall_us
-            participant = replica.participant
-            if participant is not None:
-                participant.now_us, participant.wall_ahead_us = time_us, ahead_us
-                # Whoever waits there for something may run at any time; whoever asks anew has this looked at.
-                participant.has_lease = participant.owes_answers() and replica.has_lease()
+        roster.wall_us = wall_us
+        roster.time_us = self.coordinator.now_us = self._started_us + int(now * 1e6)
+        for replica in roster.replicas:
+            replica.set_time()
+
+    @property
+    def time_us(self) -> int:
+        return self.roster.time_us
+
+    @property
+    def wall_us(self) -> int:
+        return self.roster.wall_us
+
+    def stir(self) -> None:
+        """Has the end of this turn look at every group. For rare events, which may concern any."""
+        self._is_stirred = True
+        for replica in self.groups.values():
+            replica.announce()
 
     def _refresh(self, replica: ShardReplica) -> None:
         replica.serving = None
+        replica.announce()
+        replica.set_time()
         participant = replica.participant
         if participant is not None:
-            participant.now_us, participant.wall_ahead_us = self.time_us, self.wall_us - self.time_us
             participant.has_lease = replica.has_lease()
             participant.resolve_after_us = self.resolve_after_us
             participant.first_table = self._first_table(replica)
@@ -308,14 +334,14 @@ class Shards:
 
     def tick_cores(self, elapsed: int) -> None:
         self._is_stirred = True
-        for replica in self._everyone:
+        for replica in self.groups.values():
             replica.tick(elapsed)
         self.announcer.tick(self.turn_began)  # leaves with the heartbeats
 
     def tick(self) -> None:
         """One heartbeat has passed."""
-        self._is_stirred = True
-        for replica in self._everyone:
+        self.stir()
+        for replica in self.groups.values():
             participant = replica.participant
             if participant is not None:
                 # Its lease is not looked at for this: that would count as use, and no group would ever fall silent.
@@ -338,7 +364,7 @@ class Shards:
 
     # -- requests of clients
 
-    def submit(self, shard: ShardId, ticket: Ticket, part: Part) -> bool:
+    def submit(self, shard: ShardId, ticket: Ticket, part: Part, program: Program | None = None) -> bool:
         """A transaction of one shard that is led here. False: it is not, or not yet; nothing was done.
 
         The answer follows in `take_results`, or the ticket in `take_turned`.
@@ -349,7 +375,7 @@ class Shards:
             return False
         self._refresh(replica)
         request = RequestRecord(ticket.incarnation, ticket.session, ticket.sequence, ticket.sequence - 1, b"")
-        participant.submit(ticket, part, request, ticket.attempt)
+        participant.submit(ticket, part, request, ticket.attempt, program)
         return True
 
     def serving(self, shard: ShardId) -> Participant | None:
@@ -359,12 +385,17 @@ class Shards:
         when the request is there and the time that has passed is accounted for, never before.
         """
         replica = self.replicas.get(shard)
-        return None if replica is None else replica.serving or replica.look()
+        if replica is None:
+            return None
+        replica.announce()
+        return replica.serving or replica.look()
 
     def leader_on(self, space: Keyspace) -> Participant:
         """The participant of this node that executes on a keyspace."""
-        participants = [replica.participant for replica in self._everyone]
-        return next(each for each in participants if each is not None and each.space is space)
+        for replica in self.groups.values():
+            if replica.participant is not None and replica.participant.space is space:
+                return replica.participant
+        raise AssertionError("the keyspace is not a leader's")
 
     def take_voided(self) -> list[Gate]:
         """Gates that never open: what was run in place and waits there was taken back, or saw what was."""
@@ -375,7 +406,12 @@ class Shards:
         """A transaction of the node itself, which nobody waits for."""
         replica = self.replicas[shard]
         if replica.participant is not None and replica.is_serving():
+            replica.announce()
             replica.participant.submit(None, part)
+
+    def has_results(self) -> bool:
+        """Whether `take_results`, `take_turned` or `take_voided` has anything."""
+        return len(self._results) > 0 or len(self._turned) > 0 or len(self._voided) > 0
 
     def take_results(self) -> list[Reply | Finished | Logged]:
         """Answers for clients of this node."""
@@ -389,59 +425,70 @@ class Shards:
 
     # -- peers
 
-    def tell(self, node: NodeId, message: ShardPeerMessage) -> None:
-        """Sends to any node. This one hears it at once."""
+    def tell(self, node: NodeId, message: PeerMessage) -> None:
+        """Sends to any node. For this one it is a call."""
         if node == self.node:
-            self.peer_message(node, message, self.turn_began)
+            self._outside.receive(node, message)
         else:
             self.send(node, message)
 
-    def peer_message(self, sender: NodeId, message: ShardPeerMessage, since: float) -> None:
-        """Another node says something about shards.
+    def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
+        """By type of message, what handles it. `Announced` goes to `hear`."""
+        return {
+            ToShard: self._to_shard,
+            ToCoordinator: self._from_shard,
+            Advance: self._advance,
+            AskReplicas: self.replicated.asked,
+            ReplicaCount: lambda sender, message: self.replicated.answered(message),
+            CloseSessions: self.sessions.asked,
+            SessionsClosed: lambda sender, message: self.sessions.answered(message),
+            ShardSetNews: self._note_set,
+            Submitted: self._submitted,
+            TurnedAway: self._turned_away,
+            **dict.fromkeys((RecordBatch, FreezePool, PoolFrozen), self._to_pool),
+        }
 
-        Args:
-            since: it came after this, monotonic seconds.
-        """
+    def _to_shard(self, sender: NodeId, message: ToShard) -> None:
         self._is_stirred = True
-        if type(message) is Announced:
-            self._hear(sender, message, since)
-        elif type(message) is ToShard:
-            self._for_shard(ShardId(message.shard), decode_shard_message(message.encoded))
-        elif type(message) is ToCoordinator:
-            self.coordinator.step(decode_coordinator_message(message.encoded))
-        elif type(message) is Advance:
-            self.announcer.asked(sender, message)
-        elif type(message) is AskReplicas:
-            self.replicated.asked(sender, message)
-        elif type(message) is ReplicaCount:
-            self.replicated.answered(message)
-        elif type(message) is CloseSessions:
-            self.sessions.asked(sender, message)
-        elif type(message) is SessionsClosed:
-            self.sessions.answered(message)
-        elif type(message) is ShardSetNews:
-            self.set_news[sender] = message
-        elif type(message) is Submit:
-            self.asked(sender, message)
-        elif type(message) is Submitted:
-            ticket = Ticket(self.node, message.incarnation, message.session, message.sequence, message.attempt)
-            self._results.append(Reply(ticket, message.results, message.ts))
-        elif type(message) is TurnedAway:
-            name = (message.incarnation, message.session, message.sequence, message.attempt)
-            self._turned.append(Ticket(self.node, *name))
+        self._for_shard(ShardId(message.shard), decode_shard_message(message.encoded))
+
+    def _from_shard(self, sender: NodeId, message: ToCoordinator) -> None:
+        self.coordinator.step(decode_coordinator_message(message.encoded))
+
+    def _advance(self, sender: NodeId, message: Advance) -> None:
+        self._is_stirred = True
+        self.announcer.asked(sender, message)
+
+    def _note_set(self, sender: NodeId, message: ShardSetNews) -> None:
+        self.set_news[sender] = message
+
+    def _submitted(self, sender: NodeId, message: Submitted) -> None:
+        ticket = Ticket(self.node, message.incarnation, message.session, message.sequence, message.attempt)
+        self._results.append(Reply(ticket, message.results, message.ts))
+
+    def _turned_away(self, sender: NodeId, message: TurnedAway) -> None:
+        self._turned.append(Ticket(self.node, message.incarnation, message.session, message.sequence, message.attempt))
+
+    def _to_pool(self, sender: NodeId, message: RecordBatch | FreezePool | PoolFrozen) -> None:
+        replica = self.replicas.get(ShardId(message.shard))
+        if replica is not None and replica.fast is not None and not replica.is_silent:
+            replica.announce()
+            replica.fast.step(sender, message)
 
     def keep_locks(self, now: float) -> None:
         """The coordinator is in the middle of a long run: tells the leaders on other nodes to keep its locks."""
         for number, prepare in self.coordinator.prolong(self._started_us + int(now * 1e6)):
             if self.leaders.of(ShardId(number))[0] != self.node:
                 self._to_leader(ShardId(number), prepare)
-                self.flush_peers()
+                self._outside.flush()
 
     def note_alive(self, node: NodeId) -> None:
         """A long message of another node is under way, and until it is here nothing else can come from there."""
         self.coordinator.wait_for(self.leaders.note_alive(node))
 
-    def _hear(self, sender: NodeId, message: Announced, since: float) -> None:
+    def hear(self, sender: NodeId, message: Announced, since: float) -> None:
+        """Takes in watermarks, which came after `since` in monotonic seconds."""
+        self._is_stirred = True
         self.knowledge.note_version(message.set_version)
         highest_ts = 0
         for watermark in message.watermarks:
@@ -459,15 +506,7 @@ class Shards:
         """The leaders of shards whose watermark is below another's have to follow it, and show that they are there."""
         for shard in self.leaders.quiesced:
             if shard != METADATA and self.knowledge.watermarks.get(shard, (0, 0))[1] < ts:
-                self.replicas[shard].core.wake()
-
-    def asked(self, sender: NodeId, message: Submit) -> None:
-        """Another node has a transaction for a shard that is led here."""
-        ticket = Ticket(sender, message.incarnation, message.session, message.sequence, message.attempt)
-        shard = ShardId(message.shard)
-        replica = self.groups.get(shard)
-        if replica is None or message.term != replica.term or not self.submit(shard, ticket, message.part):
-            self.turn_away(ticket)
+                self.wake(shard)
 
     def turn_away(self, ticket: Ticket) -> None:
         """Has a request asked again, here or elsewhere."""
@@ -480,9 +519,9 @@ class Shards:
 
         It has to be false whenever a machine wants something. Should it ever not be, the next tick makes up for it.
         """
-        if self._is_stirred or self._results or self._turned or self._voided:
+        if self._is_stirred:
             return False
-        for replica in self._everyone:
+        for replica in self.roster.replicas:
             if not replica.is_at_rest():
                 return False
         return not self.coordinator.has_output()
@@ -500,13 +539,23 @@ class Shards:
         for replica in self._active:
             replica.is_active = False
         self._active.clear()
+        self._drop_idle()
         self.announcer.flush()
         self._is_stirred = self.snapshot.is_behind or self.definitions.is_behind
 
+    def _drop_idle(self) -> None:
+        listed = self.roster.replicas
+        for at in range(len(listed) - 1, -1, -1):
+            if listed[at].is_idle():
+                listed.pop(at).is_listed = False
+
     def _find_work(self) -> bool:
         """Activates the other replicas that have work by now. Returns whether there are any."""
+        if self.knowledge.facts_version != self._facts_seen:  # every leader logs the end of an epoch
+            self._facts_seen = self.knowledge.facts_version
+            self.stir()
         count = len(self._active)
-        for replica in self._everyone:
+        for replica in self.roster.replicas:
             if not replica.is_active and not replica.settle_idle():
                 self._activate(replica)
         return len(self._active) > count
@@ -521,7 +570,7 @@ class Shards:
             while self._perform():
                 continue
             # Leaders wait for what is written here, and nobody for what is shown here.
-            has_written = self.write_logs() or self._has_written
+            has_written = self._outside.disk.write_all() or self._has_written
             self._has_written = False
             if not self._follow() and not (has_written and any(replica.has_work() for replica in self._active)):
                 return
@@ -529,7 +578,7 @@ class Shards:
     def _flush_early(self, replica: ShardReplica) -> None:
         """An entry is about to be written. If no other shard is led here, it need not leave together with theirs."""
         if replica.is_leader and not any(each.is_leader and each is not replica for each in self.replicas.values()):
-            self.flush_peers()
+            self._outside.flush()
 
     def _perform(self) -> bool:
         """One round: what the cores have ready, then what follows from it.
@@ -545,7 +594,7 @@ class Shards:
             self._take_ended(replica)
         if not any(replica.has_entry() for replica in self._active) and not self.coordinator.has_output():
             # Nothing more of this turn will join what is to be written, and others wait for that.
-            self._has_written |= self.write_logs()
+            self._has_written |= self._outside.disk.write_all()
         for replica in self._active:
             if replica.participant is not None:
                 replica.participant.settle()
@@ -674,19 +723,22 @@ class Shards:
 
     def is_gathering(self) -> bool:
         """Whether an entry of a shard waits for something that no event may end."""
-        return any(replica.is_gathering() for replica in self._everyone)
+        for replica in self.roster.replicas:  # noqa: SIM110 - a generator would cost every turn more than the loop
+            if replica.is_gathering():
+                return True
+        return False
 
-    def gather(self, now: float) -> None:
+    def gather(self, now: Callable[[], float]) -> None:
         """Ends the wait of entries that have waited for long enough."""
-        for replica in self._everyone:
+        for replica in self.roster.replicas:
             if replica.gathering.is_on:
-                replica.gather(now)
+                replica.gather(now())
 
     def is_idle(self) -> bool:
         """Whether all shards are quiesced, and nothing here waits for time to pass."""
         if len(self.leaders.quiesced) < len(self.groups) or len(self.coordinator) or self.sessions.untold_count():
             return False
-        for replica in self._everyone:
+        for replica in self.groups.values():
             participant = replica.participant
             if replica.core.quiesced() is None:
                 return False

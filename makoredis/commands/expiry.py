@@ -1,35 +1,17 @@
 """Deadlines of keys: setting, reading, clearing. Whatever form the client uses, the effect carries absolute time."""
 
-from collections.abc import Sequence
-from itertools import compress
-
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import INT64_MAX, INT64_MIN, int64
-from makoredis.commands.registry import command, series, sole_key
+from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, SetDeadline
+from makoredis.data.effects.bodies.keys import change_deadline
 
 
 @command("EXPIRE", "Sets the expiration time of a key in seconds.")
 def expire(access: Access, key: bytes, seconds: bytes, *conditions: bytes) -> int:
     return _expire(access, key, seconds, 1000, access.now_ms, conditions, "expire")
-
-
-@series("EXPIRE")
-def _expire_series(access: Access, keys: Sequence[bytes], times: Sequence[bytes], *options: object) -> list[int] | None:
-    """Sets the same deadline, which lies ahead, for many keys."""
-    if options or sole_key(times) is None:
-        return None
-    deadline_ms = int64(times[0]) * 1000 + access.now_ms
-    if not access.now_ms < deadline_ms <= INT64_MAX:
-        return None
-    replies = [0 if value is None else 1 for value in access.get_all(keys)]
-    database = access.database
-    present = dict.fromkeys(compress(keys, replies))
-    for key in present:
-        access.apply(SetDeadline(database.id, key, deadline_ms))
-    return replies
 
 
 @command("PEXPIRE", "Sets the expiration time of a key in milliseconds.")
@@ -51,7 +33,7 @@ def _expire(
     access: Access, key: bytes, raw: bytes, unit_ms: int, base_ms: int, conditions: tuple[bytes, ...], name: str
 ) -> int:
     """Sets a deadline of `base_ms` plus so many units; one in the past deletes at once. Returns 1 if it was set."""
-    chosen = _parse_conditions(conditions) if conditions else frozenset()
+    chosen = _parse_conditions(conditions) if conditions else None
     deadline_ms = int64(raw) * unit_ms
     if INT64_MIN <= deadline_ms <= INT64_MAX:
         deadline_ms += base_ms
@@ -63,7 +45,8 @@ def _expire(
         access.apply(Delete(access.database.id, key))
         access.notify(events.GENERIC, b"del", key)
     else:
-        access.apply(SetDeadline(access.database.id, key, deadline_ms))
+        database = access.database
+        access.note(SetDeadline(database.id, key, deadline_ms), change_deadline(database, key, deadline_ms))
         access.notify(events.GENERIC, b"expire", key)
     return 1
 

@@ -4,7 +4,6 @@ A field past its deadline is gone before a handler sees the hash: `Access.hash` 
 a replica).
 """
 
-from collections.abc import Sequence
 from itertools import chain
 
 from makoredis.base.errors import ClientError
@@ -18,11 +17,13 @@ from makoredis.commands.arguments import (
     pick_count,
     wrong_arity,
 )
-from makoredis.commands.registry import command, series, sole_key
+from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import HashDelete, HashSet
+from makoredis.data.effects.bodies.hashes import hash_set_change
+from makoredis.data.encoding import weight
 from makoredis.data.values import Hash
 from resp.numbers import LongDouble, parse_integer
 from resp.replies import OK, Map, Reply
@@ -39,24 +40,6 @@ _LISTED_MAX = 128
 @command("HSET", "Creates or modifies the value of a field in a hash.")
 def hset(access: Access, key: bytes, *pairs: bytes) -> Reply:
     return _set_fields(access, "hset", key, pairs)
-
-
-@series("HSET")
-def _hset_series(access: Access, keys: Sequence[bytes], *columns: Sequence[bytes]) -> list[int] | None:
-    key = sole_key(keys)
-    if key is None or len(columns) != 2:
-        return None
-    value = access.hash(key)
-    present = {} if value is None else value.fields
-    new: set[bytes] = set()
-    replies = []
-    for field in columns[0]:
-        is_new = field not in present and field not in new
-        if is_new:
-            new.add(field)
-        replies.append(1 if is_new else 0)
-    _put(access, key, value, list(chain.from_iterable(zip(*columns))), b"hset")
-    return replies
 
 
 @command("HMSET", "Sets the values of multiple fields.")
@@ -86,7 +69,7 @@ def _put(
     if value is None or access.is_replica:
         access.apply(effect)  # a replica's value may be a copy
     else:
-        access.note(effect, effect.change(value, access.space.config))
+        access.note(effect, hash_set_change(effect, value, access.space.config))
     if access.space.config.notify_events:
         access.notify(events.HASH, event, key)
 
@@ -106,15 +89,6 @@ def hget(access: Access, key: bytes, field: bytes) -> Reply:
     return None if value is None else value.get(field)
 
 
-@series("HGET")
-def _hget_series(access: Access, keys: Sequence[bytes], fields: Sequence[bytes]) -> list[bytes | None] | None:
-    key = sole_key(keys)
-    if key is None:
-        return None
-    value = access.hash(key)
-    return [None] * len(fields) if value is None else list(map(value.fields.get, fields))
-
-
 @command("HMGET", "Returns the values of all fields in a hash.")
 def hmget(access: Access, key: bytes, *fields: bytes) -> Reply:
     value = access.hash(key)
@@ -123,9 +97,17 @@ def hmget(access: Access, key: bytes, *fields: bytes) -> Reply:
     return [value.get(field) for field in fields]
 
 
+def _whole(access: Access, key: bytes) -> Hash | None:
+    """A hash of which every field is about to be read."""
+    value = access.hash(key)
+    if value is not None and not value.packed_bytes:
+        access.space.begins_long(weight(value))
+    return value
+
+
 @command("HGETALL", "Returns all fields and values in a hash.")
 def hgetall(access: Access, key: bytes) -> Reply:
-    value = access.hash(key)
+    value = _whole(access, key)
     if access.protocol == 2:
         return [] if value is None else value.flat()
     return Map([] if value is None else list(value.fields.items()))
@@ -133,13 +115,13 @@ def hgetall(access: Access, key: bytes) -> Reply:
 
 @command("HKEYS", "Returns all fields in a hash.")
 def hkeys(access: Access, key: bytes) -> Reply:
-    value = access.hash(key)
+    value = _whole(access, key)
     return [] if value is None else list(value.fields)
 
 
 @command("HVALS", "Returns all values in a hash.")
 def hvals(access: Access, key: bytes) -> Reply:
-    value = access.hash(key)
+    value = _whole(access, key)
     return [] if value is None else list(value.fields.values())
 
 

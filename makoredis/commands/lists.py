@@ -1,6 +1,5 @@
 """Commands on lists that never wait. Those that do are in `lists_blocking`."""
 
-from collections.abc import Sequence
 from itertools import islice
 
 from makoredis.base.errors import ClientError
@@ -14,10 +13,11 @@ from makoredis.commands.arguments import (
     ranged,
     wrong_arity,
 )
-from makoredis.commands.registry import command, series, sole_key
+from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import ListInsert, ListPop, ListPush, ListRemove, ListSet
+from makoredis.data.effects.bodies.lists import list_pop_change, list_push_change
 from makoredis.data.values import List, Value
 from resp.replies import NULL_ARRAY, OK, Reply
 
@@ -41,26 +41,6 @@ def rpush(access: Access, key: bytes, *elements: bytes) -> Reply:
     return push(access, key, access.get(key), False, list(elements))
 
 
-@series("LPUSH")
-def _lpush_series(access: Access, keys: Sequence[bytes], *columns: Sequence[bytes]) -> Sequence[int] | None:
-    return _push_series(access, keys, columns, True)
-
-
-@series("RPUSH")
-def _rpush_series(access: Access, keys: Sequence[bytes], *columns: Sequence[bytes]) -> Sequence[int] | None:
-    return _push_series(access, keys, columns, False)
-
-
-def _push_series(
-    access: Access, keys: Sequence[bytes], columns: tuple[Sequence[bytes], ...], left: bool
-) -> Sequence[int] | None:
-    key = sole_key(keys)
-    if key is None or len(columns) != 1:
-        return None
-    length = push(access, key, access.get(key), left, list(columns[0]))
-    return range(length - len(keys) + 1, length + 1)
-
-
 @command("LPUSHX", "Prepends one or more elements to a list only when the list exists.")
 def lpushx(access: Access, key: bytes, *elements: bytes) -> Reply:
     value = access.list(key)
@@ -78,7 +58,7 @@ def push(access: Access, key: bytes, value: Value | None, left: bool, elements: 
     effect = ListPush(access.database.id, key, left, elements)
     config = access.space.config
     if type(value) is List:
-        access.note(effect, effect.change(value, config))
+        access.note(effect, list_push_change(effect, value, config))
         length = value.length
     elif value is None:
         access.apply(effect)
@@ -98,24 +78,6 @@ def lpop(access: Access, key: bytes, *count: bytes) -> Reply:
 @command("RPOP", "Returns and removes the last elements of a list. Deletes the list if the last element was popped.")
 def rpop(access: Access, key: bytes, *count: bytes) -> Reply:
     return _pop_command(access, "rpop", key, False, count)
-
-
-@series("LPOP")
-def _lpop_series(access: Access, keys: Sequence[bytes], *counts: object) -> list[bytes] | None:
-    return _pop_series(access, keys, counts, True)
-
-
-@series("RPOP")
-def _rpop_series(access: Access, keys: Sequence[bytes], *counts: object) -> list[bytes] | None:
-    return _pop_series(access, keys, counts, False)
-
-
-def _pop_series(access: Access, keys: Sequence[bytes], counts: tuple[object, ...], left: bool) -> list[bytes] | None:
-    key = sole_key(keys)
-    value = None if key is None or counts else access.list(key)
-    if key is None or value is None or value.length < len(keys):
-        return None
-    return pop_many(access, key, value, left, len(keys))
 
 
 def _pop_command(access: Access, name: str, key: bytes, left: bool, counts: tuple[bytes, ...]) -> Reply:
@@ -140,7 +102,7 @@ def pop(access: Access, key: bytes, value: List, left: bool) -> bytes:
     if is_last:
         access.apply(effect)
     else:
-        access.note(effect, effect.change(value, config))
+        access.note(effect, list_pop_change(effect, value, config))
     if config.notify_events:
         access.notify(events.LIST, b"lpop" if left else b"rpop", key)
         if is_last:

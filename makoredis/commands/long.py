@@ -6,8 +6,7 @@ so themselves once they know how large it is. LRANGE and DEL do not: they are qu
 """
 
 from collections.abc import Callable
-from functools import wraps
-from typing import Any
+from typing import Any, Final
 
 from makoredis.commands.table import CommandRow
 from makoredis.data.access import Access
@@ -25,7 +24,7 @@ _COMPRESSED = frozenset((
 ))  # fmt: skip
 
 _OVER_KEYS = frozenset((
-    "BITCOUNT", "BITOP", "BITPOS", "COPY", "DUMP", "GEOSEARCHSTORE", "HGETALL", "HKEYS", "HVALS", "MOVE", "RENAME",
+    "BITCOUNT", "BITOP", "BITPOS", "COPY", "DUMP", "GEOSEARCHSTORE", "MOVE", "RENAME",
     "RENAMENX", "RESTORE", "SDIFF", "SDIFFSTORE", "SINTER", "SINTERCARD", "SINTERSTORE", "SMEMBERS", "SORT", "SORT_RO",
     "SUNION", "SUNIONSTORE", "ZDIFF", "ZDIFFSTORE", "ZINTER", "ZINTERCARD", "ZINTERSTORE", "ZRANGESTORE", "ZUNION",
     "ZUNIONSTORE",
@@ -34,7 +33,7 @@ _OVER_DATABASES = frozenset((
     "FLUSHALL", "FLUSHDB", "KEYS", "TS.MGET", "TS.MRANGE", "TS.MREVRANGE", "TS.QUERYINDEX",
     "TS.QUERYLABELS",
 ))  # fmt: skip
-LONG_STRING_BYTES = 1 << 20
+LONG_STRING_BYTES: Final = 1 << 20
 """Replies with a longer string are announced (GET, GETRANGE): it is copied for the client."""
 
 Handler = Callable[..., Any]
@@ -46,7 +45,6 @@ def announced(row: CommandRow, handler: Handler) -> Handler:
         return handler
     weigh = _weigh_keys if row.name in _OVER_KEYS else _weigh_databases
 
-    @wraps(handler)
     def run(access: Access, *arguments: bytes) -> Any:
         access.space.begins_long(weigh(access, row, arguments))
         return handler(access, *arguments)
@@ -65,4 +63,3 @@ def _weigh_keys(access: Access, row: CommandRow, arguments: tuple[bytes, ...]) -
 
 def _weigh_databases(access: Access, row: CommandRow, arguments: tuple[bytes, ...]) -> int:
     return sum([database.size for database in access.space.databases])
-

@@ -1,14 +1,14 @@
 """Commands on one set. Those that combine sets are in `sets_combined`."""
 
-from collections.abc import Sequence
 from random import Random
 
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, pick_count, ranged
-from makoredis.commands.registry import command, series, sole_key
+from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import SetAdd, SetRemove
+from makoredis.data.effects.bodies.sets import set_add_change
 from makoredis.data.values import Set
 from resp.replies import Reply, SetReply
 
@@ -26,29 +26,10 @@ def sadd(access: Access, key: bytes, *members: bytes) -> Reply:
             return 0
         if len(new) > 1:
             new = list(dict.fromkeys(new))
-        access.apply(SetAdd(access.database.id, key, new))
+        effect = SetAdd(access.database.id, key, new)
+        access.note(effect, set_add_change(effect, value, access.space.config))
     access.notify(events.SET, b"sadd", key)
     return len(new)
-
-
-@series("SADD")
-def _sadd_series(access: Access, keys: Sequence[bytes], *columns: Sequence[bytes]) -> list[int] | None:
-    key = sole_key(keys)
-    if key is None or len(columns) != 1:
-        return None
-    value = access.set(key)
-    present = {} if value is None else value.positions
-    new: dict[bytes, None] = {}
-    replies = []
-    for member in columns[0]:
-        is_new = member not in present and member not in new
-        if is_new:
-            new[member] = None
-        replies.append(1 if is_new else 0)
-    if new:
-        access.apply(SetAdd(access.database.id, key, list(new)))
-        access.notify(events.SET, b"sadd", key)
-    return replies
 
 
 @command("SREM", "Removes one or more members from a set. Deletes the set if the last member was removed.")
@@ -125,19 +106,6 @@ def spop(access: Access, key: bytes, *counts: bytes) -> Reply:
     member = members[int(access.rng.random() * len(members))]
     remove(access, key, value, [member], b"spop")
     return member
-
-
-@series("SPOP")
-def _spop_series(access: Access, keys: Sequence[bytes], *counts: object) -> list[bytes | None] | None:
-    key = sole_key(keys)
-    if key is None or counts:
-        return None
-    value = access.set(key)
-    if value is None:
-        return [None] * len(keys)
-    chosen = _pick_one_by_one(access.rng, value.members, min(len(keys), len(value.members)))
-    remove(access, key, value, chosen, b"spop")
-    return [*chosen, *[None] * (len(keys) - len(chosen))]
 
 
 def _pick_one_by_one(rng: Random, members: list[bytes], count: int) -> list[bytes]:

@@ -4,10 +4,9 @@ A request that waits is run again when one of its keys may hold a sorted set, so
 ones with another answer for "nothing there".
 """
 
-from collections.abc import Sequence
 
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, pop_arguments, ranged, timeout_ms
-from makoredis.commands.registry import WouldBlock, command, series, sole_key
+from makoredis.commands.registry import WouldBlock, command
 from makoredis.commands.sorted_set_arguments import nested_pairs_reply, pairs_reply, score_reply
 from makoredis.commands.sorted_set_changes import remove_ranks
 from makoredis.data.access import Access
@@ -50,32 +49,6 @@ def _zpop(access: Access, key: bytes, count: tuple[bytes, ...], is_max: bool) ->
     if count:
         return pairs_reply(access, members, scores)
     return [members[0], score_reply(access, scores[0])]
-
-
-@series("ZPOPMIN")
-def _zpopmin_series(access: Access, keys: Sequence[bytes], *counts: object) -> list[Reply] | None:
-    return _zpop_series(access, keys, counts, is_max=False)
-
-
-@series("ZPOPMAX")
-def _zpopmax_series(access: Access, keys: Sequence[bytes], *counts: object) -> list[Reply] | None:
-    return _zpop_series(access, keys, counts, is_max=True)
-
-
-def _zpop_series(
-    access: Access, keys: Sequence[bytes], counts: tuple[object, ...], is_max: bool
-) -> list[Reply] | None:
-    key = sole_key(keys)
-    if key is None or counts:
-        return None
-    value = access.sorted_set(key)
-    replies: list[Reply] = []
-    if value is not None:
-        members, scores = pop(access, key, value, len(keys), is_max)
-        replies += [[member, score_reply(access, score)] for member, score in zip(members, scores)]
-    nothing: Reply = []
-    replies += [nothing] * (len(keys) - len(replies))
-    return replies
 
 
 @command("ZMPOP", "Returns the highest- or lowest-scoring members from one or more sorted sets after removing them.")

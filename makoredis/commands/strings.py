@@ -5,7 +5,6 @@ more than one lookup each. Parts of strings are in `string_ranges`, single bits 
 """
 
 from collections.abc import Sequence
-from itertools import chain
 from typing import Any
 
 from makoredis.base.errors import ClientError
@@ -22,18 +21,17 @@ from makoredis.commands.arguments import (
 from makoredis.commands.comparisons import is_met
 from makoredis.commands.deadlines import KEYWORDS, deadline_from
 from makoredis.commands.long import LONG_STRING_BYTES
-from makoredis.commands.registry import command, series, sole_key
+from makoredis.commands.registry import command
 from makoredis.commands.table import COMPARISONS
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import Delete, SetDeadline, SetString
-from makoredis.data.effects.string_values import KEEP_DEADLINE, put_string
+from makoredis.data.effects.bodies.strings import KEEP_DEADLINE, put_string
 from makoredis.data.encoding import weight
 from resp.numbers import LongDouble
 from resp.replies import OK, Reply
 
 OVERFLOW = ClientError("ERR increment or decrement would overflow")
-_PLAIN = frozenset((bytes, type(None)))
 DECREMENT_OVERFLOW = ClientError("ERR decrement would overflow")
 _BAD_KEY_COUNT = ClientError("ERR invalid numkeys value")
 _KEY_COUNT_WRONG = ClientError("ERR wrong number of key-value pairs")
@@ -49,12 +47,6 @@ def get(access: Access, key: bytes) -> bytes | None:
     if len(value) > LONG_STRING_BYTES:
         access.space.begins_long(weight(value))
     return value if type(value) is bytes else bytes(value)
-
-
-@series("GET")
-def _get_series(access: Access, keys: Sequence[bytes]) -> Sequence[Any] | None:
-    values = access.get_all(keys)
-    return values if set(map(type, values)) <= _PLAIN else None
 
 
 @command("SET", "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.")
@@ -81,28 +73,9 @@ def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0) -> None
         access.notify(events.STRING, b"set", key)
 
 
-@series("SET")
-def _set_series(access: Access, keys: Sequence[bytes], values: Sequence[bytes], *options: object) -> list[Reply] | None:
-    if options:
-        return None
-    _put_all(access, keys, values)
-    return [OK] * len(keys)
-
-
 def _put_all(access: Access, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
-    """`_put` for many keys."""
-    database, space = access.database, access.space
-    have_deadlines = bool(database.expires) and not database.expires.keys().isdisjoint(keys)
-    if have_deadlines or access.notes_new or space.config.notify_events:
-        for key, value in zip(keys, values):
-            _put(access, key, value)
-        return
-    latest = dict(zip(keys, values))  # nobody sees a value that is set again in the same transaction
-    access.use_all(latest)
-    number = database.id
-    effects = [SetString(number, key, value) for key, value in latest.items()]
-    access.undo += [put_string(database, key, value, 0) for key, value in latest.items()]
-    access.effects += effects
+    for key, value in zip(keys, values):
+        _put(access, key, value)
 
 
 def _set_with_options(access: Access, key: bytes, value: bytes, options: tuple[bytes, ...]) -> Reply:
@@ -259,14 +232,6 @@ def mset(access: Access, *pairs: bytes) -> Reply:
     return OK
 
 
-@series("MSET")
-def _mset_series(access: Access, *columns: Sequence[bytes]) -> list[Reply] | None:
-    if len(columns) % 2:
-        return None
-    _put_all(access, list(chain.from_iterable(zip(*columns[::2]))), list(chain.from_iterable(zip(*columns[1::2]))))
-    return [OK] * len(columns[0])
-
-
 @command("MSETNX", "Atomically modifies the string values of one or more keys only when all keys don't exist.")
 def msetnx(access: Access, *pairs: bytes) -> int:
     if len(pairs) % 2:
@@ -328,36 +293,6 @@ def _add(access: Access, key: bytes, amount: int) -> int:
 @command("INCR", "Increments the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
 def incr(access: Access, key: bytes) -> int:
     return _add(access, key, 1)
-
-
-@series("INCR")
-def _incr_series(access: Access, keys: Sequence[bytes]) -> Sequence[int] | None:
-    key, count = sole_key(keys), len(keys)
-    if key is None:
-        return _count_all(access, keys)
-    total = _add(access, key, count)
-    return range(total - count + 1, total + 1)
-
-
-def _count_all(access: Access, keys: Sequence[bytes]) -> list[int] | None:
-    """INCR of many keys; None if one of them cannot be."""
-    totals: dict[bytes, int] = {}
-    replies: list[int] = []
-    for key, value in zip(keys, access.get_all(keys)):
-        total = totals.get(key)
-        if total is None:
-            if value is not None and type(value) is not bytes:
-                return None
-            total = 0 if value is None else int64(value)
-        total += 1
-        if total > INT64_MAX:
-            return None
-        totals[key] = total
-        replies.append(total)
-    latest = {key: b"%d" % total for key, total in totals.items()}
-    for key, text in latest.items():
-        access.apply(SetString(access.database.id, key, text, KEEP_DEADLINE))
-    return replies
 
 
 @command("DECR", "Decrements the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")

@@ -6,7 +6,7 @@ happen outside the keyspace (notifications, published messages) is noted here to
 transaction is final, not before.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import Final
 
@@ -22,7 +22,7 @@ _NEVER: Final = 1 << 61
 """Later than any `now_ms`."""
 _Rows = list[Row]
 """Within `Access`, `list` is a method."""
-WRONG_TYPE = ClientError("WRONGTYPE Operation against a key holding the wrong kind of value")
+WRONG_TYPE: Final = ClientError("WRONGTYPE Operation against a key holding the wrong kind of value")
 
 
 class Access:
@@ -95,7 +95,7 @@ class Access:
         value = database.get(key)
         if value is not None:
             expires = database.expires  # what `_live` does, without the call
-            if expires and expires.get(key, _NEVER) <= self.now_ms:
+            if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms:
                 self.expire(key)
                 value = None
             elif type(value) is Hash and value.deadlines is not None:
@@ -108,26 +108,6 @@ class Access:
         """Counts as using keys, by database number and name, whose values are read elsewhere."""
         for number, key in names:
             self.space.databases[number].note_use_now(key, self.now_ms)
-
-    def get_all(self, keys: Sequence[bytes]) -> Sequence[Value | None]:
-        """The values of several keys, as `get` returns them."""
-        database = self.database
-        expires = database.expires
-        if self.notes_misses or database.hash_deadlines.by_name or (expires and not expires.keys().isdisjoint(keys)):
-            return [self.get(key) for key in keys]
-        distinct = self.use_all(keys)
-        if 2 * len(distinct) > len(keys):
-            return [database.get(key) for key in keys]
-        return list(map({key: database.get(key) for key in distinct}.__getitem__, keys))
-
-    def use_all(self, keys: Iterable[bytes]) -> Collection[bytes]:
-        """Notes that keys are used. Returns each of them once, in the order of their first use."""
-        database = self.database
-        distinct = dict.fromkeys(keys, self.now_ms)
-        database.touched.update(distinct)
-        if len(database.touched) > database.touched_max:
-            database.forget_oldest_uses(self.now_ms)
-        return distinct
 
     def peek(self, key: bytes) -> Value | None:
         """The same as `get`, but doesn't count as using the key (TTL, TYPE, EXISTS, OBJECT)."""
@@ -176,7 +156,7 @@ class Access:
     def string(self, key: bytes) -> bytes | bytearray | None:
         """Raises (as all typed reads): ClientError WRONGTYPE when the key holds something else."""
         value = self.get(key)
-        if value is None or isinstance(value, bytes | bytearray):
+        if value is None or isinstance(value, (bytes, bytearray)):
             return value
         raise WRONG_TYPE
 
@@ -341,7 +321,7 @@ class Access:
 
 def row_of(key: bytes, value: Value, wanted: KeyRange) -> Row:
     """What a range shows of a key."""
-    return key, bytes(value) if wanted.has_values and isinstance(value, bytes | bytearray) else None
+    return key, bytes(value) if wanted.has_values and isinstance(value, (bytes, bytearray)) else None
 
 
 def _nobody(channel: bytes, is_sharded: bool) -> int:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from random import Random
-from typing import Final, Protocol
+from typing import Any, Final
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.changes import Changes
@@ -55,25 +55,9 @@ _VOLATILE_TRIES: Final = 8
 Slot = dict[bytes, Value] | ScanDict[Value]
 
 
-class Slots(Protocol):
-    """The slots of a database, by number: a list, unless only a part of the database is here."""
-
-    def __getitem__(self, number: int, /) -> Slot: ...
-
-    def __setitem__(self, number: int, slot: Slot, /) -> None: ...
-
-    def __iter__(self) -> Iterator[Slot]: ...
-
-
-class _NoKeys(dict[bytes, Value]):
-    """The place of every empty slot. It stays empty."""
-
-    def __setitem__(self, key: bytes, value: Value) -> None:
-        raise TypeError("this slot is shared")
-
-
-_NO_KEYS: Final = _NoKeys()
-_BLANK: list[Slot] = [_NO_KEYS] * SLOT_COUNT
+_NO_KEYS: Final[dict[bytes, Value]] = {}
+"""The place of every empty slot. It stays empty."""
+_BLANK: Final[list[Slot]] = [_NO_KEYS] * SLOT_COUNT
 _HEAP_SLACK: Final = 64
 """Outdated deadlines that the heap may hold, beyond as many as there are live ones, before it is rebuilt."""
 REBUILD_AT_ONCE_MAX = 50_000
@@ -82,8 +66,10 @@ _REBUILD_STEP: Final = 4
 """Entries that each new deadline then looks at."""
 
 _DATABASE_SLOTS: Final = (
+    "_boxed_now",
     "_deadlines",
     "_is_blank",
+    "_now_ms",
     "_old_deadlines",
     "_size",
     "_touched_before",
@@ -110,6 +96,14 @@ def value_in(slot: Slot, key: bytes) -> Value | None:
     return slot.get(key)
 
 
+def _put_in(slot: Slot, key: bytes, value: Value) -> None:
+    """The same for storing."""
+    if isinstance(slot, dict):
+        slot[key] = value
+        return
+    slot[key] = value
+
+
 class Database:
     """One numbered database. All empty slots share one mapping."""
 
@@ -117,7 +111,7 @@ class Database:
 
     def __init__(self, id: int) -> None:
         self.id = id
-        self.slots: Slots = _BLANK
+        self.slots = _BLANK
         """Shared and not to be changed while `_is_blank`."""
         self.expires: dict[bytes, int] = {}
         self.hash_deadlines = Deadlines()
@@ -138,6 +132,9 @@ class Database:
         self._touched_since_ms = 0
         self._touched_before: dict[bytes, int] = {}
         self._touched_before_since_ms = 0
+        self._now_ms = 0
+        self._boxed_now: Any = 0
+        """The same as one object, for all keys that are used in a millisecond."""
         self._is_blank = True
         self._deadlines: list[tuple[int, bytes]] = []
         self._old_deadlines: list[tuple[int, bytes]] = []
@@ -181,21 +178,18 @@ class Database:
 
     def put(self, key: bytes, value: Value) -> Value | None:
         """Stores a value, leaving the deadline as it is. Returns the value that was there."""
-        return self.put_in(slot_of(key), key, value)
-
-    def put_in(self, number: int, key: bytes, value: Value) -> Value | None:
-        """The same where the key's slot is known."""
+        number = slot_of(key)
         if self._is_blank:
             self.make_room()
         slot = self.slots[number]
         if slot is _NO_KEYS:
             slot = self.slots[number] = {}
         old = value_in(slot, key)
-        slot[key] = value
+        _put_in(slot, key, value)
         if old is None:
             self._size += 1
             self.block_sizes[number // BLOCK_SLOTS] += 1
-            if len(slot) > SLOT_KEYS_MAX and type(slot) is dict:
+            if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
                 self.slots[number] = ScanDict(slot)
             if self.order is not None:
                 self.order.add(key)
@@ -369,8 +363,10 @@ class Database:
 
     def note_use_now(self, key: bytes, now_ms: int) -> None:
         """Notes that a key is used."""
+        if now_ms != self._now_ms:
+            self._now_ms, self._boxed_now = now_ms, now_ms
         touched = self.touched
-        touched[key] = now_ms
+        touched[key] = self._boxed_now
         if len(touched) > self.touched_max:
             self.forget_oldest_uses(now_ms)
 

@@ -334,7 +334,7 @@ def _read_in_place(server: Server, key: bytes) -> object:
     The conditions are those under which the leader answers a read at once (`Leader.run`): it has its lease, owns the
     key, and the key is neither locked nor written by a pending transaction.
     """
-    node, names = server.node, ((0, key),)
+    node, names = server.node, [(0, key)]
     shards = node.shards
     if server.conditions.is_special or node.now() >= shards.tick_due:
         return _NOT_NOW

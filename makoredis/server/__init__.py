@@ -1,15 +1,14 @@
 """Serves clients: from the bytes of a connection to a reply (docs/architecture.md).
 
-`server` builds the stages and lists their order. All of them may use `turn`, `lookup` and `state`.
+A folder imports only from those below it. `server` builds the stages and connects them.
 
-The folders, in the order of a request:
-
-* `net`: connections, sessions and the event loop
-* `request`: admission, the router and the in-flight table
-* `batching`: the batches that carry most commands, and their execution at a leader
-* `jobs`: the commands that fit no batch; `crossshard` runs those on values of several shards
-* `scripts`: the server's side of Lua
 * `commands`: handlers of the commands on the connection and the server
-
-Beside that path: `sessions`, `stats`, `users`, `acl`, `notify`, `config`, `settings`, `memory`, `transfer` and `info`.
+* `info`, `transfer`, `memory`: reports, keys that leave the cluster, eviction and expiry
+* `net`: connections and the event loop
+* `request`: admission, routing, retries and the reply
+* `crossshard`: the scheduler of requests over several shards
+* `execute`: the loop that runs commands, and a leader's side of a request
+* `scripts`: the server's side of Lua
+* `settings`, `notify`, `acl`: what all nodes share, pushes to clients, permissions
+* `state`, `sessions`, `config`, `users`, `lookup`, `stats`, `turn`: what every stage may read
 """

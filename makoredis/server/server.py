@@ -7,18 +7,57 @@ way are the callbacks here. Only command handlers and INFO take the `Server`.
 import secrets
 import socket
 from collections.abc import Callable
+from typing import Any
 
 import trio
 
-from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
+from makoredis.base.ids import NodeId
+from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.net.batch_messages import (
+    AwaitKeys,
+    BatchAnswered,
+    BatchRecorded,
+    ForgetWaiter,
+    Submit,
+    WakeWaiter,
+)
+from makoredis.cluster.net.feed_messages import (
+    BarrierRequest,
+    BarrierResponse,
+    Changes,
+    Definitions,
+    FetchChanges,
+    FetchDefinitions,
+)
+from makoredis.cluster.net.messages import (
+    AwaitDefinitions,
+    BackupRequest,
+    BackupResponse,
+    EvictRequest,
+    FullShards,
+    HasDefinitions,
+    HasSettings,
+    SettingsNews,
+    SettingsRequest,
+)
+from makoredis.cluster.net.messages import Listeners as ListenersMessage
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.snapshots import INSTALL_PAUSE_MS
+from makoredis.data.access import Access
+from makoredis.fastpath.pool import Record
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
 from makoredis.server.config.config import Config
 from makoredis.server.config.persistence import Persistence
+from makoredis.server.crossshard.fetching import Fetching
+from makoredis.server.crossshard.scheduler import Scheduler
+from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.indexing import Indexing
+from makoredis.server.execute.leader import Leader
+from makoredis.server.execute.performing import Performer
+from makoredis.server.execute.replayable import Replay
+from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.info.client_info import ClientInfo
-from makoredis.server.jobs.indexing import Indexing
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
@@ -26,24 +65,32 @@ from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.reclaimer import Reclaimer
 from makoredis.server.net.hooks import install_hooks
 from makoredis.server.net.listeners import Listeners
-from makoredis.server.net.reactor import Reactor
+from makoredis.server.net.reactor import Reactor, Stages
 from makoredis.server.notify.feed import Feed
 from makoredis.server.notify.interests import OWN_EVENTS
 from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.switches import Switches
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
+from makoredis.server.request.all_keys import AllKeys
+from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.dispatch import Dispatcher
-from makoredis.server.request.handlers import Handlers
+from makoredis.server.request.fast_path import FastPath
+from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.long_requests import LongRequests
+from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
+from makoredis.server.request.transactions import Transactions
+from makoredis.server.request.waiting import Waiting
 from makoredis.server.request.waits import Waits
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.settings.admission import Admission
+from makoredis.server.settings.definition_copy import DefinitionCopy
+from makoredis.server.settings.propagation import Propagation
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
@@ -55,15 +102,17 @@ from makoredis.server.transfer.backups import Backups
 from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
+from makoredis.server.turn.agenda import ALL_STAGES, DEFINITIONS, FEED, LONG_VALUES, SETTINGS, WAITS, Agenda
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.polls import Polls
 from makoredis.server.turn.timer import IDLE_TICK_SECONDS, Timer
 from makoredis.server.users.user import User
 from makoredis.storage.disk import Durability
+from makoredis.txn.shard.participant import Participant
 from resp.replies import Reply
 
 
-class Server:
+class Server(Stages):
     """One node and its clients."""
 
     def __init__(self, config: Config, node: Node, memory: MemoryMeter | None = None) -> None:
@@ -91,53 +140,62 @@ class Server:
         self._build_shared(config, node)
         self._build_request_path(config, node)
         self._build_background(config, node)
+        self._add_receivers(node)
         self._configure(loaded_bytes)
 
     def _build_shared(self, config: Config, node: Node) -> None:
-        self.clock = TurnClock()
+        self.agenda = Agenda()
+        self.clock = TurnClock(node)
         self.timer = Timer(self, node)
         self.stats = Stats()
         self.rates = Rates()
         self.slowlog = SlowLog()
         self.latency = LatencyMonitor(self.clock)
-        self.clients = ClientTable(self._close_session)
+        self.clients = ClientTable(self._close_session, node.now)
         self.by_id = self.clients.by_id
         self.monitors = Monitors()
         self.conditions = Conditions(node, config, self.clock, self.monitors)
-        self.routes = Routes(config.renamed)
+        self.routes = Routes(config.renamed, config.databases)
         self.routes.bind(self)
 
     def _build_request_path(self, config: Config, node: Node) -> None:
         """From the last stage to the first."""
-        clock, timer, stats, routes = self.clock, self.timer, self.stats, self.routes
+        agenda, clock, timer, stats, routes = self.agenda, self.clock, self.timer, self.stats, self.routes
         clients, conditions = self.clients, self.conditions
         self.pubsub = pubsub = PubSub(node, config, clients, conditions)
         self.tracking = tracking = TrackingTable(node, config, clients)
-        self.feed = feed = Feed(node, config, clock, timer, routes, clients, pubsub, tracking)
+        self.feed = feed = Feed(node, config, agenda, clock, timer, routes, clients, pubsub, tracking)
         acl_log = AclLog(config, clock, stats, self._describe)
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
+        self.settings = settings = SharedSettings(node, config, agenda, acl, clients, self._settings_answered)
+        self.admission = admission = Admission(node, config, clients, acl, settings)
+        self.propagation = Propagation(node, agenda)
+        self.definition_copy = DefinitionCopy(node)
         self.scripting = scripting = Scripting(
             node, config, clock, stats, routes, acl, conditions, tracking, self.stop_event, self._serve_others
         )
         self.handlers = handlers = Handlers(routes, stats, conditions, scripting)
-        self.accounts = accounts = Accounts(config, clock, stats, routes, scripting, self.latency, self.slowlog)
+        self.performer = Performer(node, clock, clients, conditions, handlers, pubsub)
+        self.leader = leader = Leader(node, clock, conditions, handlers, self.performer, pubsub)
+        snapshot = SnapshotReads(node, clock, handlers)
+        fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)
+        self.scheduler = scheduler = Scheduler(node, clients, scripting, fetching)
+        self.requests = requests = Requests(node, config, clients, leader, FastPath(node, conditions))
+        self.metadata = metadata = Metadata(scripting, requests, self.propagation)
+        self.accounts = accounts = Accounts(config, clock, stats, scripting, self.latency, self.slowlog)
         self.router = router = Router(
-            node, config, clock, timer, clients, conditions, acl, handlers, accounts, pubsub, tracking, feed
+            node, clients, conditions, tracking, accounts, leader, snapshot, scheduler, requests, metadata
         )
-        node.clients = router
-        self.client_info = ClientInfo(clock, routes, router)
+        self.transactions = Transactions(acl, handlers, settings, router)
+        self.waiting = Waiting(clock, timer, conditions, router)
+        self.client_info = ClientInfo(clock, routes, self.waiting, self.transactions)
         self.pause = Pause(clock, timer, clients, conditions, scripting)
-        self.waits = Waits(node, clock, timer, stats, clients)
-        self.long_requests = LongRequests(node, routes, clients)
+        self.waits = Waits(node, agenda, clock, timer, stats, clients)
+        self.long_requests = LongRequests(node, agenda, routes, clients)
         self.recovery = Recovery(node, config, clients)
-        self.settings = settings = SharedSettings(node, config, acl, router.requests)
-        self.admission = admission = Admission(node, config, clients, acl, settings)
-        router.receivers.update(dict.fromkeys((SettingsRequest, SettingsNews, HasSettings), settings.peer_message))
-        router.on_connected.append(settings.peer_connected)
-        router.transactions.reply = settings.reply_to_exec
         self.dispatcher = Dispatcher(
             node, config, stats, routes, acl, conditions, self.pause, feed, self.recovery, admission, handlers,
-            accounts, router,
+            Cutter(node, routes, acl, conditions), router, AllKeys(clock, handlers, router), self.waiting,
         )  # fmt: skip
         self.reactor = Reactor(
             self, node, config, clock, timer, stats, clients, self.dispatcher, self.long_requests, self.waits
@@ -145,14 +203,47 @@ class Server:
         self.listeners = Listeners(self.reactor.doors, config.table.integer("tcp-backlog"))
 
     def _build_background(self, config: Config, node: Node) -> None:
-        clock, conditions = self.clock, self.conditions
+        clock, conditions, clients = self.clock, self.conditions, self.clients
         self.switches = Switches(node, self.pubsub)
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock, self.stats)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
-        self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, self.router)
-        self.backups = Backups(node, self.router, self.settings.local)
+        self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, clients)
+        self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
+
+    def _add_receivers(self, node: Node) -> None:
+        """Enters the stages in the node's table of peer messages."""
+        of_feed = self._announcing(FEED, self.feed.peer_message)
+        of_settings = self._announcing(SETTINGS, self.settings.peer_message)
+        of_propagation = self._announcing(DEFINITIONS, self.propagation.peer_message)
+        of_copy = self._announcing(DEFINITIONS, self.definition_copy.peer_message)
+        receivers: dict[type, Callable[[NodeId, Any], None]] = {
+            Submit: self.leader.take,
+            BatchAnswered: self.router.batch_answered,
+            BatchRecorded: self.router.batch_recorded,
+            AwaitKeys: self.leader.register,
+            ForgetWaiter: self.leader.forget,
+            WakeWaiter: self.waiting.wake,
+            ListenersMessage: self._announcing(FEED, self.pubsub.interests.learn),
+            EvictRequest: self.eviction.relieve,
+            FullShards: self.eviction.pressure.peer_message,
+            BackupRequest: self.backups.serve,
+            BackupResponse: self.backups.take,
+            **dict.fromkeys((FetchChanges, Changes, BarrierRequest, BarrierResponse), of_feed),
+            **dict.fromkeys((SettingsRequest, SettingsNews, HasSettings), of_settings),
+            **dict.fromkeys((AwaitDefinitions, HasDefinitions), of_propagation),
+            **dict.fromkeys((FetchDefinitions, Definitions), of_copy),
+        }
+        node.inbox.receivers.update(receivers)
+        node.clients = self
+
+    def _announcing(self, stage: int, receiver: Callable[[NodeId, Any], None]) -> Callable[[NodeId, Any], None]:
+        def receive(sender: NodeId, message: Any) -> None:
+            self.agenda.announce(stage)
+            receiver(sender, message)
+
+        return receive
 
     def _configure(self, loaded_bytes: int) -> None:
         """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
@@ -168,9 +259,10 @@ class Server:
     def config_changed(self) -> None:
         """Has the stages take over the parameters."""
         self.accounts.configure()
-        self.router.requests.configure()
+        self.requests.configure()
         self.eviction.configure()
         self.pubsub.interests.changed.add(OWN_EVENTS)
+        self.agenda.announce(FEED)
         rng = self.node.rng if self.config.data.counts_uses else None
         for space in self.node.spaces():
             for database in space.by_id:
@@ -189,7 +281,36 @@ class Server:
         return self.client_info.line(session)
 
     def _user_changed(self, user: User) -> None:
-        self.router.waiting.refuse_forbidden(user, self.acl)
+        self.waiting.refuse_forbidden(user, self.acl)
+
+    def _settings_answered(self) -> None:
+        self.admission.tick()
+
+    # -- what the node calls
+
+    def run_part(self, access: Access, operation: bytes) -> bytes:
+        return self.performer.run_part(access, operation)
+
+    def replay(self, participant: Participant, records: list[Record]) -> int:
+        return Replay(self.handlers).run(participant, records)
+
+    def peer_connected(self, node: NodeId) -> None:
+        """Messages on the old connection may have been lost."""
+        self.agenda.announce(ALL_STAGES)
+        self.feed.peer_connected(node)
+        self.requests.peer_connected(node)
+        self.waiting.peer_connected(node)
+        self.propagation.peer_connected(node)
+        self.definition_copy.peer_connected(node)
+        self.settings.peer_connected(node)
+        self.eviction.pressure.peer_connected(node)
+        self.backups.peer_connected(node)
+
+    def peer_gone(self, node: NodeId) -> None:
+        """Nothing is heard from a node any more."""
+        self.agenda.announce(FEED)
+        self.pubsub.interests.peer_gone(node)
+        self.leader.peer_gone(node)
 
     # -- the turn
 
@@ -213,28 +334,48 @@ class Server:
             self.end_turn()
 
     def end_turn(self) -> None:
-        """Proposes what was executed, and tells the world what has become final."""
-        if self.router.batcher.batches:
-            self.router.batcher.flush()
-        self.node.long_values.end_turn(self.node.inbox.take)
-        self.feed.ask()
-        self.node.shards.gather(self.node.now())
+        """Runs and proposes this turn's requests, and tells the world what has become final."""
+        agenda, shards = self.agenda, self.node.shards
+        if self.node.long_values.has_waiting():
+            self.node.long_values.end_turn(self.node.inbox.take)
+        if agenda.stages & FEED:
+            self.feed.ask()
         self.router.end_turn()
-        if self.settings.is_waiting():
+        while self.waiting.has_work():
+            self.waiting.serve()
+            self.router.end_turn()
+        if agenda.stages:
+            self._visit_stages()
+        if shards.snapshot.is_behind or shards.definitions.is_behind:
+            self.clients.defer(nothing)  # the next turn goes on with it
+
+    def _visit_stages(self) -> None:
+        """A stage that still waits for something stays on the agenda."""
+        agenda = self.agenda
+        if agenda.take(DEFINITIONS):
+            self.definition_copy.end_turn()
+            self.propagation.end_turn()
+            agenda.keep(DEFINITIONS, self.propagation.is_waiting() or self.definition_copy.is_waiting())
+        if agenda.take(SETTINGS) and self.settings.is_waiting():
             self.settings.end_turn()
-        self.feed.end_turn()
-        if self.tracking.sessions:
-            self.tracking.end_turn()
-        if self.waits.waiting:
+            agenda.keep(SETTINGS, self.settings.is_waiting())
+        if agenda.take(FEED):
+            self.feed.end_turn()
+            agenda.keep(FEED, self.feed.is_used())
+        if agenda.take(WAITS) and self.waits.waiting:
             self.waits.end_turn()
-        if self.long_requests.sessions:
+            agenda.keep(WAITS, len(self.waits.waiting) > 0)
+        if agenda.take(LONG_VALUES) and self.long_requests.sessions:
             self.long_requests.end_turn()
-        if self.pubsub.interests.changed:
-            self.pubsub.interests.end_turn()
+            agenda.keep(LONG_VALUES, len(self.long_requests.sessions) > 0)
+        if self.router.has_work():  # a stage has ended a request, or begun one
+            self.clients.defer(nothing)
 
     def timer_turn(self, *, is_tick: bool) -> None:
         """A turn without input, for a deadline or a tick."""
         self.begin_turn()
+        self.agenda.announce(ALL_STAGES)
+        self.node.shards.stir()
         if is_tick:
             self.tick()
         else:
@@ -244,7 +385,7 @@ class Server:
             self.node.transport.send_due()
         if is_tick or self.indexing.has_more:
             self.indexing.run()
-        self.router.waiting.tick()
+        self.waiting.tick()
         self.pause.end_if_over()
         self.reactor.run_resumed()
         self.end_turn()
@@ -262,7 +403,10 @@ class Server:
             self.recovery.tick()
         self.settings.tick()
         self.admission.tick()
+        if self.conditions.oversize.look():
+            self.conditions.refresh()
         self.router.tick()
+        self.definition_copy.tick()
         self.expiry.run()
         self.eviction.tick()
         self.backups.tick()
@@ -280,9 +424,9 @@ class Server:
         """Whether nothing waits for time to pass, but deadlines."""
         if self.checkpoint_waiters or self.waits.waiting or self.reclaimer.is_running or not self.node.is_quiesced():
             return False
-        if self.router.is_waiting() or self.settings.is_waiting() or self.conditions.is_paused():
+        if self.router.is_waiting() or self.propagation.waiting or self.settings.is_waiting():
             return False
-        if self.backups.is_waiting():
+        if self.backups.is_waiting() or self.conditions.is_paused():
             return False
         due_ms = self.expiry.next_due_ms()
         return due_ms is None or due_ms > self.clock.now_ms + 1000 * IDLE_TICK_SECONDS
@@ -290,7 +434,7 @@ class Server:
     def next_deadline_ms(self) -> int | None:
         """When a stage next has something to do, Unix milliseconds."""
         deadlines = [
-            self.router.waiting.next_deadline_ms(),
+            self.waiting.next_deadline_ms(),
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),
             self.indexing.next_deadline_ms(),
@@ -312,7 +456,8 @@ class Server:
     def session_closed(self, session: Session) -> None:
         """Forgets a session that is gone."""
         self.by_id.pop(session.id, None)
-        self.router.session_closed(session)
+        self.waiting.forget(session)
+        self.requests.session_closed(session)
         self.pubsub.forget(session)
         self.feed.forget(session)
         self.admission.forget(session)

@@ -20,9 +20,10 @@ class CrossShard(Wire):
     dependencies: list[tuple[int, int, int]]
     """Its vector: shard, epoch, timestamp."""
     effects: list[tuple[int, list[Effect]]] = field(default_factory=list)
-    """All participants', by shard, if its coordinator worked them out: for one that has missed the commit."""
+    """Not empty if its coordinator worked out the effects. It then names this shard, without any. Up to format 3 it had
+    all participants' effects."""
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
-    """Those of all these effects. The record of the lowest shard announces them."""
+    """Only up to format 3. The record of the lowest shard announces the notices of all."""
 
 
 class ClosedEpochs(Wire):

@@ -1,18 +1,17 @@
 """A gate is what a reply waits for: it opens when everything the reply shows is final."""
 
 from collections.abc import Sequence
-from typing import Protocol
 
 
-class Waiter(Protocol):
+class Waiter:
     """Somebody with replies behind gates."""
 
     def release(self) -> None:
         """A gate it waits for has opened."""
 
 
-class Gate:
-    """One point of a shard's log that replies wait for."""
+class Gate(Waiter):
+    """One point of a shard's log that replies wait for. A gate may itself wait for others."""
 
     __slots__ = ("is_open", "is_void", "waiters")
 

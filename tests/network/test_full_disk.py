@@ -1,4 +1,4 @@
-"""A node of several shards that has too little space on its disk: it writes nothing, and answers what only reads."""
+"""A node of several shards that has too little space on its disk: it adds nothing, and answers what only reads."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -35,10 +35,9 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
         ("RENAMENX", "a", "b"),
         ("SUNIONSTORE", "a", "b", "c"),
         ("PFMERGE", "a", "b", "c"),
-        ("DEL", "a", "b", "c"),
         ("LMOVE", "a", "b", "LEFT", "LEFT"),
         ("BLMOVE", "a", "b", "LEFT", "LEFT", "1"),
-        ("FLUSHALL",),
+        ("EVAL", "return redis.call('DEL', KEYS[1])", "1", "a"),
         ("EVAL", "return redis.call('SET', KEYS[1], 1)", "1", "a"),
         ("EVAL", "redis.call('GET', KEYS[1]) return redis.call('MSET', KEYS[1], 1, KEYS[2], 2)", "2", "a", "b"),
         ("EVAL", "return redis.call('SET', 'name' .. redis.call('DBSIZE'), 1)", "0"),

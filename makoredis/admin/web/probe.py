@@ -38,7 +38,7 @@ class Totals:
 
 def totals(server: Server) -> Totals:
     coordinator = server.node.shards.coordinator
-    latencies = list(server.router.requests.latencies)
+    latencies = list(server.clients.latencies)
     return Totals(server.routes.call_count(), coordinator.attempts - coordinator.begun, latencies)
 
 

@@ -42,7 +42,7 @@ class Recorder:
         self._memory_bytes = 0
         self._has_failed = False
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
-        server.router.receivers[ReportRequest] = self._respond
+        server.node.inbox.receivers[ReportRequest] = self._respond
         self.survey = Survey(server, self.report)
         self.readiness = Readiness(server)
 

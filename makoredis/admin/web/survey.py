@@ -58,7 +58,7 @@ class Survey:
         self._states: dict[int, tuple[float, NodeState]] = {}
         """The last of each peer, and when it came."""
         self._rounds: list[_Round] = []
-        server.router.receivers[ReportResponse] = self._receive
+        server.node.inbox.receivers[ReportResponse] = self._receive
         server.judge_health = self._judge
 
     def gather(self, since: Callable[[int], int], done: Done) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.group.replica import Roster, ShardReplica
 from makoredis.cluster.net.messages import QuiescedGroup
 from makoredis.txn.commit.messages import Watermark
 
@@ -19,12 +19,19 @@ SILENT_SECONDS_MIN = 0.3
 class Leaders:
     """Those of all shards, seen from one node. Times are monotonic seconds."""
 
-    def __init__(self, node: NodeId, replicas: Mapping[ShardId, ShardReplica]) -> None:
+    def __init__(
+        self,
+        node: NodeId,
+        replicas: Mapping[ShardId, ShardReplica],
+        roster: Roster,
+        is_connected: Callable[[NodeId], bool],
+    ) -> None:
+        self._roster = roster
         self.node = node
         self.replicas = replicas
         self.groups: set[ShardId] = set()
         """All that exist. Of those without a replica here, only announcements say who leads."""
-        self.is_connected: Callable[[NodeId], bool] = lambda node: True
+        self.is_connected = is_connected
         """Whether a message to another node would leave."""
         self.heard_at: dict[int, float] = {}
         """When the leader of a shard was last heard of."""
@@ -87,7 +94,7 @@ class Leaders:
         """A node has announced a shard's watermark, after `since`."""
         if watermark.epoch > self._announcers.get(watermark.shard, (0, 0))[1]:
             self._announcers[watermark.shard] = (int(sender), watermark.epoch)
-            self._epochs_heard += watermark.shard not in self.replicas
+            self._epochs_heard += 1
         if is_quiesced and watermark.shard not in self.replicas:
             self._stated[watermark.shard] = self._now
         else:
@@ -136,9 +143,22 @@ class Leaders:
             return announced  # a node that was removed may have stood for election once more, in a term of its own
         return replica.leader or 0, replica.term
 
-    def leaderships(self) -> list[tuple[int, int]]:
-        """Changes when `of` does for any group. It is cheap enough for every turn: remote shards are only counted."""
-        return [(len(self.groups), self._epochs_heard)] + [self.of(shard) for shard in self.replicas]
+    def is_there(self, node: int) -> bool:
+        """Whether a message would reach a node."""
+        return node == self.node or self.is_connected(NodeId(node))
+
+    def reachable(self, shard: ShardId) -> tuple[int, int]:
+        """The same as `of`, but the leader is 0 unless a message would reach it."""
+        leader, term = self.of(shard)
+        return (leader, term) if leader and self.is_there(leader) else (0, term)
+
+    def terms(self) -> list[int]:
+        """Changes when the term of any group does."""
+        return [self.of(shard)[1] for shard in sorted(self.groups) if shard != METADATA]
+
+    def version(self) -> int:
+        """Rises when a group gets another leader, or this node hears of one."""
+        return self._epochs_heard + self._roster.role_changes
 
     def silent(self) -> frozenset[ShardId]:
         """Shards whose leaders are not likely to answer."""

@@ -60,6 +60,7 @@ class Mover:
         replicas: dict[ShardId, ShardReplica],
         submit_own: Callable[[ShardId, Part], None],
         slots: SlotMap,
+        long_values: LongValues,
     ) -> None:
         self.slots = slots
         self.replicas = replicas
@@ -67,7 +68,7 @@ class Mover:
         self._batches: dict[int, MoveTicket] = {}
         """By shard, the one that is under way or waits for its value."""
         self._is_due = True
-        self.long_values: LongValues | None = None
+        self.long_values = long_values
         self._too_large: set[int] = set()
         """Positions of keys that cannot go."""
         self._ticks = 0
@@ -128,7 +129,7 @@ class Mover:
         """Sends a batch's value to the other nodes, if it is large: there is only one then."""
         item = next(keys_in(space, ticket.first, ticket.last), None)
         encoded = b"" if item is None else content(space, *item[1:])[0]
-        if self.long_values is not None and len(encoded) > AHEAD_BYTES:
+        if len(encoded) > AHEAD_BYTES:
             ticket.ahead = self.long_values.send([encoded], [ticket.shard, ShardId(ticket.target)], is_kept=True)
             ticket.size = len(encoded)
 
@@ -136,7 +137,7 @@ class Mover:
         """Begins a batch, once a value that was sent ahead is there. What has changed meanwhile the shards see."""
         if ticket.is_begun or not self.slots.set.accepts_slots(ticket.target):
             return False
-        if ticket.ahead is not None and self.long_values is not None and not self.long_values.is_there(ticket.ahead):
+        if ticket.ahead is not None and not self.long_values.is_there(ticket.ahead):
             return False
         ticket.is_begun = True
         self._begin_long(ticket.size)
@@ -166,7 +167,7 @@ class Mover:
 
     def _begin_long(self, size: int) -> None:
         """Others are told that this node may be busy with a large value."""
-        if size and self.long_values is not None:
+        if size:
             self.long_values.outbox.begin_long_value(size)
 
     def finished(self, result: Finished) -> None:
@@ -179,7 +180,7 @@ class Mover:
 
     def _end(self, ticket: MoveTicket) -> None:
         self._batches.pop(ticket.shard, None)
-        if ticket.ahead is not None and self.long_values is not None:
+        if ticket.ahead is not None:
             self.long_values.end(ticket.ahead)
 
 

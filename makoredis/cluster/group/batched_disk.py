@@ -65,4 +65,7 @@ class JointDisk:
     def _take(self) -> tuple[Ops, Written]:
         ops, tokens = self._ops, self._tokens
         self._ops, self._tokens = [], []
-        return ops, Written(partial(_report, tokens), any(token.is_awaited for token in tokens))
+        if len(tokens) == 1:
+            return ops, tokens[0]
+        is_awaited, is_log = any(each.is_awaited for each in tokens), all(each.is_log for each in tokens)
+        return ops, Written(partial(_report, tokens), is_awaited, is_log)

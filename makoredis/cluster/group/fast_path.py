@@ -39,13 +39,20 @@ _decode_record: Final[Callable[[bytes], Record]] = wire_decoder(Record)
 class FastNode:
     """What the replicas of one node share."""
 
-    def __init__(self, node: NodeId, send: Callable[[NodeId, BatchMessage], None]) -> None:
+    def __init__(
+        self,
+        node: NodeId,
+        send: Callable[[NodeId, BatchMessage], None],
+        replay: Callable[[Participant, list[Record]], int],
+        *,
+        is_used: bool,
+    ) -> None:
         self.node = node
         self.send = send
-        """The server replaces it by one that also reaches this node."""
-        self.replay: Callable[[Participant, list[Record]], int]
-        """Set by the server. Executes recovered requests, and returns how many the log lacked."""
-        self.is_used = False
+        """To any node, this one included."""
+        self.replay = replay
+        """Executes recovered requests, and returns how many the log lacked."""
+        self.is_used = is_used
         """Whether this node's setting is other than `never`. Otherwise it reports no recovery that finds nothing."""
         self.recovery_count = 0
         self.replayed_count = 0

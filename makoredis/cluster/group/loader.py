@@ -137,7 +137,9 @@ class GroupLoader:
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
         core, log, entries = self._core(shard, table, preferred)
-        replica = ShardReplica(shard, core, log, self.disk, self.send, snapshot, self.program, shards.rng, 0)
+        replica = ShardReplica(
+            shard, core, log, self.disk, self.send, shards.roster, snapshot, self.program, shards.rng, 0
+        )
         configure(replica, settings, self.durability)
         replica.note_configuration(metadata.configuration)
         if shard != METADATA:

@@ -41,6 +41,8 @@ class Written:
     then: Callable[[], None]
     is_awaited: bool = False
     """Whether `then` sends what another node waits for."""
+    is_log: bool = False
+    """Whether it is a write of logs, whose replicas announce themselves. Any other may concern any replica."""
 
     def written(self) -> None:
         self.then()
@@ -167,4 +169,4 @@ class LogOwner:
             self._count(ready.entries)
             last = ready.entries[-1]
             self.unwritten += 1
-        self.disk.write(ops, Written(partial(self._written, last, messages), bool(messages)))
+        self.disk.write(ops, Written(partial(self._written, last, messages), bool(messages), True))

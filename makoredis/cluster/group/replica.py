@@ -33,6 +33,18 @@ from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
 
 
+class Roster:
+    """The replicas of one node that may have work. A turn looks at these and no others."""
+
+    def __init__(self) -> None:
+        self.replicas: list[ShardReplica] = []
+        self.time_us = 0
+        """The wall clock as it would be had nobody set it since the start."""
+        self.wall_us = 0
+        self.role_changes = 0
+        """Of all replicas, since the start."""
+
+
 class ShardReplica(LogOwner):
     """Drives one shard's core."""
 
@@ -43,6 +55,7 @@ class ShardReplica(LogOwner):
         log: ShardLog,
         disk: Disk,
         send: Callable[[ShardId, list[Outgoing]], None],
+        roster: Roster,
         snapshot: Snapshot,
         program: Program,
         rng: Random,
@@ -54,6 +67,9 @@ class ShardReplica(LogOwner):
                 an orderly hand-over takes no time in which its predecessor's promises could pass.
         """
         super().__init__(shard, core, log, disk, send)
+        self.roster = roster
+        self.is_listed = False
+        """Whether it is on the roster."""
         self.snapshot = snapshot
         self.program = with_handovers(program)
         self.rng = rng
@@ -72,7 +88,6 @@ class ShardReplica(LogOwner):
         """What the end of a leadership has left: gates that never open, and tickets that it will not answer."""
         self.early: list[TransactionRecord] = []
         """What is chosen and depends on no other shard, where this replica may be the first to know."""
-        self.wall_us = 0
         self.undone_count = 0
         """Requests that were rolled back because a leadership ended."""
         self.reads_by_quorum = False
@@ -92,6 +107,34 @@ class ShardReplica(LogOwner):
         """An entry that the core would not take yet."""
         self._chosen: list[Entry] = []
         """What a follower is still to take in."""
+
+    def announce(self) -> None:
+        """Puts it on the roster. To be called before anything is asked of its core or its participant."""
+        if not self.is_listed:
+            self.is_listed = True
+            self.roster.replicas.append(self)
+            self.set_time()
+
+    def set_time(self) -> None:
+        """Gives its participant the time of the turn."""
+        participant, roster = self.participant, self.roster
+        if participant is not None:
+            participant.now_us, participant.wall_ahead_us = roster.time_us, roster.wall_us - roster.time_us
+            # Whoever waits there for something may run at any time; whoever asks anew has this looked at.
+            participant.has_lease = participant.owes_answers() and self.has_lease()
+
+    def is_idle(self) -> bool:
+        """Behind a turn's end: whether nothing can happen here before it is announced again."""
+        participant = self.participant
+        if self.unwritten or self.gathering.is_on or not self.is_at_rest():
+            return False
+        if participant is None:
+            return not self.is_leader
+        return participant.pending.is_settled() and not participant.owes_answers() and not participant.has_entry()
+
+    def _written(self, last: Entry | None, messages: list[Outgoing]) -> None:
+        self.announce()
+        super()._written(last, messages)
 
     def note_configuration(self, committed: Configuration) -> None:
         """Takes note of the shard set in a configuration, before anything that follows it in the log takes effect."""
@@ -178,12 +221,14 @@ class ShardReplica(LogOwner):
 
     def step(self, sender: NodeId, message: Message) -> None:
         self.serving = None
+        self.announce()
         if not self.is_silent:
             super().step(sender, message)
 
     def tick(self, elapsed: int) -> None:
         """So many ticks of the core have passed."""
         self.serving = None
+        self.announce()
         self.core.tick(elapsed)
         if self.fast is not None:
             self.fast.tick()
@@ -347,6 +392,7 @@ class ShardReplica(LogOwner):
 
     def _change_role(self, change: RoleChange) -> None:
         was_leader, old_term = self.is_leader, self.term
+        self.roster.role_changes += 1
         if change.leader is not None and (self.leader is None or change.term != old_term):
             self.leaders_seen += 1
         self.term = change.term
@@ -374,7 +420,7 @@ class ShardReplica(LogOwner):
         self._payload = None
 
     def _recover(self) -> Participant:
-        wall_us = self.wall_us + self.clock_offset_us
+        wall_us = self.roster.wall_us + self.clock_offset_us
         knowledge = self.snapshot.knowledge
         return recover(self._following(), self.term, knowledge, self.program, self.rng, wall_us)
 

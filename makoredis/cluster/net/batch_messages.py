@@ -1,4 +1,4 @@
-"""Messages for batches of client requests, and for clients that wait for keys (`makoredis.server.batching`).
+"""Messages for batches of client requests, and for clients that wait for keys (`makoredis.server.request`).
 
 They belong to `messages.PeerMessage`, and the same rule holds: append fields, never reuse a tag.
 """
@@ -6,28 +6,38 @@ They belong to `messages.PeerMessage`, and the same rule holds: append fields, n
 from enum import IntEnum
 
 from makoredis.base.record import Wire, field
+from makoredis.data.effects import Effect
 from makoredis.fastpath.pool import Record
-from makoredis.txn.commit.messages import WatchedKey
+from makoredis.txn.commit.messages import Part, WatchedKey
 
 
 class BatchedRequest(Wire):
-    """Consecutive commands of one client. Its id is the batch's incarnation, `session` and `sequence`."""
+    """One client's request. Its id is the batch's incarnation, `session` and `sequence`: it is executed at most once,
+    and answered as often as it is sent."""
 
     session: int
     sequence: int
+    attempt: int
+    """Counts how often it was sent, to any leader. The client accepts only the result of the last attempt."""
     database: int
     protocol: int
     commands: list[list[bytes]]
+    options: "RequestOptions | None" = None
+
+
+class RequestOptions(Wire):
+    """What few requests have. The fields are those of `makoredis.server.sessions.request.Request`."""
+
     watches: list[WatchedKey]
-    """Keys that must be unchanged for its first EXEC to run."""
-    no_touch: bool = False
-    """CLIENT NO-TOUCH."""
-    switches: dict[int, tuple[int, int]] | None = None
-    """By position, the database and protocol from there on: SELECT and HELLO inside MULTI."""
+    switches: dict[int, tuple[int, int]] | None
+    way: int
+    no_touch: bool
+    is_recorded: bool
+    part: Part | None
 
 
-class SubmitBatch(Wire, tag=28):
-    """The first attempt of requests for one shard. A retry is a `Submit`."""
+class Submit(Wire, tag=28):
+    """Requests of one node's clients for one group's leader."""
 
     shard: int
     term: int
@@ -36,7 +46,7 @@ class SubmitBatch(Wire, tag=28):
     after_ts: int
     """The highest timestamp that any of the clients has seen."""
     requests: list[BatchedRequest]
-    scripts: dict[bytes, bytes] = field(default_factory=dict)
+    scripts: dict[bytes, bytes] | None = None
     """Texts by the SHA1 that EVALSHA names; each node has its own script cache."""
     libraries: list[bytes] | None = None
     """If functions are called, the sorted SHA1 of the sender's libraries. The leader must have the same."""
@@ -65,13 +75,28 @@ class Stop(IntEnum):
     DECLINED = 1
     """It cannot run where it was sent."""
     SPLIT = 2
-    """It can run in a batch, but not in one over several shards."""
+    """It can run in a request for one shard, but not in one over several."""
     BLOCKED = 3
     """It has to wait for keys."""
     PARKED = 4
     """It waits for keys at the leader. The request is not over: another result follows."""
     FAILED = 5
     """Its step is answered with the error in `Result.replies`."""
+
+
+class Notes(Wire):
+    """What few results have."""
+
+    errors: list[str] = field(default_factory=list)
+    """The beginning of each error's text, also of errors inside scripts. The client's node counts them."""
+    failed: list[int] = field(default_factory=list)
+    """The positions of the commands that were answered with an error."""
+    dirty: list[tuple[int, bytes]] = field(default_factory=list)
+    """Keys that the same transaction has written behind the request's WATCH."""
+    definitions: list[Effect] = field(default_factory=list)
+    """Changes of libraries and index definitions, still to be made in the metadata group."""
+    notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
+    """Messages that no shard has logged, because the commands changed nothing."""
 
 
 class Result(Wire):
@@ -84,16 +109,18 @@ class Result(Wire):
     stop: int = 0
     blocked: Blocked | None = None
     sizes: list[int] | None = None
-    """Outside a batch, the lengths of the last replies: of each command, or of the elements of a lone MULTI block."""
+    """Of a lone MULTI block outside a batch, the lengths of the elements of its reply."""
+    notes: Notes | None = None
 
 
 class BatchAnswered(Wire, tag=29):
-    """Final results of first attempts."""
+    """The final results of requests that were one transaction."""
 
     incarnation: int
     ts: int
     sessions: list[int]
     sequences: list[int]
+    attempts: list[int]
     results: list[Result]
 
 
@@ -108,7 +135,7 @@ class AwaitKeys(Wire, tag=30):
     database: int
     keys: list[bytes]
     queue: str
-    """See `makoredis.server.batching.waiters.queue_of`."""
+    """See `makoredis.server.execute.waiters.queue_of`."""
 
 
 class WakeWaiter(Wire, tag=31):
@@ -163,4 +190,4 @@ class PoolFrozen(Wire, tag=113):
 
 
 FastPathMessage = RecordBatch | BatchRecorded | FreezePool | PoolFrozen
-BatchMessage = SubmitBatch | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter | FastPathMessage
+BatchMessage = Submit | BatchAnswered | AwaitKeys | WakeWaiter | ForgetWaiter | FastPathMessage

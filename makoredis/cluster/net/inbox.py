@@ -1,12 +1,15 @@
 """What peers say to a node, and what their connections tell it. `outbox` is the other way."""
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, get_args
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, get_args
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.messages import (
+    Advance,
+    Announced,
     Consensus,
     Followed,
     Links,
@@ -15,8 +18,11 @@ from makoredis.cluster.net.messages import (
     QuiescedGroup,
     Released,
     ReleaseRequest,
-    ShardPeerMessage,
+    Submitted,
     Summaries,
+    ToCoordinator,
+    ToShard,
+    TurnedAway,
 )
 from makoredis.cluster.watermark.recency import Recency
 from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow, decode_message
@@ -24,7 +30,10 @@ from makoredis.consensus.messages import Heartbeat, Message, Quiesce, TimeoutNow
 if TYPE_CHECKING:
     from makoredis.cluster.node import Node
 
-_SHARD_MESSAGES = frozenset(get_args(ShardPeerMessage))
+_OF_ONE_GROUP: Final = frozenset((
+    Consensus, Announced, Advance, ToShard, ToCoordinator, Submitted, TurnedAway, *get_args(BatchMessage)
+))  # fmt: skip
+"""The messages of the request path. Their receivers announce the replicas that they concern."""
 
 
 class Inbox:
@@ -32,6 +41,8 @@ class Inbox:
 
     def __init__(self, node: "Node") -> None:
         self.node = node
+        self.receivers: dict[type, Callable[[NodeId, Any], None]] = {}
+        """The one table of what handles each type of message. The server adds its own."""
         self.heard_at = 0.0
         """When the leader was last heard of; monotonic seconds."""
         self.recency = Recency()
@@ -43,30 +54,33 @@ class Inbox:
         if not self.node.long_values.holds(sender, message, borrowed):
             self.take(sender, message)
 
+    def add_receivers(self) -> None:
+        """Registers the node's own parts, once it has them."""
+        node = self.node
+        self.receivers.update(node.shards.receivers())
+        self.receivers.update({
+            Consensus: self._step,
+            Announced: lambda sender, message: node.shards.hear(sender, message, self._came_since()),
+            Followed: lambda sender, message: node.membership.followed(message),
+            ReleaseRequest: node.resizer.hosting.asked,
+            Released: lambda sender, message: node.resizer.hosting.released(message),
+            OwnedSlots: lambda sender, message: node.shards.slots.learn(message.runs),
+            Summaries: lambda sender, message: node.summaries.hear(message),
+            Links: lambda sender, message: node.connectivity.hear(sender, message, node.now()),
+        })  # fmt: skip
+
     def take(self, sender: NodeId, message: PeerMessage) -> None:
         """Does what a message says."""
-        node = self.node
-        if type(message) is Consensus:
-            self._step(sender, ShardId(message.shard), decode_message(message.encoded))
-        elif type(message) in _SHARD_MESSAGES:
-            node.shards.peer_message(sender, message, self._came_since())  # type: ignore[arg-type]
-        elif type(message) is Followed:
-            node.membership.followed(message)
-        elif type(message) is ReleaseRequest:
-            node.resizer.hosting.asked(sender, message)
-        elif type(message) is Released:
-            node.resizer.hosting.released(message)
-        elif type(message) is OwnedSlots:
-            node.shards.slots.learn(message.runs)
-        elif type(message) is Summaries:
-            node.summaries.hear(message)
-        elif type(message) is Links:
-            node.connectivity.hear(sender, message, node.now())
-        else:
-            node.clients.peer_message(sender, message)
+        kind = type(message)
+        if kind not in _OF_ONE_GROUP:
+            self.node.shards.stir()
+        receiver = self.receivers.get(kind)
+        if receiver is not None:  # a node without a console has none for its reports
+            receiver(sender, message)
 
-    def _step(self, sender: NodeId, shard: ShardId, message: Message) -> None:
+    def _step(self, sender: NodeId, encoded: Consensus) -> None:
         """One core of a group has a message for another."""
+        shard, message = ShardId(encoded.shard), decode_message(encoded.encoded)
         node = self.node
         if type(message) is TimeoutNow and node.full_disk.refusal is not None:
             return  # it could not lead, and with all disks full nobody would
@@ -88,6 +102,7 @@ class Inbox:
 
     def peer_stated(self, peer: NodeId, quiesced: list[QuiescedGroup]) -> None:
         node = self.node
+        node.shards.stir()
         led_at = node.quiescence.hear(peer, quiesced, node.cores(), node.now(), self._came_since())
         for shard, at in led_at.items():
             if shard == METADATA:
@@ -121,8 +136,8 @@ class Inbox:
         self.node.clients.peer_gone(peer)
 
     def peer_lost(self, peer: NodeId) -> None:
+        self.node.wake()
         for core in self.node.cores().values():
-            core.wake()
             core.unreachable(peer)
 
     def begin_long_value(self, size: int) -> None:

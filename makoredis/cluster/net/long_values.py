@@ -13,7 +13,8 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.net.messages import PeerMessage, Submit
+from makoredis.cluster.net.batch_messages import Submit
+from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
 
@@ -119,6 +120,9 @@ class LongValues:
             return False
         self._waiting.append((sender, message, ahead))
         return True
+
+    def has_waiting(self) -> bool:
+        return len(self._waiting) > 0
 
     def end_turn(self, take: Callable[[NodeId, PeerMessage], None]) -> None:
         """Hands on the requests whose values have arrived."""

@@ -16,7 +16,7 @@ from makoredis.cluster.net.feed_messages import FeedMessage
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.placement.reports import NodeReport
-from makoredis.txn.commit.messages import Part, Watermark
+from makoredis.txn.commit.messages import Watermark
 
 PROTOCOL_VERSION = 10
 """Nodes with another one refuse each other. `tests/golden/formats` knows what it stands for."""
@@ -203,25 +203,8 @@ class Announced(Wire, tag=22):
     """Those of the groups that are quiesced. Only statements say as of when their watermarks hold."""
 
 
-class Submit(Wire, tag=23):
-    """A transaction of one shard, for a client of another node.
-
-    `(incarnation, session, sequence)` is its id: it is executed at most once, and answered as often as it is sent.
-    """
-
-    shard: int
-    term: int
-    """The leadership that is asked; another one turns it away."""
-    incarnation: int
-    session: int
-    sequence: int
-    part: Part
-    attempt: int
-    """Numbers how often it was asked, whomever: the client goes by the answer to the last one alone."""
-
-
 class Submitted(Wire, tag=24):
-    """The final results of a `Submit`."""
+    """The final results of a request that was a transaction of its own."""
 
     incarnation: int
     session: int
@@ -232,7 +215,7 @@ class Submitted(Wire, tag=24):
 
 
 class TurnedAway(Wire, tag=25):
-    """A `Submit` was not executed here, or it is not known to be: ask again, there or elsewhere."""
+    """A request was not executed here, or it is not known to be: ask again, there or elsewhere."""
 
     incarnation: int
     session: int
@@ -411,7 +394,6 @@ ShardPeerMessage = (
     ToShard
     | ToCoordinator
     | Announced
-    | Submit
     | Submitted
     | TurnedAway
     | Advance

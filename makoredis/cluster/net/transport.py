@@ -22,6 +22,7 @@ from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
+from makoredis.cluster.net.batch_messages import Submit
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES, Bytes, Lanes
 from makoredis.cluster.net.clocks import PeerClocks
 from makoredis.cluster.net.inbound import CLOSED, Callers, Receiver
@@ -34,7 +35,6 @@ from makoredis.cluster.net.messages import (
     PeerMessage,
     QuiescedGroup,
     Refusal,
-    Submit,
     decode_refusal,
     encode_peer_message,
 )

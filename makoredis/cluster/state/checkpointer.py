@@ -426,4 +426,4 @@ def _forget_past_moves(local: Replica | Participant) -> None:
     local.space.moves.partners.clear()
     for effect in _executed_ahead(local):
         if isinstance(effect, MoveValue):
-            effect.note(local.space)
+            local.space.moves.note((effect.source_db, effect.source), (effect.db, effect.key))

@@ -74,7 +74,8 @@ class Announcer:
         for shard, ts in message.wanted.items():
             replica = self._replicas.get(ShardId(shard))
             participant = None if replica is None else replica.participant
-            if participant is not None and participant.is_serving:
+            if replica is not None and participant is not None and participant.is_serving:
+                replica.announce()
                 participant.want(ts)
                 self._owe(sender, shard, ts)
 

@@ -4,19 +4,19 @@ Every search goes over all vectors and finds exactly the nearest (`makoredis.dat
 change nothing. A `FILTER` is tried on the nearest elements until enough of them match, with `TRUTH` on all.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.arguments import INT64_MAX, double, ranged, wrong_arity
 from makoredis.commands.module_values import get
-from makoredis.commands.registry import command, series, sole_key
+from makoredis.commands.registry import command
 from makoredis.commands.vectors.arguments import fitted, parse_vector
 from makoredis.commands.vectors.filter import Filter
 from makoredis.commands.vectors.sets import EFFORT_MAX, INVALID_EF
 from makoredis.data.access import Access
-from makoredis.data.values.vector_set import Quantization, Vector, VectorSet
+from makoredis.data.values.vector_set import Vector, VectorSet
 from resp.replies import Double, Map, Reply
 
 if TYPE_CHECKING:
@@ -92,25 +92,6 @@ def vsim(access: Access, key: bytes, *rest: bytes) -> Reply:
     query, search = _parse_request(value, rest)
     _announce(access, value)
     return _reply(access, value, _nearest(access, value, vectors.distances(value, query), search), search.flags)
-
-
-@series("VSIM")
-def _vsim_series(access: Access, keys: Sequence[bytes], *columns: Sequence[bytes]) -> list[Reply] | None:
-    """Several go over the vectors together, which takes as long as two or three that do it alone."""
-    from makoredis.data import vectors
-
-    key = sole_key(keys)
-    value = None if key is None or len(keys) < _TOGETHER_MIN else get(access, key, VectorSet)
-    if value is None or value.form.quantization is not Quantization.Q8:
-        return None
-    replies = []
-    requests = [_parse_request(value, words) for words in zip(*columns)]
-    for start in range(0, len(requests), _TOGETHER_MAX):
-        part = requests[start : start + _TOGETHER_MAX]
-        _announce(access, value, len(part))
-        for distances, (_, search) in zip(vectors.joint_distances(value, [query for query, _ in part]), part):
-            replies.append(_reply(access, value, _nearest(access, value, distances, search), search.flags))
-    return replies
 
 
 def _parse_request(value: VectorSet, rest: tuple[bytes, ...]) -> tuple[Vector, _Search]:

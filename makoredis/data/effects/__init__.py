@@ -21,6 +21,7 @@ structures, 110–114 time series, 115–119 vector sets, 120–124 suggestions.
 from typing import Union
 
 from makoredis.base.record import wire_decoder
+from makoredis.data.effects import bodies
 from makoredis.data.effects.base import Undo
 from makoredis.data.effects.databases import (
     DeleteDefinition,
@@ -231,5 +232,6 @@ __all__ = [
     "VectorSetDescribe",
     "VectorSetPut",
     "VectorSetRemove",
+    "bodies",
     "decode_effects",
 ]

@@ -1,8 +1,7 @@
 """What all effects share: the shape of an inverse, and the inverses that hold on to a whole value."""
 
-from typing import Protocol
+from typing import Final, Protocol
 
-from makoredis.base.record import Wire
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
 
@@ -22,26 +21,28 @@ class NothingToUndo:
         return None
 
 
-NOTHING = NothingToUndo()
+NOTHING: Final = NothingToUndo()
 
 
-class Forget(Wire):
-    """Inverse of creating a key. Never encoded; a `Wire` because nothing else is built as fast."""
+class Forget:
+    """Inverse of creating a key."""
 
-    db: int
-    key: bytes
+    def __init__(self, db: int, key: bytes) -> None:
+        self.db = db
+        self.key = key
 
     def apply(self, space: Keyspace) -> None:
         space.by_id[self.db].remove(self.key)
 
 
-class PutBack(Wire):
+class PutBack:
     """Inverse of removing or replacing a key: the very object that was there, and its deadline (0 = none)."""
 
-    db: int
-    key: bytes
-    value: Value
-    deadline_ms: int
+    def __init__(self, db: int, key: bytes, value: Value, deadline_ms: int) -> None:
+        self.db = db
+        self.key = key
+        self.value = value
+        self.deadline_ms = deadline_ms
 
     def apply(self, space: Keyspace) -> None:
         database = space.by_id[self.db]

@@ -1,8 +1,8 @@
 """A hash: field → value, with a deadline for some fields.
 
-A small hash is *packed* into one byte string, `FE field FF value FE field FF value … FE`. A field is found by a
-substring search, and takes 2 bytes beside its name and value, where a dict and its objects take 120. UTF-8 text never
-contains these two bytes. A hash that does, or that outgrows `PACKED_BYTES_MAX`, is a plain dict from then on.
+A small hash is *packed* into one byte string. Each field is its length in one byte, its value's length in two, the
+field and the value. So a search skips from field to field, and a field takes 3 bytes beside its name and value, where a
+dict and its objects take 120. A hash that outgrows `PACKED_BYTES_MAX` is a plain dict from then on.
 
 What only some hashes need hangs beside it: an index of the fields for random choice and another for scans, each made
 when first asked for, and the deadlines of fields (HEXPIRE).
@@ -11,6 +11,8 @@ when first asked for, and the deadlines of fields (HEXPIRE).
 from collections.abc import Iterable
 from itertools import chain
 from typing import Final
+
+from mypy_extensions import i64
 
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
@@ -27,30 +29,47 @@ PACKED_BYTES_MAX: Final = 1024
 """Searching or copying so many bytes takes about as long as a dict's cache misses."""
 _ONE_BY_ONE_MAX: Final = 8
 """To set more fields and values than this, a hash is unpacked and packed again."""
-_FIELD: Final = b"\xfe"
-_VALUE: Final = b"\xff"
-_FIELD_BYTE: Final = 0xFE
-_VALUE_BYTE: Final = 0xFF
+_FIELD_BYTES_MAX: Final = 255
+_HEAD_BYTES: Final = 3
+_BYTE: Final = tuple([bytes([number]) for number in range(256)])
 
 
-def _packed(fields: dict[bytes, bytes]) -> bytes:
-    """Empty if they cannot be packed."""
-    size = 1
-    words = [_FIELD]
+def _entry(field: bytes, value: bytes) -> bytes:
+    return b"".join([_BYTE[len(field)], _BYTE[len(value) >> 8], _BYTE[len(value) & 0xFF], field, value])
+
+
+def _packed(fields: dict[bytes, bytes]) -> bytes | None:
+    """None if they cannot be packed."""
+    size = 0
+    entries: list[bytes] = []
     for field, value in fields.items():
-        size += len(field) + len(value) + 2
-        if size > PACKED_BYTES_MAX:
-            return b""
-        words.append(field)
-        words.append(_VALUE)
-        words.append(value)
-        words.append(_FIELD)
-    packed = b"".join(words)
-    return packed if packed.count(_FIELD) + packed.count(_VALUE) == 2 * len(fields) + 1 else b""
+        size += _HEAD_BYTES + len(field) + len(value)
+        if size > PACKED_BYTES_MAX or len(field) > _FIELD_BYTES_MAX:
+            return None
+        entries.append(_entry(field, value))
+    return b"".join(entries)
 
 
-def _has_marker(text: bytes) -> bool:
-    return _FIELD_BYTE in text or _VALUE_BYTE in text
+def _value_bytes(packed: bytes, at: i64) -> i64:
+    return i64(packed[at + 1]) << 8 | i64(packed[at + 2])
+
+
+def _find(packed: bytes, field: bytes) -> i64:
+    """Where the entry of a field begins; -1 if there is none. Names often share their start, so the end is compared
+    first."""
+    size: i64 = len(packed)
+    length: i64 = len(field)
+    at: i64 = 0
+    while at < size:
+        own: i64 = packed[at]
+        if own == length:
+            left = length
+            while left and packed[at + _HEAD_BYTES + left - 1] == field[left - 1]:
+                left -= 1
+            if not left:
+                return at
+        at += _HEAD_BYTES + own + _value_bytes(packed, at)
+    return -1
 
 
 class Hash:
@@ -61,7 +80,7 @@ class Hash:
     def __init__(self, fields: dict[bytes, bytes] | None = None) -> None:
         self._table: dict[bytes, bytes] | None = None
         """None while it is packed."""
-        self._packed = _FIELD
+        self._packed = b""
         self._count = 0
         """Of the packed fields."""
         self.index: FieldIndex | None = None
@@ -78,24 +97,29 @@ class Hash:
         return self._count if self._table is None else len(self._table)
 
     def __contains__(self, field: bytes) -> bool:
-        return self._find(field) > 0 if self._table is None else field in self._table
+        return _find(self._packed, field) >= 0 if self._table is None else field in self._table
 
     def get(self, field: bytes) -> bytes | None:
         if self._table is not None:
             return self._table.get(field)
-        start = self._find(field)
-        return self._packed[start : self._packed.find(_FIELD, start)] if start else None
-
-    def _find(self, field: bytes) -> int:
-        """Where the value of a packed field starts; 0 if there is no such field."""
-        at = self._packed.find(_FIELD + field + _VALUE)
-        return 0 if at < 0 or _VALUE_BYTE in field else at + len(field) + 2
+        packed = self._packed
+        at = _find(packed, field)
+        start = at + _HEAD_BYTES + len(field)
+        return None if at < 0 else packed[start : start + _value_bytes(packed, at)]
 
     def flat(self) -> list[bytes]:
         """Field, value, field, value …"""
         if self._table is not None:
             return list(chain.from_iterable(self._table.items()))
-        return self._packed.replace(_VALUE, _FIELD).split(_FIELD)[1:-1]
+        packed, words = self._packed, list[bytes]()
+        at: i64 = 0
+        while at < len(packed):
+            start = at + _HEAD_BYTES + i64(packed[at])
+            end = start + _value_bytes(packed, at)
+            words.append(packed[at + _HEAD_BYTES : start])
+            words.append(packed[start:end])
+            at = end
+        return words
 
     @property
     def fields(self) -> dict[bytes, bytes]:
@@ -136,7 +160,7 @@ class Hash:
     def encoding(self, config: DataConfig) -> bytes:
         """What OBJECT ENCODING answers. Once a hash table, a hash stays one until it is created anew."""
         if self._encoding == _UNKNOWN:
-            self.convert((), config)
+            self.convert([], config)
         if self._encoding == _HASHTABLE:
             return b"hashtable"
         return b"listpackex" if self.deadlines is not None else b"listpack"
@@ -154,15 +178,14 @@ class Hash:
 
     # -- changes, for effects only
 
-    def convert(self, added: Iterable[bytes], config: DataConfig) -> None:
+    def convert(self, added: list[bytes], config: DataConfig) -> None:
         """Notes what setting these fields and values (already in) does to the encoding."""
         if len(self) > config.hash_max_listpack_entries:
             self._encoding = _HASHTABLE
             return
         if not self._encoding:
             self._encoding = _LISTPACK
-            fields = self.fields
-            added = chain(fields, fields.values(), added)
+            added = self.flat() + added
         longest = config.hash_max_listpack_value
         for text in added:
             if len(text) > longest:
@@ -176,8 +199,8 @@ class Hash:
 
     def assign(self, fields: dict[bytes, bytes]) -> None:
         """Takes over a dict in place of all fields. The indexes are not told."""
-        self._packed = _packed(fields)
-        self._table = None if self._packed else fields
+        packed = _packed(fields)
+        self._packed, self._table = packed or b"", fields if packed is None else None
         self._count = len(fields)
 
     def put(self, field: bytes, value: bytes) -> bytes | None:
@@ -194,19 +217,21 @@ class Hash:
         return old
 
     def _put_packed(self, field: bytes, value: bytes) -> bytes | None:
-        packed, start = self._packed, self._find(field)
-        stop = packed.find(_FIELD, start)
-        old = packed[start:stop] if start else None
-        size = len(packed) + len(value) + (start - stop if start else len(field) + 2)
-        if size > PACKED_BYTES_MAX or _has_marker(value) or (not start and _has_marker(field)):
+        packed = self._packed
+        at = _find(packed, field)
+        start = at + _HEAD_BYTES + len(field)
+        stop = start if at < 0 else start + _value_bytes(packed, at)
+        old = None if at < 0 else packed[start:stop]
+        size = len(packed) + len(value) + (_HEAD_BYTES + len(field) if at < 0 else start - stop)
+        if size > PACKED_BYTES_MAX or len(field) > _FIELD_BYTES_MAX:
             table = self.fields
             table[field] = value
             self._table, self._packed = table, b""
-        elif start:
-            self._packed = packed[:start] + value + packed[stop:]
-        else:
-            self._packed = b"".join([packed, field, _VALUE, value, _FIELD])
+        elif at < 0:
+            self._packed = packed + _entry(field, value)
             self._count += 1
+        else:
+            self._packed = b"".join([packed[:at], _entry(field, value), packed[stop:]])
         return old
 
     def put_all(self, pairs: list[bytes]) -> list[tuple[bytes, bytes | None]]:
@@ -246,11 +271,13 @@ class Hash:
         return value, 0 if self.deadlines is None else self.deadlines.put(field, 0)
 
     def _remove_packed(self, field: bytes) -> bytes | None:
-        packed, start = self._packed, self._find(field)
-        if not start:
+        packed = self._packed
+        at = _find(packed, field)
+        if at < 0:
             return None
-        stop = packed.find(_FIELD, start)
-        self._packed = packed[: start - len(field) - 2] + packed[stop:]
+        start = at + _HEAD_BYTES + len(field)
+        stop = start + _value_bytes(packed, at)
+        self._packed = packed[:at] + packed[stop:]
         self._count -= 1
         return packed[start:stop]
 

@@ -105,7 +105,7 @@ class Ranking:
         assert members[place] == member
         self._save(at)
         del scores[place]
-        del members[place]
+        members.pop(place)  # since Python 3.14, `del` never shrinks a list
         self._size -= 1
         if not scores:
             self._drop(at)

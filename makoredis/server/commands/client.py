@@ -175,5 +175,5 @@ def client_unblock(server: "Server", session: Session, number: bytes, *mode: byt
     target = server.by_id.get(int64(number))
     if target is None:
         return 0
-    waits, waiting, with_error = server.waits, server.router.waiting, how == b"ERROR"
+    waits, waiting, with_error = server.waits, server.waiting, how == b"ERROR"
     return int(waits.unblock(target, with_error=with_error) or waiting.unblock(target, with_error=with_error))

@@ -47,9 +47,9 @@ def _forwards(server: "Server", session: Session, slot: int, *words: bytes) -> b
 
     def again() -> None:
         session.backlog.appendleft(command)
-        server.router.requests.reply(session, b"")
+        server.clients.reply(session, b"")
 
-    server.router.jobs.administer(session, shard, [b"CLUSTER", *words], is_change=False, again=again)
+    server.metadata.administer(session, shard, [b"CLUSTER", *words], is_change=False, again=again)
     return True
 
 

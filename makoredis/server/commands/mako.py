@@ -60,7 +60,7 @@ def mako_status(server: "Server", session: Session, *options: bytes) -> Reply:
         raise SYNTAX_ERROR
     main = server.node.main_group()
     if not options and session is not server.scripting.nobody and reaches(server, main.leader):
-        server.router.jobs.administer(session, main.shard, [b"MAKO", b"STATUS"], is_change=False)
+        server.metadata.administer(session, main.shard, [b"MAKO", b"STATUS"], is_change=False)
         return NO_REPLY
     return local_status(server)
 
@@ -106,9 +106,8 @@ def _is_committed(status: Status) -> bool:
 def mako_health(server: "Server", session: Session) -> Reply:
     if server.judge_health is None:
         raise ClientError("ERR this node keeps no reports on the cluster")
-    requests = server.router.requests
-    requests.hold_up(session)
-    server.judge_health(lambda verdict: requests.reply(session, encode(verdict, session.protocol)))
+    server.clients.hold(session)
+    server.judge_health(lambda verdict: server.clients.reply(session, encode(verdict, session.protocol)))
     return NO_REPLY
 
 
@@ -208,11 +207,11 @@ def mako_remove(server: "Server", session: Session, id: bytes, *options: bytes) 
         if session.closed_reason is None:
             is_done = encode(OK, session.protocol).__eq__
             administer(session, METADATA, [*argv, _PROGRESS], is_change=False, then=ask_later, is_final=is_done)
-            if (outstanding := server.router.requests.waiting.get(session.id)) is not None:
-                outstanding.follows_commit = True  # a timeout must not say that nothing was executed
+            if session.errand is not None:
+                session.errand.follows_commit = True  # a timeout must not say that nothing was executed
         return True
 
-    administer, ask_later = server.router.jobs.administer, partial(server.polls.add, ask_for_progress)
+    administer, ask_later = server.metadata.administer, partial(server.polls.add, ask_for_progress)
     administer(session, METADATA, argv, is_change=True, then=ask_later)
     return NO_REPLY
 
@@ -287,7 +286,7 @@ def mako_transfer(server: "Server", session: Session, id: bytes, *shard: bytes) 
         shards = _shard_numbers(server, shard) if shard else [main]
         return _change(server, session, argv, lambda current: _led_by(current, node, shards))
     if session is not server.scripting.nobody:
-        server.router.jobs.administer(session, main, argv, is_change=True)
+        server.metadata.administer(session, main, argv, is_change=True)
         return NO_REPLY
     group = server.node.main_group()
     peer = group.core.status().peers.get(node)
@@ -352,7 +351,7 @@ def mako_plan(server: "Server", session: Session, *options: bytes) -> Reply:
         raise SYNTAX_ERROR
     _need_cluster(server)
     if session is not server.scripting.nobody:
-        server.router.jobs.administer(session, METADATA, [b"MAKO", b"PLAN", *options], is_change=False)
+        server.metadata.administer(session, METADATA, [b"MAKO", b"PLAN", *options], is_change=False)
         return NO_REPLY
     view = PlacementView(server)
     cluster = view.cluster
@@ -561,7 +560,7 @@ def _propose(
 ) -> Reply:
     """Has the metadata leader change the configuration. The handler runs again there, without a client."""
     if session is not server.scripting.nobody:
-        server.router.jobs.administer(session, METADATA, argv, is_change=True)
+        server.metadata.administer(session, METADATA, argv, is_change=True)
         return NO_REPLY
     target = target_of(server.node.metadata.core.status().configuration)
     _try(lambda: server.node.membership.change(target))

@@ -67,7 +67,7 @@ def mako_join(server: "Server", session: Session, step: bytes, *words: bytes) ->
             raise ClientError(f"ERR a node needs a peer address and an id from 1 to {NODE_ID_MAX}")
         if not server.node.is_replicated:
             _open_peer_port(server, session)
-    server.router.jobs.administer(session, METADATA, [b"MAKO", b"JOIN", step, *words], is_change=bool(words))
+    server.metadata.administer(session, METADATA, [b"MAKO", b"JOIN", step, *words], is_change=bool(words))
     return NO_REPLY
 
 

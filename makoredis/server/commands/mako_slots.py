@@ -46,10 +46,10 @@ def mako_move(server: "Server", session: Session, *words: bytes) -> Reply:
 
 def _move(router: "Router", session: Session, goal: Goal) -> None:
     def finished(result: Finished) -> None:
-        router.requests.reply(session, OK.encoded)
+        router.clients.reply(session, OK.encoded)
 
     again = partial(_move, router, session, goal)
-    router.requests.coordinate(session, aim(router.slots.shards, goal), finished, again, is_read_only=False)
+    router.coordinate(session, aim(router.slots.shards, goal), finished, again, is_read_only=False)
 
 
 @session_command("MAKO|SLOTS", "Returns the slots of each shard and the slot migrations in progress.")
@@ -60,10 +60,10 @@ def mako_slots(server: "Server", session: Session) -> Reply:
 
 def _look(router: "Router", session: Session) -> None:
     def finished(result: Finished) -> None:
-        router.requests.reply(session, encode(_answer(router, result), session.protocol))
+        router.clients.reply(session, encode(_answer(router, result), session.protocol))
 
     again = partial(_look, router, session)
-    router.requests.coordinate(session, describe(router.slots.shards), finished, again, is_read_only=True)
+    router.coordinate(session, describe(router.slots.shards), finished, again, is_read_only=True)
 
 
 def _answer(router: "Router", result: Finished) -> Map:

@@ -117,7 +117,7 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
 def _transfer(server: "Server", session: Session, transfers: list[list[bytes]]) -> None:
     """One after the other. The reply is that of the last, or the first error."""
     then = partial(_transfer, server, session, transfers[1:]) if transfers[1:] else None
-    server.router.jobs.administer(session, METADATA, [b"MAKO", b"TRANSFER", *transfers[0]], is_change=True, then=then)
+    server.metadata.administer(session, METADATA, [b"MAKO", b"TRANSFER", *transfers[0]], is_change=True, then=then)
 
 
 @session_command("SENTINEL|MYID", "Returns the ID of this node.")

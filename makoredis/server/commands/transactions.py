@@ -50,7 +50,7 @@ def exec_(server: "Server", session: Session) -> Reply:
     if server.node.is_replicated and not server.conditions.oversize.may_send(writes):
         session.leave_transaction()
         raise TOO_LARGE
-    server.router.transactions.execute(session, queued)
+    server.transactions.execute(session, queued)
     return NO_REPLY
 
 
@@ -58,7 +58,7 @@ def exec_(server: "Server", session: Session) -> Reply:
 def watch(server: "Server", session: Session, *keys: bytes) -> Reply:
     if session.multi is not None:
         raise ClientError("ERR WATCH inside MULTI is not allowed")
-    server.router.transactions.watch(session, list(keys))
+    server.transactions.watch(session, list(keys))
     return NO_REPLY
 
 

@@ -1,6 +1,11 @@
-"""Jobs on values of several shards, at their coordinator.
+"""Requests over several shards, at their coordinator (docs/adr/0108).
 
-`combining` fetches the values under locks and runs the commands in a `workspace`, whose databases are `parts`.
-`delta_fetch` avoids sending large values, and `escalation` locks whole shards. A transaction is a bundle of jobs:
-`group_commit` chooses those that share one, and `solo` admits those that have their own.
+    request ─▶ scheduler ─▶ contention ─▶ group commit ─┬─ at_shards: the commands go to the leaders
+                                                        └─ fetching:  the values come here
+
+The `scheduler` begins and ends every transaction. A request is a `member` of a group commit, and `contention` decides
+which requests share one, and which have to wait.
+
+`at_shards` divides commands among their leaders. `fetching` runs commands in a `workspace`, whose databases are
+`parts`. `delta_fetch` avoids sending large values, and `escalation` locks whole shards.
 """

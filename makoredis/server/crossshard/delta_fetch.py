@@ -10,51 +10,19 @@ Whatever is in the way, on either side, the value is sent whole instead.
 
 from collections.abc import Callable, Collection, Container, Mapping
 
-from makoredis.base.record import is_encoded_within
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value, weight
-from makoredis.data.keyspace import Keyspace
-from makoredis.data.values import Value
-from makoredis.server.jobs.operations import Difference, Fetched, Surveyed
+from makoredis.server.execute.operations import Difference, Fetched, Surveyed
+from makoredis.server.execute.values import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.lookup.keys import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 
-WEIGHT_MIN = 129
-"""Elements of a value that is borrowed. A smaller one is copied in no time, and Redis has another encoding for it,
-which a change that is taken back would not restore."""
-ELEMENTS_PER_CHANGE = 8
-"""So many are copied in the time that it takes to send, apply and take back one effect."""
-CHANGES_BYTES_MAX = 4 * 1024 * 1024
-"""Few effects may be much more than the value, if they replace a large element again and again."""
 CHANGES_MANY = 32
 """With more to apply, the node's snapshot is asked to catch up."""
 _PRESENT_TS = 1 << 61
 """Up to where the leader itself has a shard."""
-
-Stored = tuple[Value, int]
-"""A key's value and deadline (0: none)."""
-
-
-def stored_in(space: Keyspace, name: Name) -> Stored | None:
-    """What a keyspace has under a name, past its deadline or not. The value is not a copy."""
-    database = space.databases[name[0]]
-    value = database.get(name[1])
-    return None if value is None else (value, database.expires.get(name[1], 0))
-
-
-def difference(participant: Participant, number: int, key: bytes, value: Value, known_ts: int) -> Difference | None:
-    """What a leader answers in place of a value to who has its shard up to `known_ts`; None: the value."""
-    elements = weight(value)
-    known = participant.changes_since(number, key, known_ts) if elements >= WEIGHT_MIN else None
-    if known is None:
-        return None
-    base_ts, changes = known
-    if len(changes) * ELEMENTS_PER_CHANGE > elements or not is_encoded_within(CHANGES_BYTES_MAX, changes):
-        return None
-    return Difference(participant.epoch, base_ts, changes)
-
 
 class Values:
     """What commands are run on."""

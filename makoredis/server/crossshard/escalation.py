@@ -1,6 +1,6 @@
-"""Lock escalation: a job with too many unnamed keys, or new ones in every run, locks all shards (docs/adr/0088).
+"""Lock escalation: a request with too many unnamed keys, or new ones in every run, locks all shards (docs/adr/0088).
 
-A locked shard does not change, so the job can read any key without another run. The values come from this node's own
+A locked shard does not change, so the request can read any key without another run. The values come from this node's
 replicas. Each leader sends only the keys that were written after the replica's timestamp; a leader that cannot list
 them, or whose shard has no usable replica here, sends all its keys.
 """
@@ -11,8 +11,8 @@ from makoredis.cluster.shards import Shards
 from makoredis.data.copying import copy_value
 from makoredis.data.encoding import decode_value, weight
 from makoredis.data.keyspace import Keyspace
-from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Stored, stored_in
-from makoredis.server.jobs.operations import Fetched, Surveyed
+from makoredis.server.execute.operations import Fetched, Surveyed
+from makoredis.server.execute.values import WEIGHT_MIN, Stored, stored_in
 from makoredis.server.lookup.keys import Name
 
 

@@ -10,14 +10,10 @@ on and says what else it wants; everything else raises `Undeclared`.
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from makoredis.data.keyspace import Database, Slot
-from makoredis.data.slots import slot_of
+from makoredis.data.keyspace import Database
 from makoredis.data.values import Value
+from makoredis.server.execute.loop import Undeclared
 from makoredis.server.lookup.keys import Name, Wanted
-
-
-class Undeclared(Exception):
-    """Something was touched that was not fetched. Whoever catches it: the run counts for nothing."""
 
 
 @dataclass(slots=True)
@@ -42,47 +38,32 @@ class Missing:
         return bool(self.sizes or self.walks or self.ranges)
 
 
-class _Slots:
-    """Slots that come into being when they are looked at."""
-
-    __slots__ = ("_used",)
-
-    def __init__(self) -> None:
-        self._used: dict[int, Slot] = {}
-
-    def __getitem__(self, number: int) -> Slot:
-        return self._used.setdefault(number, {})
-
-    def __setitem__(self, number: int, slot: Slot) -> None:
-        self._used[number] = slot
-
-    def __iter__(self) -> Iterator[Slot]:
-        return iter(self._used.values())
-
-
 class Part(Database):
     """A database of which only some keys are here."""
 
-    __slots__ = ("_count", "missing", "origin")
+    __slots__ = ("_count", "_values", "missing", "origin")
 
     def __init__(self, id: int, missing: Missing) -> None:
         super().__init__(id)
-        self.slots = _Slots()
+        self._values: dict[bytes, Value] = {}
+        """In place of the slots, which would take longer to make than most runs."""
         self.missing = missing
         self.origin = id
         """Its number where it was fetched from: SWAPDB gives it another here."""
         self._count: int | None = None
 
-    def put_in(self, number: int, key: bytes, value: Value) -> Value | None:
-        slot = self.slots[number]
-        old = slot.get(key)
-        slot[key] = value
+    def get(self, key: bytes) -> Value | None:
+        return self._values.get(key)
+
+    def put(self, key: bytes, value: Value) -> Value | None:
+        old = self._values.get(key)
+        self._values[key] = value
         if old is None and self._count is not None:
             self._count += 1
         return old
 
     def remove(self, key: bytes) -> tuple[Value, int] | None:
-        value = self.slots[slot_of(key)].pop(key, None)
+        value = self._values.pop(key, None)
         if value is None:
             return None
         if self._count is not None:

@@ -24,18 +24,18 @@ from makoredis.data.encoding import weight
 from makoredis.data.key_order import KeyRange, Row
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.values import Value
-from makoredis.server.batching import request as limits
-from makoredis.server.batching.execute import Execution
-from makoredis.server.crossshard.delta_fetch import WEIGHT_MIN, Stored, Values
-from makoredis.server.crossshard.parts import Missing, Part, Undeclared, Whole
-from makoredis.server.jobs.definitions import is_change, lent
-from makoredis.server.jobs.job import Job
-from makoredis.server.jobs.operations import Surveyed
-from makoredis.server.jobs.performing import NAMED_VALUES
-from makoredis.server.jobs.ranges import Ranges, is_building, merged_range
+from makoredis.server.crossshard.delta_fetch import Values
+from makoredis.server.crossshard.parts import Missing, Part, Whole
+from makoredis.server.execute import limits
+from makoredis.server.execute.definitions import is_change, lent
+from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.loop import Execution, Undeclared
+from makoredis.server.execute.operations import Surveyed
+from makoredis.server.execute.ranges import Ranges, is_building, merged_range
+from makoredis.server.execute.values import NAMED_VALUES, WEIGHT_MIN, Stored
 from makoredis.server.lookup.keys import Name
-from makoredis.server.request import constants
-from makoredis.server.request.handlers import Handlers
+from makoredis.server.sessions.request import Request
+from makoredis.txn.shard.awaited import AwaitedKeys
 
 NAMES_MAX = 30_000
 """About how many keys a command locks one by one if it does not name them all; with more it locks whole shards."""
@@ -314,7 +314,8 @@ class Scratch:
         for database, count in counts.items():
             self.space.by_id[database].size = count
         self._are_borrowed = values.are_borrowed or values.read_other is not None
-        self._awaited = values.awaited
+        self._awaited = AwaitedKeys()
+        self._awaited.names = values.awaited
         self._undo = [effect.apply(self.space) for effect in values.changes]
         self.effects: list[Effect] = []
         self.notices: list[tuple[int, bytes, bytes, int]] = []
@@ -336,24 +337,28 @@ class Scratch:
                     database.set_deadline(key, deadline_ms)
         return {number: count for number, count in counts.items() if isinstance(self.space.by_id[number], Part)}
 
-    def run(self, job: Job, now_ms: int) -> None:
-        """Runs a job, behind those before. The results of all are of use only if nothing is `missing`.
+    def run(self, request: Request, refusal: str | None, now_ms: int) -> None:
+        """Runs a request, behind those before. The results of all are of use only if nothing is `missing`.
 
-        A run that raises is taken back.
+        A run that raises is rolled back.
         """
-        access, is_write = self.access, job.request.is_write
+        access = self.access
         access.begin(now_ms)
-        access.is_replica = not is_write
-        execution = Execution(self.handlers, access, None, is_write=is_write, is_shared=False)
-        execution.refusal, execution.awaited.names = job.refusal, self._awaited
-        execution.limit(constants.PIPELINE_SECONDS_MAX, limits.REPLY_BYTES_MAX)
+        access.is_replica = not request.is_write
+        execution = Execution(self.handlers, access, None, is_write=request.is_write, is_shared=False)
+        execution.refusal, execution.awaited = refusal, self._awaited
+        execution.limit(limits.PIPELINE_SECONDS_MAX, limits.REPLY_BYTES_MAX)
+        self._awaited.ready.clear()
         try:
             with lent(self.node.definitions(), access) as changes:
-                job.result = execution.run(job.request)
+                execution.run(request)
                 assert access.has_looked(), "a command has changed a key without looking at it"
-            job.definitions, job.notices = changes, [] if access.effects else access.notices
+            if changes:
+                request.own_notes().definitions.extend(changes)
             if access.effects:
                 self.notices += access.notices
+            elif access.notices:
+                request.own_notes().notices.extend(access.notices)
             self.effects += self.access.effects
             self._undo += self.access.undo
             self.access.undo = []

@@ -4,7 +4,8 @@ import socket
 
 from makoredis.server.acl.control import user_name
 from makoredis.server.lookup.routes import Routes
-from makoredis.server.request.router import Router
+from makoredis.server.request.transactions import Transactions
+from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.session import Session
 from makoredis.server.turn.clock import TurnClock
 
@@ -22,10 +23,11 @@ def request_bytes(argv: list[bytes]) -> int:
 class ClientInfo:
     """Describes sessions."""
 
-    def __init__(self, clock: TurnClock, routes: Routes, router: Router) -> None:
+    def __init__(self, clock: TurnClock, routes: Routes, waiting: Waiting, transactions: Transactions) -> None:
         self.clock = clock
         self.routes = routes
-        self.router = router
+        self.waiting = waiting
+        self.transactions = transactions
 
     def line(self, session: Session, asks: Session | None = None) -> str:
         """`id=… addr=… …`, fields in Redis 7.2's order. Sizes in bytes; what has no counterpart here is 0.
@@ -77,11 +79,11 @@ class ClientInfo:
             "O": session.is_monitor,
             "P": session.subscription_count(),
             "x": session.multi is not None or session.in_exec,
-            "b": session.id in self.router.waiting.waiters,
+            "b": session.id in self.waiting.waiters,
             "t": tracking is not None,
             "R": tracking is not None and tracking.is_broken,
             "B": tracking is not None and tracking.is_broadcast,
-            "d": session.watch_marks and self.router.transactions.has_dirty_watch(session),
+            "d": session.watch_marks and self.transactions.has_dirty_watch(session),
             "c": session.close_after_reply,
             "U": session.sock is not None and session.sock.family == socket.AF_UNIX,
             "r": session.reads_here,

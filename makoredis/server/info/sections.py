@@ -73,7 +73,7 @@ def _server(server: "Server") -> Lines:
 
 def _clients(server: "Server") -> Lines:
     sessions = server.by_id.values()
-    waiting = server.router.waiting
+    waiting = server.waiting
     blocking_keys, blocking_keys_on_nokey = waiting.key_counts()
     return {
         "connected_clients": len(server.by_id),
@@ -82,7 +82,7 @@ def _clients(server: "Server") -> Lines:
         "client_recent_max_input_buffer": max((each.parser.held_bytes for each in sessions), default=0),
         "client_recent_max_output_buffer": max((each.output_bytes() for each in sessions), default=0),
         "blocked_clients": waiting.blocked_count()
-        + server.router.leader.remote_waiter_count()
+        + server.leader.remote_waiter_count()
         + server.pause.count()
         + len(server.waits.waiting),
         "tracking_clients": sum(each.tracking is not None for each in sessions),

@@ -21,7 +21,7 @@ Lines = dict[str, object]
 def shards(server: "Server") -> Lines:
     """The lines of INFO mako."""
     router = server.router
-    shards, borrowing = router.shards, router.combining.borrowing
+    shards, borrowing = router.shards, router.scheduler.fetching.borrowing
     knowledge, snapshot, coordinator = shards.knowledge, shards.snapshot, shards.coordinator
     numbers = shards.slots.set.replicated()
     lines: Lines = {
@@ -35,13 +35,13 @@ def shards(server: "Server") -> Lines:
         "coordinated_transactions": coordinator.begun,
         "coordinated_attempts": coordinator.attempts,
         "coordinated_conflicts": coordinator.conflicts,
-        "bundles_committed": router.combining.bundles.committed,
-        "bundled_requests": router.combining.bundles.committed_jobs,
+        "bundles_committed": router.scheduler.committed_groups,
+        "bundled_requests": router.scheduler.committed_requests,
         "large_values_borrowed": borrowing.borrowed,
         "large_values_copied": borrowing.copied,
         "fast_path": server.node.settings.fast_path,
-        "fast_path_attempts": router.batcher.fast_path.attempt_count,
-        "fast_path_successes": router.batcher.fast_path.success_count,
+        "fast_path_attempts": router.requests.fast_path.attempt_count,
+        "fast_path_successes": router.requests.fast_path.success_count,
         "fast_path_records": sum(len(each.fast.pool.records) for each in shards.replicas.values() if each.fast),
         "jetpack_recoveries": shards.fast_path.recovery_count,
         "jetpack_recovered_requests": shards.fast_path.replayed_count,

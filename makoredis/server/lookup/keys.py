@@ -14,7 +14,7 @@ from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.table import CommandRow
 from makoredis.commands.time_series.selections import SELECTIONS
 from makoredis.data.key_order import KeyRange
-from makoredis.server.lookup.reach import OTHER_DATABASES, Reach
+from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.txn.commit.messages import KeyLock
 
@@ -34,17 +34,13 @@ def wants_names(route: Route) -> bool:
     return route.name in _NAMES_WANTED or route.name in QUESTIONS
 
 
-def names_of(route: Route, argv: Sequence[bytes], database: int, databases: int) -> list[Name]:
-    """The keys that a request names, in all databases that it can mean them in.
-
-    Args:
-        databases: how many there are. Where there is none, the command itself will refuse.
-    """
+def names_of(route: Route, argv: Sequence[bytes], database: int) -> list[Name]:
+    """The keys that a command names, in all databases that it can mean them in."""
     keys = [] if route.row.group == "pubsub" else route.row.keys(argv)
     names = [(database, key) for key in keys]
-    for word in _other_databases(route.name, argv) if route.name in OTHER_DATABASES else ():
-        with suppress(ClientError):
-            number = database_number(word, databases)
+    for word in _other_databases(route.name, argv) if route.names_other_databases else ():
+        with suppress(ClientError):  # the command itself will refuse
+            number = database_number(word, route.databases)
             names += [(number, key) for key in keys if number != database]
     return names
 

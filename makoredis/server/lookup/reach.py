@@ -14,23 +14,36 @@ _EVERYTHING = SELECTIONS | frozenset((
 ))  # fmt: skip
 
 PLAIN: Final = 0
-"""Kinds of command. This one touches the keys that it names."""
-KEYLESS: Final = 1
+"""Kinds of command, as bits. This one touches the keys that it names."""
+KEYLESS: Final = 1 << 0
 """PING and ECHO, which may stand between others."""
-BLOCKING: Final = 2
-TIED: Final = 3
+BLOCKING: Final = 1 << 1
+TIED: Final = 1 << 2
 """May touch keys that a value names."""
-SCRIPT: Final = 4
-MULTI: Final = 5
-EXEC: Final = 6
-WATCH: Final = 7
-MESSAGE: Final = 8
-OTHER: Final = 9
+SCRIPT: Final = 1 << 3
+MULTI: Final = 1 << 4
+EXEC: Final = 1 << 5
+WATCH: Final = 1 << 6
+UNWATCH: Final = 1 << 7
+MESSAGE: Final = 1 << 8
+SELECT: Final = 1 << 9
+BETWEEN: Final = 1 << 10
+"""TIME and SCRIPT LOAD, which any node can answer between the steps of a pipeline."""
+OPEN: Final = 1 << 11
+"""No script, but may touch more keys than it names: SORT, for example."""
+CENSUS: Final = 1 << 12
+"""Reads the names or the number of all keys."""
+OTHER: Final = 1 << 13
 """Needs more than a shard's leader has: other shards, definitions, or the connection."""
 
 OTHER_DATABASES = frozenset(("MOVE", "COPY"))
 """They name keys of databases that are not selected."""
-_OWN_KINDS: Final = {"PING": KEYLESS, "ECHO": KEYLESS, "MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH}
+_OWN_KINDS: Final = {
+    **{"MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH, "SELECT": SELECT},
+    **dict.fromkeys(("PING", "ECHO"), KEYLESS),
+    **dict.fromkeys(("TIME", "SCRIPT|LOAD"), BETWEEN),
+    **dict.fromkeys(("DBSIZE", "KEYS", "RANDOMKEY", "SCAN"), CENSUS),
+}
 
 
 class Reach(Enum):
@@ -75,7 +88,8 @@ def kind_of(row: CommandRow, reach: Reach) -> int:
         return SCRIPT
     if reach is Reach.NAMED:
         return BLOCKING if "blocking" in row.flags else PLAIN
-    return {Reach.MESSAGE: MESSAGE, Reach.TIED: TIED}.get(reach, _OWN_KINDS.get(row.name, OTHER))
+    by_reach = {Reach.MESSAGE: MESSAGE, Reach.TIED: TIED, Reach.OPEN: OPEN}
+    return by_reach.get(reach, _OWN_KINDS.get(row.name, OTHER))
 
 
 def reads_range(row: CommandRow) -> bool:

@@ -10,14 +10,13 @@ from importlib import import_module
 from pkgutil import iter_modules
 from typing import Any, Final, TypeVar
 
-from makoredis.base.errors import ClientError, SubcommandError, printable
+from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import wrong_arity
 from makoredis.commands.counters import Counters
-from makoredis.commands.registry import COMMANDS, SERIES, load
+from makoredis.commands.registry import COMMANDS, load
 from makoredis.commands.table import TABLE, CommandRow
-from makoredis.server import commands
-from makoredis.server.lookup.reach import MESSAGE, OTHER, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
-from makoredis.server.stats.counters import Stats
+from makoredis.data.keyspace import DATABASE_COUNT_DEFAULT
+from makoredis.server.lookup.reach import MESSAGE, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
 from makoredis.server.stats.latencies import no_latencies, record_latency
 from resp.replies import Raw, Reply
 
@@ -28,31 +27,12 @@ NO_REPLY: Final = Raw(b"")
 class Route(Counters):
     """One command as dispatch sees it, with its counters."""
 
-    __slots__ = (
-        "allowed_in_subscribe",
-        "arity",
-        "handler",
-        "is_batchable",
-        "is_data",
-        "is_write",
-        "kind",
-        "latencies",
-        "may_change",
-        "missed",
-        "name",
-        "only_key",
-        "reach",
-        "reads",
-        "row",
-        "runs_scripts",
-        "seconds",
-        "series",
-        "skip",
-        "summary",
-    )
-
-    def __init__(self, row: CommandRow, handler: Callable[..., Any], summary: str, *, is_data: bool) -> None:
+    def __init__(
+        self, row: CommandRow, handler: Callable[..., Any], summary: str, databases: int, *, is_data: bool
+    ) -> None:
         super().__init__()
+        self.databases = databases
+        """How many the server has."""
         self.row = row
         self.name = row.name
         self.handler = handler
@@ -60,10 +40,10 @@ class Route(Counters):
         self.is_data = is_data
         self.reach = reach_of(row, is_data=is_data)
         self.kind = kind_of(row, self.reach)
-        self.is_batchable = self.kind != OTHER and row.name not in OTHER_DATABASES
         self.arity = row.arity
+        self.names_other_databases = row.name in OTHER_DATABASES
         has_one_key = row.first_key == row.last_key < abs(row.arity) and self.kind != MESSAGE
-        self.only_key = row.first_key if has_one_key else 0
+        self.only_key = row.first_key if has_one_key and not self.names_other_databases else 0
         """The position of its key if it always has exactly one; else 0."""
         self.is_write = row.is_write
         is_read = self.reach is Reach.ELSEWHERE or ("readonly" in row.flags and self.reach is not Reach.DEFINITIONS)
@@ -74,32 +54,25 @@ class Route(Counters):
         self.skip = 2 if "|" in row.name else 1
         """How many words the name has: the arguments begin there."""
         self.runs_scripts = self.kind == SCRIPT
-        self.series = SERIES.get(row.name) if is_data else None
-        """Answers several requests at once."""
         self.allowed_in_subscribe = row.name in _SUBSCRIBER_COMMANDS
-        self.seconds = 0.0
+        self.nanos = 0
         """Time spent in it."""
         self.latencies = no_latencies()
         self.missed = 0
         """How often its reply was null."""
 
-    def call(self, stats: Stats, subject: object, argv: list[bytes]) -> Any:
-        """Calls the handler on an `Access`, or on a session. An error is its reply, and does not undo what was done."""
+    def run(self, subject: object, argv: list[bytes]) -> Any:
+        """Calls the handler on an `Access`, or on a session. Raises: ClientError."""
         handler, count = self.handler, len(argv) if self.skip == 1 else 0
-        reply: Any
-        try:
-            if count == 2:  # as the last line, which takes half as long as a quick command
-                reply = handler(subject, argv[1])
-            elif count == 3:
-                reply = handler(subject, argv[1], argv[2])
-            elif count == 4:
-                reply = handler(subject, argv[1], argv[2], argv[3])
-            else:
-                reply = handler(subject, *argv[self.skip :])
-        except ClientError as error:
-            self.failed += 1
-            reply = stats.error_reply(error.as_sent(argv[1]) if isinstance(error, SubcommandError) else error)
-        return reply
+        if count == 2:  # as the last line, which takes half as long as a quick command
+            return handler(subject, argv[1])
+        if count == 3:
+            return handler(subject, argv[1], argv[2])
+        if count == 4:
+            return handler(subject, argv[1], argv[2], argv[3])
+        if count == 5:
+            return handler(subject, argv[1], argv[2], argv[3], argv[4])
+        return handler(subject, *argv[self.skip :])
 
     def accepts(self, word_count: int) -> bool:
         """Whether the arity is right."""
@@ -114,11 +87,15 @@ class Route(Counters):
     def is_on_keys(self) -> bool:
         return self.reach not in (Reach.ELSEWHERE, Reach.MESSAGE, Reach.DEFINITIONS)
 
-    def ran(self, seconds: float, count: int = 1) -> None:
-        """It was executed, or several times together."""
-        self.calls += count
-        self.seconds += seconds
-        record_latency(self.latencies, seconds / count, count)
+    @property
+    def seconds(self) -> float:
+        return self.nanos / 1e9
+
+    def ran(self, nanos: int) -> None:
+        """Counts one call."""
+        self.calls += 1
+        self.nanos += nanos
+        record_latency(self.latencies, nanos)
 
 
 _SUBSCRIBER_COMMANDS = frozenset(
@@ -134,6 +111,8 @@ _WRITES_THAT_READ = frozenset((
 FLUSHES = ("FLUSHALL", "FLUSHDB")
 _SILENT = frozenset(("OBJECT|ENCODING", "OBJECT|FREQ", "OBJECT|IDLETIME", "OBJECT|REFCOUNT", "MEMORY|USAGE"))
 
+_SESSION_PACKAGE: Final = "makoredis.server.commands"
+"""Its modules register their handlers here when they are imported."""
 _SESSION_COMMANDS: dict[str, tuple[Callable[..., Reply], str]] = {}
 _Bound = TypeVar("_Bound", bound=Callable[..., Reply])
 
@@ -152,21 +131,22 @@ def session_command(name: str, summary: str) -> Callable[[_Bound], _Bound]:
 class Routes:
     """All routes of a server, by name in any case. Counters are per server, so that tests can run several."""
 
-    def __init__(self, renamed: Mapping[str, str] | None = None) -> None:
+    def __init__(self, renamed: Mapping[str, str] | None = None, databases: int = DATABASE_COUNT_DEFAULT) -> None:
         """
         Args:
             renamed: `rename-command`: names of commands → what clients call them instead; empty = they may not.
         """
         load()
-        for module in iter_modules(commands.__path__, f"{commands.__name__}."):
+        handlers = import_module(_SESSION_PACKAGE)
+        for module in iter_modules(handlers.__path__, f"{_SESSION_PACKAGE}."):
             import_module(module.name)
         self.by_name: dict[str, Route] = {
-            name: Route(command.row, command.handler, command.summary, is_data=True)
+            name: Route(command.row, command.handler, command.summary, databases, is_data=True)
             for name, command in COMMANDS.items()
         }
         for name, (handler, summary) in _SESSION_COMMANDS.items():
             assert name not in self.by_name, name
-            self.by_name[name] = Route(TABLE[name], handler, summary, is_data=False)
+            self.by_name[name] = Route(TABLE[name], handler, summary, databases, is_data=False)
         self.containers = {name.split("|")[0] for name in self.by_name if "|" in name}
         self.direct: dict[bytes, Route] = {}
         """The commands without subcommands, by the spellings that clients use."""
@@ -239,7 +219,7 @@ class Routes:
         """CONFIG RESETSTAT."""
         for route in self.by_name.values():
             route.calls = route.rejected = route.failed = route.missed = 0
-            route.seconds = 0.0
+            route.nanos = 0
             route.latencies = no_latencies()
 
     def call_count(self) -> int:

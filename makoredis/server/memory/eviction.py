@@ -23,7 +23,7 @@ from functools import partial
 from math import ceil
 
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.net.messages import EvictRequest, FullShards
+from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
@@ -31,7 +31,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.pressure import Pressure
 from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
-from makoredis.server.request.router import Router
+from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.turn.clock import TurnClock
@@ -85,7 +85,7 @@ class Eviction:
         conditions: Conditions,
         latency: LatencyMonitor,
         memory: MemoryMeter,
-        router: Router,
+        clients: ClientTable,
     ) -> None:
         self.node = node
         self.config = config
@@ -95,9 +95,7 @@ class Eviction:
         self.latency = latency
         self.memory = memory
         self.pressure = Pressure(node, conditions)
-        self._clients = router.clients
-        router.receivers.update({EvictRequest: self._relieve, FullShards: self.pressure.peer_message})
-        router.on_connected.append(self.pressure.peer_connected)
+        self._clients = clients
         self.limit = 0
         """Bytes; 0: none."""
         self.evicted_count = 0
@@ -279,14 +277,14 @@ class Eviction:
         self._expected_bytes += size
         self._usage.note_eviction(size, 0)
 
-    def _relieve(self, sender: NodeId, request: EvictRequest) -> None:
+    def relieve(self, sender: NodeId, request: EvictRequest) -> None:
         """Evicts for a follower, over as many turns as it takes."""
         victims, policy = self._victims(ShardId(request.shard)), self._policy
         if victims is None or policy is None or not self.conditions.may_delete():
             return
         size = victims.still_wanted(request.bytes_wanted, request.ts)
         if size > 0 and 0 < self._evict_from(victims, policy, size, time.perf_counter() + RELIEF_SECONDS) < size:
-            self._clients.defer(partial(self._relieve, sender, request))
+            self._clients.defer(partial(self.relieve, sender, request))
 
     def tick(self) -> None:
         """Lets go of the shards that are not led here any more."""

@@ -5,7 +5,7 @@ from time import perf_counter
 
 from makoredis.base.record import wire_encode
 from makoredis.cluster.node import Node
-from makoredis.server.jobs.operations import Expire
+from makoredis.server.execute.operations import Expire
 from makoredis.server.lookup.keys import locks_on
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.counters import Stats

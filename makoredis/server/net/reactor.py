@@ -11,8 +11,8 @@ import select
 import socket
 import time
 import traceback
-from collections.abc import Callable, Collection, Iterator
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final
 
 import trio
 
@@ -21,15 +21,15 @@ from makoredis.base.errors import Fatal
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import LONG_BYTES
 from makoredis.cluster.node import Node
-from makoredis.server.batching.request import COMMANDS_MAX
 from makoredis.server.config.config import Config
+from makoredis.server.execute.handlers import INTERNAL_ERROR
+from makoredis.server.execute.limits import COMMANDS_MAX
 from makoredis.server.net.acceptor import Doors
-from makoredis.server.request.constants import INTERNAL_ERROR
 from makoredis.server.request.dispatch import Dispatcher
 from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.waits import Waits
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import INTERNAL, Session, Wait, Work
+from makoredis.server.sessions.session import INTERNAL, Session, State, Wait
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
@@ -58,14 +58,15 @@ REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 _WRITABLE: Final[int] = select.EPOLLOUT
 
 
-class Stages(Protocol):
+class Stages:
     """The events that concern all stages, which the server hands to each in order."""
 
     def begin_turn(self) -> None: ...
 
     def end_turn(self) -> None: ...
 
-    def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session: ...
+    def new_session(self, sock: socket.socket, address: str, laddress: str) -> Session:
+        raise TypeError("only the server makes sessions")
 
     def session_closed(self, session: Session) -> None: ...
 
@@ -106,10 +107,6 @@ class Reactor:
         """Whether a client or a peer has sent anything since the timer's last turn."""
         self._watched: dict[int, Callable[[int], None]] = {}
         self.doors = Doors(self, config, stats, dispatcher.acl)
-        self._work: Iterator[Work] = iter(())
-        """What is still to be run of what this turn has read."""
-        self._gathered: list[Work] = []
-        """What it has read and not begun to run."""
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
         """Has a function called with what is ready at a descriptor that is no client's (the nodes' connections)."""
@@ -178,10 +175,9 @@ class Reactor:
 
     def _turn(self, events: list[tuple[int, int]]) -> None:
         """Reads and runs what is there, proposes and sends what comes of it."""
-        sessions = self.sessions
+        sessions, clients = self.sessions, self.clients
         self.stages.begin_turn()
         is_congested = self.node.is_congested()
-        work = self._gathered
         for fd, event in events:
             self.has_input = self.has_input or fd != self.node.disk_fd
             session = sessions.get(fd)
@@ -189,15 +185,14 @@ class Reactor:
                 self._other_event(fd, event)
                 continue
             if event & ~_WRITABLE and not is_congested:
-                self._readable(session, work)
+                self._readable(session)
             if event & _WRITABLE:
                 session.want_flush()
-        if work:
-            self._gathered = []
-            self._execute(work)
-        self.run_resumed()
-        if self.clients.deferred:
-            deferred, self.clients.deferred = self.clients.deferred, []
+        if clients.resumed:
+            self.run_resumed()
+        if clients.deferred:
+            deferred, clients.deferred = clients.deferred, []
+            self.node.shards.stir()
             for go_on in deferred:
                 go_on()
         self.stages.end_turn()
@@ -207,28 +202,11 @@ class Reactor:
         elif self.timer.has_delays:
             self.timer.rearm()
 
-    def _execute(self, work: Collection[Work]) -> None:
-        """Runs requests. A session whose request goes wrong ends: what it ran into must not end the others'."""
-        outer, self._work = self._work, iter(work)
-        dispatcher = self.dispatcher
-        while True:
-            try:
-                dispatcher.run(self._work)
-                break
-            except Fatal:
-                raise
-            except Exception:  # noqa: BLE001 - see above
-                assert dispatcher.running is not None
-                self._broken(dispatcher.running)
-        self._work = outer
-
     def serve_while_busy(self, running: Session | None) -> None:
         """A small turn within one, while a script of `running` runs: other clients are read and answered, nothing else.
 
         Nothing that they may do now changes the state, so there is nothing to propose.
         """
-        work = [*self._work, *self._gathered]  # of this turn; `running` is not in it
-        self._gathered.clear()
         for fd, event in self.epoll.poll(0):
             session = self.sessions.get(fd)
             if session is None:
@@ -236,12 +214,9 @@ class Reactor:
                     self._other_event(fd, event)
             elif session is not running:
                 if event & ~_WRITABLE:
-                    self._readable(session, work)
+                    self._readable(session)
                 if event & _WRITABLE:
                     session.want_flush()
-        caller = self.dispatcher.running
-        self._execute(work)
-        self.dispatcher.running = caller
         queue = [session for session in self.flush_queue if session is not running]
         self.flush_queue[:] = [session for session in self.flush_queue if session is running]
         self._flush_sessions(queue)
@@ -264,16 +239,16 @@ class Reactor:
 
     # -- reading
 
-    def _readable(self, session: Session, work: list[Work]) -> None:
-        """Reads and parses; what is to be run is added to `work`. What goes wrong ends this session alone."""
+    def _readable(self, session: Session) -> None:
+        """Reads, parses and dispatches. What goes wrong ends this session alone."""
         try:
-            self._read(session, work)
+            self._read(session)
         except Fatal:
             raise
-        except Exception:  # noqa: BLE001 - as in `_execute`
+        except Exception:  # noqa: BLE001 - what it ran into must not end the others
             self._broken(session)
 
-    def _read(self, session: Session, work: list[Work]) -> None:
+    def _read(self, session: Session) -> None:
         sock = session.sock
         assert sock is not None
         if session.blocked is Wait.REPLY and len(session.backlog) > BACKLOG_COMMANDS_MAX and not session.is_ahead:
@@ -292,14 +267,14 @@ class Reactor:
             return
         session.last_active = self.clock.now
         self.stats.input_bytes += len(data)
-        if session.is_special and session.blocked is not None:
+        if session.blocked is not None:
             session.backlog_bytes += len(data)
             if session.backlog_bytes > self.config.request_limits.query_buffer_bytes_max:
                 self.close(session, "query buffer limit")
                 return
-        self._parse(session, data, work)
+        self._parse(session, data)
 
-    def _parse(self, session: Session, data: bytes, work: list[Work]) -> None:
+    def _parse(self, session: Session, data: bytes) -> None:
         if not session.authenticated:
             self._login(session, data)
             return
@@ -312,13 +287,13 @@ class Reactor:
                 long_requests.expect(session)
                 if held_bytes > LONG_BYTES:
                     self.node.outbox.begin_long_value(held_bytes)
-            is_held = session.backlog or session.blocked is not None or session in long_requests.sessions
+            is_held = session.blocked is not None or session.backlog or long_requests.has(session)
             if is_held or parser.broken or len(requests) > REQUESTS_PER_LOOK:
                 self._run_parsed(session, requests)
             else:
-                if session.flush_queue is not None:
+                self.dispatcher.take(session, requests)
+                if len(session.out) > 0 or session.close_after_reply:
                     session.want_flush()
-                work.append((session, requests))
         if parser.broken:
             self._protocol_error(session)
 
@@ -372,7 +347,7 @@ class Reactor:
     def _run(self, session: Session, requests: list[list[bytes]]) -> None:
         """Runs requests as long as nothing keeps the session from it; the rest waits in its backlog."""
         session.want_flush()
-        if session in self.long_requests.sessions:
+        if self.long_requests.has(session):
             requests = self.long_requests.hold_back(session, requests)
         # Each portion may be a transaction that waits for the disks of its shards.
         step = max(REQUESTS_PER_LOOK, min(COMMANDS_MAX, REPLY_BYTES_MAX // (session.remote_bytes + 1)))
@@ -384,7 +359,7 @@ class Reactor:
                 session.backlog.extend(requests[at:])
                 self._hold_up(session)
                 return
-            self._execute(((session, requests[at : at + step]),))
+            self.dispatcher.take(session, requests[at : at + step])
 
     def _hold_up(self, session: Session) -> None:
         """Its requests wait until enough of its replies have been sent."""
@@ -421,7 +396,7 @@ class Reactor:
                     self._run_backlog(session)
                 except Fatal:
                     raise
-                except Exception:  # noqa: BLE001 - as in `_execute`
+                except Exception:  # noqa: BLE001 - as in `_readable`
                     self._broken(session)
 
     def _run_backlog(self, session: Session) -> None:
@@ -440,9 +415,10 @@ class Reactor:
 
     def flush(self) -> None:
         """Sends what this turn has made ready."""
-        queue = self.flush_queue[:]
-        self.flush_queue.clear()
-        self._flush_sessions(queue)
+        if self.flush_queue:
+            queue = self.flush_queue[:]
+            self.flush_queue.clear()
+            self._flush_sessions(queue)
         if self.waits.waiting:
             self.node.outbox.hurry()  # they count all replicas
         else:
@@ -474,7 +450,7 @@ class Reactor:
         except OSError as error:
             self._lose(session, error.strerror or "error")
             return
-        if done and session.close_after_reply:
+        if done and session.close_after_reply and session.state is State.IDLE:
             self.close(session, None)
             return
         if session.writable_wanted == done:
@@ -507,6 +483,8 @@ class Reactor:
             waits = session.blocked is not None or session.subscription_count() or session.is_monitor
             if timeout and not (waits or session.is_internal) and self.clock.now - session.last_active > timeout:
                 self.close(session, "idle")
+            elif session.has_ended and session.blocked in (Wait.SETTINGS, Wait.DEFINITIONS):
+                self.close(session, None)  # its commands wait for a leader, and it may have sent them again
             elif session.unsent_bytes:
                 self.check_output_limit(session)
 

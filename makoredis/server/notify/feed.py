@@ -39,6 +39,7 @@ from makoredis.server.notify.stream import Barrier, ChangeStream
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.turn.agenda import FEED, Agenda
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 from resp.replies import Error
@@ -59,6 +60,7 @@ class Feed:
         self,
         node: Node,
         config: Config,
+        agenda: Agenda,
         clock: TurnClock,
         timer: Timer,
         routes: Routes,
@@ -68,6 +70,7 @@ class Feed:
     ) -> None:
         self.node = node
         self.config = config
+        self.agenda = agenda
         self.clock = clock
         self.timer = timer
         self.routes = routes
@@ -94,7 +97,7 @@ class Feed:
 
     def _send(self, node: NodeId, message: FeedMessage) -> None:
         if node == self.node.shards.node:
-            self.clients.defer(partial(self.peer_message, node, message))
+            self.clients.defer(partial(self.node.shards.tell, node, message))
         else:
             self.node.shards.send(node, message)
 
@@ -123,7 +126,7 @@ class Feed:
         A caching client waits only for cursors: a local replica reports whatever follows the client's reads. A
         broadcasting one also waits for the changes that are on their way, since it would hear of them.
         """
-        if route.name not in _MAY_LISTEN or not self._may_lag():
+        if route.name not in _MAY_LISTEN:
             return False
         if self._admitted.get(session, {}).pop(id(argv), None) is not None:
             return False
@@ -131,11 +134,14 @@ class Feed:
         for each, words in (session.multi or []) if route.name == "EXEC" else [(route, argv)]:
             wants |= _wants_of(each, words)
             is_broadcast |= each.name == "CLIENT|TRACKING" and b"BCAST" in [word.upper() for word in words]
+        if wants or route.name != "EXEC":
+            self.agenda.announce(FEED)
         if not wants:
             return False
         self._expected[session] = wants | self._expected.get(session, 0)
         self.stream.begin_turn(self.stream.wants | wants)
-        if not (wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)):
+        needs_barrier = wants & NOTICES or self.stream.cursors or (is_broadcast and self.stream.waiting)
+        if not (needs_barrier and self._may_lag()):
             return False
         session.block(Wait.BARRIER)
         session.backlog.appendleft(argv)
@@ -225,6 +231,16 @@ class Feed:
         if now >= self._look_at:
             self._look_at = now + LOOK_SECONDS
             self._look(now)
+        if self.tracking.sessions:
+            self.tracking.end_turn()
+        if self.pubsub.interests.changed:
+            self.pubsub.interests.end_turn()
+
+    def is_used(self) -> bool:
+        """Whether every turn may have something for it."""
+        pubsub = self.pubsub
+        listens = bool(pubsub.channels or pubsub.patterns or pubsub.shard_channels or self.tracking.sessions)
+        return listens or self.stream.wants != 0 or len(self._expected) > 0 or self.source.is_used()
 
     def _deliver(self) -> None:
         pubsub, tracking, stream = self.pubsub, self.tracking, self.stream
@@ -235,7 +251,7 @@ class Feed:
         pubsub.interests.check_leaders()
         for change in changes:
             if change.notices:
-                pubsub.announce(change.notices)
+                pubsub.announce(change.notices, change.ts)
             if change.keys and tracking.concerns(change):
                 tracking.announce(change)
         if stream.awaited_ts > self.node.shards.knowledge.global_ts:

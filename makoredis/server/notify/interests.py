@@ -136,7 +136,7 @@ class Interests:
             self._situation = None
             return
         unreachable = [peer for peer in node.transport.links if not node.is_connected(peer)]
-        situation = ([term for _, term in node.shards.leaders.leaderships()], unreachable)
+        situation = (node.shards.leaders.terms(), unreachable)
         if self._situation is not None and situation != self._situation:
             self._check_notes(unreachable)
         self._situation = situation

@@ -6,6 +6,7 @@ node's share.
 """
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from makoredis.cluster.net.feed_messages import Notices
 from makoredis.cluster.node import Node
@@ -84,23 +85,23 @@ class PubSub:
                 count += len(self.patterns[pattern])
         return count
 
-    def announce(self, notices: Notices) -> None:
+    def announce(self, notices: Notices, ts: int) -> None:
         """Delivers the messages and notifications of a final transaction."""
         if self.channels or self.patterns or self.shard_channels:
             wanted, slots = self.config.notify_events, self.node.shards.slots
             share = notifying_shards(self.node) if wanted and self._cluster_clients else None
             for key, message in _as_messages(notices, wanted):
                 is_for_all = share is None or key is None or slots.shard_of(key) in share
-                self._deliver(message, _push if is_for_all else self._push_to_plain_clients)
+                self._deliver(message, partial(_push if is_for_all else self._push_to_plain_clients, ts))
 
-    def _push_to_plain_clients(self, subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
-        _push({id: session for id, session in subscribers.items() if id not in self._cluster_clients}, items)
+    def _push_to_plain_clients(self, ts: int, subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
+        _push(ts, {id: session for id, session in subscribers.items() if id not in self._cluster_clients}, items)
 
     def say(self, channel: bytes, text: bytes, *, has_tls: bool) -> None:
         """Something of this node, for those of its own clients that speak TLS, or for the others."""
 
         def push(subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
-            _push({id: session for id, session in subscribers.items() if session.has_tls == has_tls}, items)
+            _push(0, {id: session for id, session in subscribers.items() if session.has_tls == has_tls}, items)
 
         self._deliver((channel, text, False), push)
 
@@ -137,9 +138,10 @@ def _as_messages(notices: Notices, wanted: int) -> Iterator[tuple[bytes | None, 
             yield key, (b"__keyevent@%d__:%b" % (number, event), key, False)
 
 
-def _push(subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
-    """Sends one message to many; it is encoded once for each protocol."""
+def _push(ts: int, subscribers: Subscribers, items: tuple[bytes, ...]) -> None:
+    """Sends one message to many; it is encoded once for each protocol. `ts` is 0 if it comes from no transaction."""
     plain = encode(items, 2)
     push = b">" + plain[1:]
     for session in subscribers.values():
-        session.push(plain if session.protocol == 2 else push)
+        if not 0 < ts <= session.hears_after_ts:
+            session.push(plain if session.protocol == 2 else push)

@@ -78,6 +78,10 @@ class ChangeSource:
         readers.parked[sender], readers.served_index = request, FROM_NOW
         readers.positions[sender] = (request.after_index, inf)
 
+    def is_used(self) -> bool:
+        """Whether other nodes read from here, or wait for a barrier."""
+        return len(self._readers) > 0 or len(self._barriers) > 0
+
     def serve(self) -> None:
         """Answers the requests for which entries have been committed."""
         for shard, readers in self._readers.items():
@@ -140,6 +144,7 @@ class ChangeSource:
             participant = replica.participant
             if participant is None or not participant.is_serving:
                 continue
+            replica.announce()
             if replica.has_lease() or (writer is participant and participant.complete_to >= ts):
                 del self._barriers[node, shard]
                 version = self._shards.knowledge.heard_version

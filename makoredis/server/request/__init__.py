@@ -1,9 +1,12 @@
-"""From a parsed command to its way through the shards.
+"""From a parsed command to its reply, on the client's node.
 
-* `dispatch` admits a command, and `handlers` calls its handler outside a batch
-* `reach` and `keys` say what it touches; `router` chooses its way, and `in_flight` tracks and retries it
-* `accounts` counts it; `constants` are shared by all stages
-* refusals: `outage` (no leader), `oversize` (too large for the log)
+    dispatch ─▶ cutter ─▶ router ─▶ in_flight ─▶ a leader, or the scheduler ─▶ router.finish ─▶ reply
+
+* `dispatch` admits commands, and `cutter` makes a request of those that can run together
+* `router` chooses where it runs, and finishes it; `in_flight` sends and retries it; `accounts` counts it
+* `transactions` has the EXEC of a queued block, `waiting` the blocking commands, and `fast_path` the votes of Jetpack
+* `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
+  metadata group
 * delays: `pause`, `long_requests` (large values go to the followers first), `waits` (WAIT), `recovery` (functions
   and indexes after a restart)
 """

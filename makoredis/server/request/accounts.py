@@ -1,18 +1,12 @@
 """What is counted of requests: calls, their time, misses, and the slow log.
 
-A request may be run more than once, on other nodes, and in vain. It counts once, where its client is, when it is
-answered; its time is that of the run which the answer comes from. A run that is void leaves no trace: neither in the
-counters of the commands that its scripts have called, nor with those who see all requests.
+A request may be run more than once, and on other nodes. It counts once, where its client is, when it is answered. Its
+time and its errors are those of the run which the answer comes from.
 """
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 
-from makoredis.cluster.net.batch_messages import Result
-from makoredis.server.batching.request import Request
 from makoredis.server.config.config import Config
-from makoredis.server.crossshard.parts import Missing
-from makoredis.server.lookup.routes import Route, Routes
+from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.session import Session
 from makoredis.server.stats.counters import Stats
@@ -34,7 +28,6 @@ class Accounts:
         config: Config,
         clock: TurnClock,
         stats: Stats,
-        routes: Routes,
         scripting: Scripting,
         latency: LatencyMonitor,
         slowlog: SlowLog,
@@ -42,11 +35,10 @@ class Accounts:
         self.config = config
         self.clock = clock
         self.stats = stats
-        self.routes = routes
         self.scripting = scripting
         self.latency = latency
         self.slowlog = slowlog
-        self.slow_seconds = LATE_US / 1e6
+        self.slow_nanos = 1000 * LATE_US
         """The lowest threshold of the slow log's, LATENCY's, and `LATE_US`."""
 
     def configure(self) -> None:
@@ -58,16 +50,16 @@ class Accounts:
         slowlog.trim()
         thresholds_us = [slowlog.threshold_us] if slowlog.threshold_us >= 0 else []
         if latency.threshold_ms:
-            thresholds_us.append(1000 * latency.threshold_ms - 1)  # what takes exactly as long counts
-        self.slow_seconds = min([*thresholds_us, LATE_US]) / 1e6
+            thresholds_us.append(1000 * latency.threshold_ms)
+        self.slow_nanos = 1000 * min([*thresholds_us, LATE_US])
 
-    def count(self, session: Session, route: Route, argv: list[bytes], seconds: float) -> None:
+    def count(self, session: Session, route: Route, argv: list[bytes], nanos: int) -> None:
         """Counts a command that has run."""
-        route.ran(seconds)
-        if seconds > self.slow_seconds:
-            self.note_slow(session, argv, seconds * 1e6)
+        route.ran(nanos)
+        if nanos >= self.slow_nanos:
+            self.note_slow(session, route, argv, nanos // 1000)
 
-    def note_slow(self, session: Session, argv: list[bytes], duration_us: float) -> None:
+    def note_slow(self, session: Session, route: Route, argv: list[bytes], duration_us: int) -> None:
         """Takes note of a slow request, in the slow log and for LATENCY, as far as it is slow enough for either.
 
         Deadlines that others set in the same turn count from now: a lock for a second must not have ended before its
@@ -75,45 +67,36 @@ class Accounts:
         """
         if not self.scripting.answers_within(session):
             self.clock.advance()
-        flags = self.routes.find(argv).row.flags
-        if duration_us > self.slowlog.threshold_us >= 0 and "skip_slowlog" not in flags:
-            self.slowlog.add(int(self.clock.now), int(duration_us), list(redacted(argv)), session.address, session.name)
-        self.latency.note("fast-command" if "fast" in flags else "command", int(duration_us) // 1000)
+        flags = route.row.flags
+        if duration_us >= self.slowlog.threshold_us >= 0 and "skip_slowlog" not in flags:
+            self.slowlog.add(int(self.clock.now), duration_us, list(redacted(argv)), session.address, session.name)
+        self.latency.note("fast-command" if "fast" in flags else "command", duration_us // 1000)
 
-    def answered(self, session: Session, route: Route, argv: list[bytes], reply: bytes, micros: int) -> None:
-        """A request is answered."""
+    def answered(self, session: Session, route: Route, argv: list[bytes], reply: bytes, nanos: int) -> None:
+        """A command is answered that was no request of its own, or several."""
         if reply in NULLS:
             route.missed += 1
-        self.count(session, route, argv, micros / 1e6)
+        self.count(session, route, argv, nanos)
 
-    def request_answered(self, session: Session, request: Request, result: Result) -> None:
-        """The commands that a result has replies for are answered."""
-        nanos, routes, count = result.nanos, request.routes, result.count
-        at = 0
-        while at < count:
-            route, took, end = routes[at], nanos[at] if nanos else 0, at + 1
-            while end < count and routes[end] is route and (not nanos or nanos[end] == took):
-                end += 1  # vectorised commands have the same time
+    def count_request(self, session: Session, first: int, end: int) -> None:
+        """Some commands of a session's request are answered."""
+        nanos, routes = session.nanos, session.routes
+        for at in range(first, end):
+            route, took = routes[at], nanos[at] if at < len(nanos) else 0
             if took < 0:
                 took = ~took
-                route.missed += end - at
-            route.ran((end - at) * took / 1e9, end - at)
-            if took > self.slow_seconds * 1e9:
-                for argv in request.commands[at:end]:
-                    self.note_slow(session, argv, took / 1000)
-            at = end
+                route.missed += 1
+            route.ran(took)
+            if took >= self.slow_nanos:
+                self.note_slow(session, route, session.commands[at], took // 1000)
+        if session.notes is not None:
+            self.count_errors(session)
 
-    @contextmanager
-    def trying(self, routes: Sequence[Route], missing: Missing) -> Iterator[None]:
-        """Commands are run, perhaps in vain: then they were not, for all that can be seen."""
-        scripting, stats = self.scripting, self.stats
-        errors = dict(stats.errors)
-        scripting.hold()
-        try:
-            for route in routes:
-                scripting.will_count(route)
-            yield
-        finally:
-            scripting.let_go(is_void=bool(missing))
-            if missing:
-                stats.errors = errors
+    def count_errors(self, session: Session) -> None:
+        """Counts the errors in the result of a session's request."""
+        notes = session.notes
+        if notes is not None:
+            for text in notes.errors:
+                self.stats.count_error(text)
+            for at in notes.failed:
+                session.routes[at].failed += 1

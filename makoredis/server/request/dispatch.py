@@ -1,34 +1,37 @@
-"""Admits commands: to a batch, to the router, or to a handler on this node.
+"""Admits commands: to a request, or to a handler on this node.
 
 `process` is an ordered list of refusals, as in Redis's `processCommand`.
 """
 
-from collections.abc import Iterable, Sequence
-from time import perf_counter
+from time import perf_counter_ns
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
-from makoredis.server.batching.batcher import may_join
 from makoredis.server.config.config import Config
+from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.limits import ARGUMENTS_MANY
 from makoredis.server.lookup.keys import is_routed, lacks_leader, names_of
+from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import NO_REPLY, Route, Routes
 from makoredis.server.notify.feed import Feed
-from makoredis.server.request.accounts import Accounts
-from makoredis.server.request.constants import ARGUMENTS_MANY
-from makoredis.server.request.handlers import Handlers
-from makoredis.server.request.outage import OVERDUE
+from makoredis.server.request.all_keys import AllKeys
+from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
-from makoredis.server.sessions.session import Session, Work, is_local
+from makoredis.server.request.waiting import Waiting
+from makoredis.server.sessions.session import Session, is_local
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
+from makoredis.server.state.outage import OVERDUE
 from makoredis.server.stats.counters import Stats
 from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
+_LEAVE_SHARDS_ALONE = frozenset(("connection", "transactions", "pubsub"))
+"""The groups of commands that give no consensus group anything to do. Behind any other all groups are looked at."""
 _BEFORE_AUTH = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 
 
@@ -48,8 +51,10 @@ class Dispatcher:
         recovery: Recovery,
         admission: Admission,
         handlers: Handlers,
-        accounts: Accounts,
+        cutter: Cutter,
         router: Router,
+        all_keys: AllKeys,
+        waiting: Waiting,
     ) -> None:
         self.node = node
         self.config = config
@@ -62,54 +67,34 @@ class Dispatcher:
         self.recovery = recovery
         self.admission = admission
         self.handlers = handlers
-        self.accounts = accounts
+        self.cutter = cutter
         self.router = router
-        self.batcher = router.batcher
-        self.running: Session | None = None
-        """The session whose commands are taken now, or were taken last."""
+        self.all_keys = all_keys
+        self.waiting = waiting
+        self._has_started = False
+        """Whether the node has caught up with the metadata group since its start."""
 
-    def run(self, work: Iterable[Work]) -> None:
-        """Takes commands, those of one session in order. What it raises concerns `running`."""
-        for session, commands in work:
-            if session.closed_reason is not None:
-                continue
-            self.running = session
-            session.last_command = commands[-1]
-            if len(commands[-1]) > ARGUMENTS_MANY:
-                self.node.outbox.begin_long_command(len(commands[-1]))
-            self._take(session, commands)
-
-    def _take(self, session: Session, commands: Sequence[list[bytes]]) -> None:
-        """Takes a session's commands, up to one that has to wait."""
-        permitted: Sequence[list[bytes]] = ()
+    def take(self, session: Session, commands: list[list[bytes]]) -> None:
+        """Takes a session's commands, up to one that has to wait. The rest goes to its backlog."""
+        last = session.last_command = commands[-1]
+        if len(last) > ARGUMENTS_MANY:
+            self.node.outbox.begin_long_command(len(last))
+        if not self._has_started:
+            self._has_started = self.admission.is_confirmed and not self.recovery.is_on()
         at = 0
         while at < len(commands):
-            count = 0
-            is_checked = self.conditions.is_special or self.recovery.is_on() or not self.admission.is_confirmed
-            if not is_checked and not (session.is_special and session.is_occupied()):
-                if at >= len(permitted):
-                    permitted = self._permitted(session, commands, at) if session.is_special else commands
-                count = self.batcher.begin(session, permitted, at) if at < len(permitted) else 0
+            is_checked = self.conditions.is_special or not self._has_started
+            is_checked = is_checked or (session.is_special and session.is_occupied())
+            count = 0 if is_checked else self.cutter.cut(session, commands, at)
             if not count:
                 self.process(session, commands[at])
-                if not may_join(self.routes.direct.get(commands[at][0])):
-                    permitted = ()  # it may have been AUTH
             at += count or 1
-            if session.blocked is not None or session.close_after_reply:
+            if count or session.blocked is not None or session.close_after_reply:
                 if at < len(commands):
                     session.backlog.extend(commands[at:])
+                if count:
+                    self.router.start(session)
                 return
-
-    def _permitted(self, session: Session, commands: Sequence[list[bytes]], at: int) -> Sequence[list[bytes]]:
-        """The commands up to the first from there on that the session's user may not run, or that may change who that
-        is, or what it may."""
-        if not session.is_restricted():
-            return commands
-        for end in range(at, len(commands)):
-            route = self.routes.find_valid(commands[end])
-            if route is None or not may_join(route) or not self.acl.permits(session, route.row, commands[end]):
-                return commands[:end]
-        return commands
 
     def process(self, session: Session, argv: list[bytes]) -> None:
         """Everything that a request can be refused for, in Redis's order, then `call`."""
@@ -208,7 +193,7 @@ class Dispatcher:
             return True
         if not is_routed(route, self.node):
             return False
-        return lacks_leader(self.node.shards, names_of(route, argv, session.database, self.config.databases))
+        return lacks_leader(self.node.shards, names_of(route, argv, session.database))
 
     def _queue(self, session: Session, route: Route, argv: list[bytes]) -> None:
         assert session.multi is not None
@@ -226,20 +211,32 @@ class Dispatcher:
     def call(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs a request and sends its reply, with all that is common to every command."""
         if is_routed(route, self.node):
-            self.router.start(session, route, argv)
+            self._route(session, route, argv)
             return
+        if route.row.group not in _LEAVE_SHARDS_ALONE:
+            self.node.shards.stir()
         if self.conditions.monitors.sessions and route.row.group == "scripting":
             self.conditions.monitors.feed(session, route.row, argv)
-        started = perf_counter()
+        started = perf_counter_ns()
         reply = self.handlers.call_here(session, route, argv)
-        elapsed = perf_counter() - started
+        elapsed = perf_counter_ns() - started
         if self.conditions.monitors.sessions and route.row.group != "scripting":
             self.conditions.monitors.feed(session, route.row, argv)
         if reply is None:
             route.missed += 1
-        self.accounts.count(session, route, argv, elapsed)
+        self.router.accounts.count(session, route, argv, elapsed)
         if reply is not NO_REPLY:
             session.answer(reply)
+
+    def _route(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        if self.conditions.monitors.sessions:
+            self.conditions.monitors.feed(session, route.row, argv)
+        if route.reach is Reach.EVERYTHING:
+            self.all_keys.start(session, route, argv)
+        elif "blocking" in route.row.flags:
+            self.waiting.start(session, route, argv)
+        else:
+            self.router.start_command(session, route, argv)
 
 
 def _protected(route: Route) -> ClientError:

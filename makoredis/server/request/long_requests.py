@@ -10,12 +10,14 @@ from makoredis.server.lookup.reach import BLOCKING, PLAIN
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.turn.agenda import LONG_VALUES, Agenda
 
 
 class LongRequests:
     """Clients that have sent one."""
 
-    def __init__(self, node: Node, routes: Routes, clients: ClientTable) -> None:
+    def __init__(self, node: Node, agenda: Agenda, routes: Routes, clients: ClientTable) -> None:
+        self.agenda = agenda
         self.node = node
         self.routes = routes
         self.clients = clients
@@ -26,6 +28,10 @@ class LongRequests:
         """A long request of this client is there."""
         if self.node.is_replicated:
             self.sessions.setdefault(session, None)
+            self.agenda.announce(LONG_VALUES)
+
+    def has(self, session: Session) -> bool:
+        return len(self.sessions) > 0 and session in self.sessions
 
     def hold_back(self, session: Session, requests: list[list[bytes]]) -> list[list[bytes]]:
         """Returns those of a client's next requests that may run. What is behind them waits on the connection."""

@@ -1,59 +1,76 @@
-"""The router: sends admitted commands to the shards, and drives everything that is in flight at the end of a turn.
+"""Chooses where a request runs, and finishes it when it has its result.
 
-A command goes one of four ways: to a leader on this node, to a leader on another, into a two-phase commit, or to this
-node's snapshot. Most are requests of a batch (`batcher`); the others are jobs (`jobs`).
+A request runs at one leader, on this node or another; over several shards, through the scheduler; at the metadata
+group's leader; or on this node's snapshot. The choice depends on its commands and its session, never on how the
+commands arrived. A request of which nothing has run is routed again: under a new id, since a leader may have logged
+that its keys are elsewhere.
+
+Every request ends in `Router.finish`.
 """
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.cluster.group.log_owner import nothing
-from makoredis.cluster.net.batch_messages import (
-    AwaitKeys,
-    BatchAnswered,
-    BatchMessage,
-    BatchRecorded,
-    ForgetWaiter,
-    FreezePool,
-    PoolFrozen,
-    RecordBatch,
-    SubmitBatch,
-    WakeWaiter,
-)
-from makoredis.cluster.net.feed_messages import Definitions, FetchDefinitions
-from makoredis.cluster.net.messages import AwaitDefinitions, HasDefinitions, Listeners, PeerMessage
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
-from makoredis.data.access import Access
+from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
 from makoredis.data.slots import slot_of
-from makoredis.server.acl.control import AccessControl
-from makoredis.server.batching.batcher import Batcher
-from makoredis.server.batching.leader import Leader
-from makoredis.server.batching.replayable import Replay
-from makoredis.server.batching.waiting import Waiting
-from makoredis.server.config.config import Config
-from makoredis.server.jobs.all_keys import AllKeys
-from makoredis.server.jobs.definition_copy import DefinitionCopy
-from makoredis.server.jobs.jobs import Jobs
-from makoredis.server.jobs.performing import Performer
-from makoredis.server.jobs.snapshot_reads import SnapshotReads
-from makoredis.server.jobs.transactions import Transactions
-from makoredis.server.lookup.keys import divide, names_of
-from makoredis.server.lookup.reach import Reach
+from makoredis.server.crossshard.member import Group, Member
+from makoredis.server.crossshard.scheduler import Scheduler
+from makoredis.server.execute.bounds import needs_caller
+from makoredis.server.execute.leader import Batch, Leader
+from makoredis.server.execute.limits import COMMANDS_MAX
+from makoredis.server.execute.snapshot_reads import SnapshotReads
+from makoredis.server.lookup.keys import names_of
+from makoredis.server.lookup.reach import (
+    BLOCKING,
+    CENSUS,
+    EXEC,
+    MULTI,
+    OPEN,
+    OTHER,
+    SCRIPT,
+    SELECT,
+    TIED,
+    UNWATCH,
+    WATCH,
+    Reach,
+)
 from makoredis.server.lookup.routes import Route
-from makoredis.server.notify.feed import Feed
-from makoredis.server.notify.pubsub import PubSub
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
-from makoredis.server.request.handlers import Handlers
 from makoredis.server.request.in_flight import Requests
+from makoredis.server.request.metadata import Metadata
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.request import ALONE, FETCHED, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.session import Errand, Session, State
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.server.state.topology import moved
-from makoredis.server.turn.clock import TurnClock
-from makoredis.server.turn.timer import Timer
+from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.shard.output import Reply
+from makoredis.txn.shard.slot_migration import decode_moved, is_moved
+from resp.encode import encode
+from resp.replies import Error
+
+REDIRECTIONS_MAX: Final = 3
+"""So often in a row a request is sent on at once; then it waits for the next tick."""
+FETCHED_STEPS_MAX: Final = 64
+"""Of a pipeline that fetches its values."""
+CAREFUL_SECONDS: Final = 1.0
+"""For this long after a script was declined in a batch, its client's scripts run alone. They would most likely fare the
+same."""
+
+_ANYWHERE: Final = OPEN | CENSUS | OTHER
+"""The kinds that a leader can run only if it has all slots."""
+_UNNAMED: Final = _ANYWHERE | SCRIPT | TIED
+"""Those that may touch keys which they do not name."""
+_ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
 class Router:
@@ -62,206 +79,464 @@ class Router:
     def __init__(
         self,
         node: Node,
-        config: Config,
-        clock: TurnClock,
-        timer: Timer,
         clients: ClientTable,
         conditions: Conditions,
-        acl: AccessControl,
-        handlers: Handlers,
-        accounts: Accounts,
-        pubsub: PubSub,
         tracking: TrackingTable,
-        feed: Feed,
+        accounts: Accounts,
+        leader: Leader,
+        snapshot: SnapshotReads,
+        scheduler: Scheduler,
+        requests: Requests,
+        metadata: Metadata,
     ) -> None:
         self.node = node
-        self.config = config
-        self.clock = clock
-        self.timer = timer
         self.clients = clients
         self.conditions = conditions
-        self.stats = handlers.stats
-        self.pubsub = pubsub
         self.tracking = tracking
-        self.feed = feed
+        self.accounts = accounts
+        self.leader = leader
+        self.snapshot = snapshot
+        self.scheduler = scheduler
+        self.requests = requests
+        self.metadata = metadata
         self.shards = node.shards
         self.slots = node.shards.slots
-        self._inbox: list[BatchMessage] = []
-        """From this node to itself."""
-        self.receivers: dict[type, Callable[[NodeId, Any], None]] = {}
-        """By type of message, for the stages that are built after this one."""
-        self.on_connected: list[Callable[[NodeId], None]] = []
-        self.leader = Leader(node, clock, conditions, handlers, accounts, pubsub, self.send)
-        self.performer = Performer(node, clients, conditions, handlers, pubsub)
-        self.requests = requests = Requests(node, config, clients, tracking, accounts)
-        self.snapshot = SnapshotReads(node, clock, handlers)
-        self.jobs = jobs = Jobs(
-            node, config, clock, clients, conditions, handlers, pubsub, tracking, requests, self.snapshot
-        )
-        self.combining = jobs.combining
-        self.definition_copy = DefinitionCopy(node)
-        self.transactions = Transactions(node, config, acl, handlers, tracking, requests, jobs)
-        self.all_keys = AllKeys(node, clock, handlers, tracking, requests, self.snapshot, jobs)
-        self.batcher = Batcher(node, config, conditions, handlers.scripting, tracking, self.leader, requests, jobs)
-        self.waiting = Waiting(
-            node, clock, timer, self.stats, conditions, clients, tracking, requests, jobs, self.batcher, self.send
-        )
-        shared = self.shards.fast_path
-        shared.send, shared.replay, shared.is_used = self.send, Replay(handlers).run, self.batcher.fast_path.is_on
+        self.scripting = leader.handlers.scripting
+        self._redirects_all = node.settings.redirects
+        self._later: list[tuple[Session, Callable[[], None]]] = []
+        """Requests that were redirected too often, and how each starts over."""
+        self._now = 0.0
+        """While results are handed out: the time, which is read once for all of them."""
+
+    # -- routing
+
+    def start(self, session: Session) -> None:
+        """Starts the request that a session has been given. Its reply follows when it is final."""
+        self.requests.begin(session)
+        is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.needs_caller
+        kinds = session.kinds
+        if is_rare or kinds & _ANYWHERE or session.way or (kinds & SCRIPT and self._is_careful(session)):
+            self._start_rare(session)
+            return
+        table = self.slots.table
+        shard = table.sole_shard or session.shard_in(table)
+        if shard:
+            self.requests.queue(session, shard)
+        else:
+            self._schedule(session, must_fetch=False)
+
+    def start_command(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        """Starts one command as a request. MONITOR has been shown it."""
+        session.set_commands([route], [argv])
+        session.is_shown = True
+        self.start(session)
+
+    def _is_careful(self, session: Session) -> bool:
+        return session.careful_until > self.shards.turn_began or len(self.conditions.monitors.sessions) > 0
+
+    def _start_rare(self, session: Session) -> None:
+        """The same for a request that may have to run elsewhere than in its leader's batch."""
+        if self._is_for_metadata(session):
+            self.metadata.run(session)
+            return
+        refusal = None if session.then is not None else self.refusal(session, session.routes[0], session.commands[0])
+        if refusal is not None:
+            self._refuse(session, refusal)
+            return
+        if self.conditions.redirects(session) and self._redirect(session):
+            return
+        if session.reads_here and self._read_snapshot(session):
+            return
+        table, kinds = self.slots.table, session.kinds
+        is_here = session.needs_caller or (kinds & (SCRIPT | OPEN) != 0 and needs_caller(self.scripting, session))
+        shard = table.sole_shard or (0 if kinds & _ANYWHERE else session.shard_in(table))
+        if is_here and not (self._leads(shard) and (table.sole_shard or not kinds & _UNNAMED)):
+            session.way = FETCHED
+        elif session.way < ALONE and (is_here or kinds & _ANYWHERE or (kinds & SCRIPT and self._is_careful(session))):
+            session.way = ALONE
+        elif session.way == SHARED and session.tracking is not None:
+            session.way = SIGNED
+        if session.way in (ALONE, WHOLE):
+            session.way = WHOLE if table.sole_shard and kinds & _UNNAMED else ALONE
+        if shard and session.way != FETCHED:
+            self._note_reads(session)
+            self.requests.queue(session, shard)
+        else:
+            self._schedule(session, must_fetch=session.way == FETCHED)
+
+    def _leads(self, shard: int) -> bool:
+        return shard != 0 and self.shards.leaders.of(ShardId(shard))[0] == self.shards.node
+
+    def _is_for_metadata(self, session: Session) -> bool:
+        """Whether a request is about nothing but function libraries and index definitions."""
+        if not session.kinds & OTHER or session.watches:
+            return False
+        return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.routes)
+
+    def _note_reads(self, session: Session) -> None:
+        """Tells the tracking table what a client is about to read, once it is known which commands are its request."""
+        if session.tracking is not None and session.then is None and not session.is_noted:
+            session.is_noted = True
+            commands = zip(session.routes, session.commands)
+            self.tracking.asks(session, [each for each in commands if each[0].is_on_keys()])
+
+    def _schedule(self, session: Session, *, must_fetch: bool) -> None:
+        """Hands a request to the scheduler, or as much of it as may be one transaction over several shards."""
+        is_pipeline = session.step_end(0) < len(session.routes)
+        if is_pipeline and (session.watches or session.kinds & (WATCH | BLOCKING)) and self._cut_to_one_shard(session):
+            return
+        # The notifications of one transaction would be announced shard by shard.
+        must_fetch = must_fetch or self.conditions.config.data.notify_events != 0
+        if not must_fetch and self.scheduler.add(session, must_fetch=False):
+            self._note_reads(session)
+            return
+        if is_pipeline:
+            end = 0
+            for _ in range(FETCHED_STEPS_MAX):
+                end = session.step_end(end) if end < len(session.routes) else end
+            session.hand_back(end)
+        self._note_reads(session)
+        self.scheduler.add(session, must_fetch=True)
+
+    def _cut_to_one_shard(self, session: Session) -> bool:
+        """Shortens a pipeline to its first steps that are for one shard, at least one, and routes that."""
+        if session.step_end(0) == len(session.routes):
+            return False
+        session.hand_back(session.step_end(0) if session.way == FETCHED else self._one_shard_count(session))
+        self.start(session)
+        return True
+
+    def _one_shard_count(self, request: Request) -> int:
+        """How many commands the first steps have whose keys are all in one shard; never all of them."""
+        table, shards, count = self.slots.table, set[int](), request.step_end(0)
+        at = 0
+        while (end := request.step_end(at)) < len(request.routes):
+            for route, argv in zip(request.routes[at:end], request.commands[at:end]):
+                shards.update([table.shard_of(key) for _, key in names_of(route, argv, 0)])
+            if request.routes[at].kind == MULTI:
+                shards.update([table.shard_of(watch.key) for watch in request.watches])
+            if len(shards) > 1 or request.routes[at].kind & _ANYWHERE:
+                break
+            count = at = end
+        return count
+
+    def refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
+        """Why a command is not run here: MOVED for a client that follows redirections, STALE for a READONLY one."""
+        if session.reads_here:
+            return self.snapshot.refusal(route, argv) if "readonly" in route.row.flags else None
+        if not self.conditions.redirects(session) or session.is_internal or route.kind == WATCH:
+            return None
+        keys = [key for _, key in names_of(route, argv, session.database)]
+        shard = self.slots.table.shard_of_all(keys)
+        if not shard or self.shards.leaders.of(ShardId(shard))[0] in (0, self.shards.node):
+            return None
+        return moved(self.node, session, slot_of(keys[0]))
+
+    def _redirect(self, session: Session) -> bool:
+        """Shortens the pipeline of a client that follows redirections, unless all of it is for one shard led here."""
+        table = self.slots.table
+        if session.reads_here or session.is_internal or self._leads(table.sole_shard or session.shard_in(table)):
+            return False
+        return self._cut_to_one_shard(session)
+
+    def _read_snapshot(self, session: Session) -> bool:
+        """For a READONLY session. Returns whether it has answered the request, or its first commands."""
+        snapshot, routes = self.snapshot, session.routes
+        if session.kinds & BLOCKING and len(routes) == 1:  # a snapshot may lack what its leader has woken it for
+            session.is_write = True
+        if session.watches or session.needs_caller:
+            return False
+        shard = count = 0
+        for route, argv in zip(routes, session.commands):
+            keys = route.keys(argv)
+            own = 0 if route.kind or route.may_change else self.slots.table.shard_of_all(keys)
+            if not own or (own != shard if shard else not snapshot.may_read(session)):
+                break
+            if not snapshot.has([(session.database, key) for key in keys]):
+                break
+            shard, count = own, count + 1
+        if count:
+            session.hand_back(count)
+            self._note_reads(session)
+            snapshot.read(shard, session)
+            self.note_ts(session, self.shards.snapshot.ts)
+            self.requests.end(session)
+        elif not any(route.may_change or route.kind & (WATCH | BLOCKING) for route in routes[: session.step_end(0)]):
+            session.hand_back(session.step_end(0))
+            if snapshot.may_read(session) and snapshot.has(session.names()):
+                session.way = FETCHED  # in a workspace, on the snapshot's values
+        return count > 0
+
+    def _refuse(self, session: Session, error: ClientError) -> None:
+        """Answers a request's first command with an error, in place of running it."""
+        session.hand_back(1)
+        session.fail(encode(self.accounts.stats.error_reply(error), session.protocol))
+        session.is_refused = True
+        self.requests.end(session)
+
+    def coordinate(
+        self,
+        session: Session,
+        parts: Mapping[int, Part],
+        then: Callable[[Finished], None],
+        again: Callable[[], None],
+        *,
+        is_read_only: bool,
+    ) -> None:
+        """Has several shards run operations, all or none. For `then` and `again` see `Errand`."""
+        self.requests.begin(session)
+        session.state, session.errand = State.SCHEDULED, Errand(then, again)
+        ticket = Ticket(self.shards.node, self.shards.incarnation, session.id, session.sequence, 0)
+        self.scheduler.coordinate(ticket, parts, session.id, is_read_only=is_read_only)
+
+    # -- the one completion
+
+    def finish(self, session: Session, ts: int) -> None:
+        """A request has its result, which is as of a timestamp."""
+        session.state, session.batch = State.PARKED if session.stop == Stop.PARKED else State.IDLE, None
+        is_void = not session.count and session.blocked_on is None and len(session.routes) > 0
+        if is_void and session.part is None:
+            self._start_again(session)
+            return
+        self.note_ts(session, ts)
+        if session.observe is not None:
+            session.observe(self.node.now() - session.waits_since)
+        if session.notes is not None and self.metadata.follows_up(session):
+            return
+        then = session.then
+        if then is not None:
+            session.then, session.result_ts = None, ts
+            then()
+            return
+        replies, count = session.replies, session.count
+        if not session.is_refused:
+            self.accounts.count_request(session, 0, count)
+        if session.kinds & (_ON_CONNECTION | EXEC | SCRIPT) or len(self.conditions.monitors.sessions) > 0:
+            self._follow(session, ts)
+        if count < len(session.commands):
+            self._note_stop(session)
+            session.hand_back(count)
+        elif count >= session.cut_max:
+            session.cut_max = min(2 * count, COMMANDS_MAX)
+        if count:
+            session.judge_answers(len(replies), count)
+        self.clients.reply(session, replies, self._now)
+
+    def note_ts(self, session: Session, ts: int) -> None:
+        """What a session is answered is as of this timestamp."""
+        if ts > session.seen_ts:
+            session.seen_ts = ts
+        if session.tracking is not None:
+            self.tracking.answered(session, ts)
+
+    def _follow(self, session: Session, ts: int) -> None:
+        """Does on the connection what the answered commands say, and shows them to MONITOR."""
+        monitors, notes = self.conditions.monitors, session.notes
+        is_shown = not monitors.sessions or session.is_shown
+        if is_shown and not session.kinds & _ON_CONNECTION and not session.watches and session.tracking is None:
+            return
+        for at in range(session.count):
+            route, argv = session.routes[at], session.commands[at]
+            if route.kind == SELECT:
+                session.database = session.context_at(at + 1)[0]
+            elif route.kind & (EXEC | UNWATCH):
+                session.watch_marks.clear()
+            elif route.kind == WATCH and session.stop != Stop.FAILED:
+                for name in [(session.database, key) for key in argv[1:]]:
+                    # A result that the deduplication table has kept comes with a later timestamp than its own.
+                    is_dirty = (notes is not None and name in notes.dirty) or (session.attempt > 1 and session.is_write)
+                    session.watch_marks.setdefault(name, 0 if is_dirty else ts)
+            if not is_shown:
+                monitors.feed(session, route.row, argv)
+        if session.tracking is not None and len(session.routes) == 1 and session.kinds & SCRIPT:
+            self.tracking.script_ended(session)
+
+    def _note_stop(self, session: Session) -> None:
+        if session.stop == Stop.DECLINED and session.kinds & SCRIPT:
+            session.careful_until = self.shards.turn_began + CAREFUL_SECONDS
+
+    def _start_again(self, session: Session) -> None:
+        """Nothing of a request has run."""
+        self._note_stop(session)
+        if session.stop == Stop.DECLINED:
+            session.hand_back(session.step_end(0))
+            session.way = ALONE if session.way < ALONE else FETCHED
+        session.is_recorded = False
+        if session.routes[0].kind == WATCH and not self.slots.table.shard_of_all(session.commands[0][1:]):
+            self._watch_again(session)
+        elif session.stop != Stop.SPLIT or not self._cut_to_one_shard(session):
+            self.start(session)
+
+    def _watch_again(self, session: Session) -> None:
+        """The keys of a WATCH have moved apart, so it has to ask shard by shard (`transactions`)."""
+        then, session.then, session.count = session.then, None, 0
+        if then is not None:
+            then()
+        else:
+            session.hand_back(0)
+            self.clients.reply(session, b"")
+
+    # -- results
+
+    def has_work(self) -> bool:
+        requests, leader = self.requests, self.leader
+        if len(requests.queued) > 0 or len(requests.ended) > 0 or len(leader.final) > 0:
+            return True
+        return self.shards.has_results() or self.scheduler.has_work() or leader.has_ready()
+
+    def end_turn(self) -> None:
+        """Sends this turn's requests and hands out results, until nothing is left to do."""
+        shards, requests = self.shards, self.requests
+        if requests.queued:
+            requests.flush()
+        shards.gather(self.node.now)
+        while True:
+            if self.leader.has_ready():
+                self.leader.serve_waiters()
+            self.scheduler.begin()
+            if not shards.is_at_rest():
+                shards.end_turn()
+                requests.follow_leaders()
+            self._take_results()
+            if not self.has_work() and not shards.coordinator.has_output():
+                return
+            requests.flush()
+
+    def _take_results(self) -> None:
+        leader, requests, scheduler, shards = self.leader, self.requests, self.scheduler, self.shards
+        has_others = shards.has_results() or len(requests.ended) > 0 or len(scheduler.ended) > 0
+        if not leader.final and not has_others:
+            return
+        self._now = self.node.now()
+        batches, leader.final = leader.final, []
+        for batch in batches:
+            self._take_batch(batch)
+        if has_others:
+            self._take_from_shards()
+            members, scheduler.ended = scheduler.ended, []
+            for member in members:
+                self._take_member(member)
+            ended, requests.ended = requests.ended, []
+            for session in ended:
+                if session.state is State.ENDED:
+                    self.finish(session, 0)
+        self._now = 0.0
+
+    def _take_batch(self, batch: Batch) -> None:
+        """The leader on this node has final results. Only a parked request has its own in a copy."""
+        for request in batch.requests:
+            if request.batch is not batch:
+                continue
+            if isinstance(request, Session):
+                self.finish(request, batch.ts)
+            elif session := self.requests.find(batch.incarnation, request.id, request.sequence, request.attempt):
+                session.take_from(request)
+                self.finish(session, batch.ts)
+
+    def batch_answered(self, sender: NodeId, message: BatchAnswered) -> None:
+        """A leader on another node has final results."""
+        incarnation, ts, results = message.incarnation, message.ts, message.results
+        sequences, attempts = message.sequences, message.attempts
+        self._now = self.node.now()
+        for at, id in enumerate(message.sessions):
+            session = self.requests.find(incarnation, id, sequences[at], attempts[at])
+            if session is not None:
+                session.take(results[at])
+                self.finish(session, ts)
+        self._now = 0.0
+
+    def batch_recorded(self, sender: NodeId, vote: BatchRecorded) -> None:
+        """Ends the requests that a fast quorum has accepted."""
+        for at, id in enumerate(vote.sessions):
+            session = self.requests.find(vote.incarnation, id, vote.sequences[at], 1)
+            outcome = None if session is None else self.requests.fast_path.count(session, sender, vote, at)
+            if session is not None and outcome is not None:
+                session.take(outcome[0])
+                self.finish(session, outcome[1])
+
+    def _take_from_shards(self) -> None:
+        shards = self.shards
+        self.leader.turn_away(shards.take_voided())
+        for result in shards.take_results():
+            if isinstance(result, Logged):  # this node's replica has them before their leader knows they are final
+                answers = result.answers
+                for id, sequence, reply in zip(answers.sessions, answers.sequences, answers.replies):
+                    ticket = Ticket(shards.node, answers.incarnation, id, sequence, ANY_ATTEMPT)
+                    self._take(Reply(ticket, reply, result.ts))
+            elif isinstance(result, Finished) and isinstance(result.ticket, Group):
+                self.scheduler.finished(result.ticket, result)
+            else:
+                self._take(result)
+        for ticket in shards.take_turned():
+            session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
+            if session is not None and session.state is not State.QUEUED:
+                session.state, session.batch = State.UNSENT, None
+
+    def _take(self, result: Reply | Finished) -> None:
+        """A request that was a transaction of its own, or an operation, is over."""
+        ticket = result.ticket
+        assert isinstance(ticket, Ticket)
+        session = self.requests.find(ticket.incarnation, ticket.session, ticket.sequence, ticket.attempt)
+        if session is None:
+            return
+        errand = session.errand
+        if isinstance(result, Finished) and result.verdict is not Verdict.DONE:
+            self._settle(session, result.verdict, result.results.values())
+        elif isinstance(result, Reply) and is_moved(result.results):
+            self._send_on(session, [result.results])
+        elif errand is None:
+            assert isinstance(result, Reply)
+            session.take_encoded(result.results)
+            self.finish(session, result.ts)
+        else:
+            if isinstance(result, Finished) or session.shard != METADATA:
+                self.note_ts(session, result.ts)
+            session.state, session.errand, session.part = State.IDLE, None, None
+            errand.then(result)
+
+    def _take_member(self, member: Member) -> None:
+        if member.is_live() and member.verdict is Verdict.DONE:
+            member.session.take_from(member.request)
+            self.finish(member.session, member.ts)
+        elif member.is_live():
+            self._settle(member.session, member.verdict, ())
+
+    def _settle(self, session: Session, verdict: Verdict, results: Iterable[bytes]) -> None:
+        """A transaction over several shards has not committed, as far as is known."""
+        if verdict is Verdict.MOVED:
+            self._send_on(session, results)
+            return
+        leaderless = [str(shard) for shard in self.slots.shards if not self.shards.leaders.of(shard)[0]]
+        reason = f"no leader was elected in time for shard {', '.join(leaderless)}"
+        reason = reason if leaderless else "the shards' leaders did not agree in time"
+        not_done = Error(f"CLUSTERDOWN {reason}; the command was not executed".encode())
+        self.requests.fail(session, UNKNOWN_OUTCOME if verdict is Verdict.UNKNOWN else not_done)
+
+    def _send_on(self, session: Session, results: Iterable[bytes]) -> None:
+        """Some keys are in another shard, and nothing was done."""
+        errand = session.errand
+        session.state, session.errand, session.part, session.batch = State.IDLE, None, None, None
+        session.stop = Stop.NONE
+        for each in results:
+            self.slots.learn(decode_moved(each))
+        again: Callable[[], None] = partial(self._start_again, session) if errand is None else errand.again
+        session.redirections += 1
+        if session.redirections <= REDIRECTIONS_MAX:
+            again()
+        else:
+            self._later.append((session, again))
 
     def is_waiting(self) -> bool:
         """Whether a client waits for something that needs ticks."""
-        return bool(self.jobs.propagation.waiting) or self.requests.is_asking()
-
-    # -- one command
-
-    def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
-        """Runs a command; its reply follows when it is final."""
-        if self.conditions.monitors.sessions:
-            self.conditions.monitors.feed(session, route.row, argv)
-        redirection = self._redirection(session, route, argv)
-        if redirection is not None:
-            session.answer(self.stats.error_reply(redirection))
-            return
-        if route.reach is Reach.DEFINITIONS:
-            self.jobs.run_on_definitions(self.jobs.job_of(session, route, argv))
-            return
-        if session.reads_here and "readonly" in route.row.flags:
-            stale = self.snapshot.refusal(route, argv)
-            if stale is not None:
-                session.answer(self.stats.error_reply(stale))
-                return
-        if session.tracking is not None:
-            self.tracking.asks(session, [(route, argv)])
-        if route.reach is Reach.EVERYTHING:
-            self.all_keys.start(session, route, argv)
-        elif "blocking" in route.row.flags:
-            self.waiting.start(session, route, argv)
-        else:
-            self.jobs.begin(self.jobs.job_of(session, route, argv))
-
-    def _redirection(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
-        """Where a client is sent that follows redirections, if all keys are led elsewhere."""
-        if not self.conditions.redirects(session) or session.reads_here or session.is_internal:
-            return None
-        divided = divide(self.slots, names_of(route, argv, session.database, self.config.databases))
-        if len(divided) != 1:
-            return None
-        shard, names = next(iter(divided.items()))
-        if self.shards.leaders.of(ShardId(shard))[0] in (0, self.shards.node):
-            return None
-        return moved(self.node, session, slot_of(names[0][1]))
-
-    # -- peers
-
-    def run_part(self, access: Access, operation: bytes) -> bytes:
-        """Does a shard's part of a transaction."""
-        self.clock.advance()
-        access.now_ms = self.clock.now_ms
-        return self.performer.run_part(access, operation)
-
-    def send(self, node: NodeId, message: BatchMessage) -> None:
-        """Sends to any node. What this one says to itself is heard before the turn ends."""
-        if node == self.shards.node:
-            self._inbox.append(message)
-        else:
-            self.shards.send(node, message)
-
-    def peer_message(self, sender: NodeId, message: PeerMessage) -> None:
-        if type(message) is BatchAnswered:
-            self.requests.batch_answered(message)
-        elif type(message) is SubmitBatch:
-            self.leader.take(sender, message)
-        elif type(message) is BatchRecorded:
-            self.batcher.fast_path.count(sender, message)
-        elif isinstance(message, RecordBatch | FreezePool | PoolFrozen):
-            replica = self.shards.replicas.get(ShardId(message.shard))
-            if replica is not None and replica.fast is not None and not replica.is_silent:
-                replica.fast.step(sender, message)
-        elif type(message) is AwaitKeys:
-            self.leader.register(sender, message)
-        elif type(message) is WakeWaiter:
-            self.waiting.wake(sender, message)
-        elif type(message) is ForgetWaiter:
-            self.leader.forget(message)
-        elif isinstance(message, AwaitDefinitions | HasDefinitions):
-            self.jobs.propagation.peer_message(sender, message)
-        elif isinstance(message, FetchDefinitions | Definitions):
-            self.definition_copy.peer_message(sender, message)
-        elif type(message) is Listeners:
-            self.pubsub.interests.learn(sender, message)
-        else:
-            self.receivers.get(type(message), self.feed.peer_message)(sender, message)
-
-    def peer_connected(self, node: NodeId) -> None:
-        """Messages on the old connection may have been lost."""
-        self.feed.peer_connected(node)
-        self.requests.peer_connected(node)
-        self.waiting.peer_connected(node)
-        self.jobs.propagation.peer_connected(node)
-        self.definition_copy.peer_connected(node)
-        for callback in self.on_connected:
-            callback(node)
-
-    def peer_gone(self, node: NodeId) -> None:
-        """Nothing is heard from a node any more."""
-        self.pubsub.interests.peer_gone(node)
-        self.leader.peer_gone(node)
-
-    # -- the turn
-
-    def _has_work(self) -> bool:
-        is_waiting = self._inbox or self.batcher.batches or self.waiting.woken
-        return bool(is_waiting) or self.leader.has_ready() or self.combining.bundles.has_work()
-
-    def end_turn(self) -> None:
-        """Hands out results and retries, until nothing is left to do."""
-        if self._inbox:
-            self._hear_own()  # results of reads, mostly, for which the shards have nothing to do
-        if not self.shards.is_at_rest() or self._has_work():
-            self._end_turn()
-            if self.shards.snapshot.is_behind or self.shards.definitions.is_behind:
-                self.clients.defer(nothing)  # the next turn goes on with it
-        self.definition_copy.end_turn()
-        self.jobs.propagation.end_turn()
-
-    def _end_turn(self) -> None:
-        self.requests.end_turn()
-        bundles = self.combining.bundles
-        while True:
-            self._hear_own()
-            if bundles.has_work():
-                bundles.begin()
-            self.shards.end_turn()
-            self.leader.turn_away(self.shards.take_voided())
-            if not self.requests.take() and not self._has_work():
-                return
-
-    def _hear_own(self) -> None:
-        """Hands on this node's own messages, and runs what follows from them."""
-        while True:
-            inbox, self._inbox = self._inbox, []
-            for message in inbox:
-                self.peer_message(self.shards.node, message)
-            self.leader.serve_waiters()
-            self.waiting.serve()
-            self.batcher.flush()
-            if not self._inbox:
-                return
+        return bool(self._later) or self.requests.is_asking()
 
     def tick(self) -> None:
-        """A heartbeat has passed."""
-        if self.conditions.oversize.look():
-            self.conditions.refresh()
-        self.requests.tick()
-        self.combining.bundles.tick()
-        self.batcher.multi_shard.begin_due()
-        self.batcher.fast_path.tick()
-        self.definition_copy.tick()
+        later, self._later = self._later, []
+        for session, again in later:
+            if session.closed_reason is None:
+                again()
+        for session in self.requests.tick():
+            self._send_on(session, ())
+        self.scheduler.tick()
+        self.requests.fast_path.tick()
         self.leader.tick()
-        self.waiting.tick()
-
-    def session_closed(self, session: Session) -> None:
-        self.waiting.forget(session)
-        self.batcher.session_closed(session)
-        self.requests.session_closed(session)

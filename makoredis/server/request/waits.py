@@ -12,6 +12,7 @@ from makoredis.cluster.node import Node
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.agenda import WAITS, Agenda
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
 from makoredis.storage.disk import Durability
@@ -42,7 +43,10 @@ class Waiting:
 class Waits:
     """All clients of this node that wait for replicas."""
 
-    def __init__(self, node: Node, clock: TurnClock, timer: Timer, stats: Stats, clients: ClientTable) -> None:
+    def __init__(
+        self, node: Node, agenda: Agenda, clock: TurnClock, timer: Timer, stats: Stats, clients: ClientTable
+    ) -> None:
+        self.agenda = agenda
         self.node = node
         self.clock = clock
         self.timer = timer
@@ -81,6 +85,7 @@ class Waits:
         """Makes a session wait; its further requests go to its backlog."""
         session.block(Wait.REPLICAS)
         self.waiting.append(waiting)
+        self.agenda.announce(WAITS)
         waiting.question = self.replicated.begin(waiting.replicas, are_synced=waiting.needs_sync)
         if waiting.deadline_ms:
             self.timer.wake_at(waiting.deadline_ms)

@@ -1,5 +1,5 @@
 """The server's side of Lua scripts and functions.
 
-`scripting` gives a script its time, permissions and other commands. `bounds` limits one that runs at a shard's leader.
+`scripting` gives a script its time, permissions and other commands.
 `libraries` lets cluster clients load a function library through every node.
 """

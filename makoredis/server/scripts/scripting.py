@@ -8,7 +8,7 @@ SHUTDOWN.
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -24,14 +24,12 @@ from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import NO_REPLY, Routes
 from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import INTERNAL, Session
 from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
-from makoredis.server.stats.counters import Stats
+from makoredis.server.stats.counters import Stats, reply_of
 from makoredis.server.turn.clock import TurnClock
 from resp.replies import OK, Error, Reply
-
-if TYPE_CHECKING:
-    from makoredis.server.scripts.bounds import Bounds
 
 _VOID_SECONDS_MAX: Final = 0.05
 """After this long a script ends that has touched keys which it did not name, and comes upon no others: it saw what is
@@ -55,6 +53,19 @@ _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
 
 class ServerStops(Exception):
     """SHUTDOWN while a script runs: the transaction that it is part of is taken back, as nobody heard of it yet."""
+
+
+class Limits:
+    """What a script may use at a shard's leader (`makoredis.server.execute.bounds`). Its checks raise RunEnded."""
+
+    def __init__(self, *, is_shared: bool) -> None:
+        self.is_shared = is_shared
+
+    def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
+        """A script calls a command."""
+
+    def check_time(self) -> None:
+        """A script goes on."""
 
 
 class Scripting(Surroundings):
@@ -96,15 +107,17 @@ class Scripting(Surroundings):
         """That request, if the script may take long."""
         self.session: Session | None = None
         """The caller of the handler that runs now, or ran last."""
+        self.request: Request | None = None
+        """The one whose script runs now. Its result takes the errors to its client's node."""
         self._started = 0.0
         self._is_killed = False
         self.kill_count = 0
-        self.bounds: Bounds | None = None
+        self.bounds: Limits | None = None
         """What the present run may use, if it runs on a shard's leader."""
         self.nobody = Session(0, None, INTERNAL, INTERNAL, 0.0)
         """Who calls scripts that are run for clients of any node."""
         self.disk_refusal: str | None = None
-        """The error for writes of the present job, as the shards' leaders say. No batch runs while they refuse."""
+        """The error for writes of the present request, as the shards' leaders say. No batch runs while they refuse."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
         self._counts: dict[Counters, tuple[int, int, int]] = {}
@@ -187,7 +200,8 @@ class Scripting(Surroundings):
 
     def is_plain(self) -> bool:
         session = self.session
-        is_watched = self._held is not None or self.conditions.is_special or self.has_monitors()
+        is_watched = self._held is not None or self.disk_refusal is not None
+        is_watched = is_watched or self.conditions.is_special or self.has_monitors()
         return session is not None and not (session.is_special or is_watched or self.conditions.replicas_min)
 
     def is_restricted(self) -> bool:
@@ -243,7 +257,9 @@ class Scripting(Surroundings):
             self._show(partial(self.conditions.monitors.feed, self.caller, row, argv, script_db=number))
 
     def error_reply(self, error: ClientError) -> Error:
-        return self.stats.error_reply(error)
+        if self.request is None:
+            return self.stats.error_reply(error)
+        return reply_of(error, self.request.own_notes().errors)
 
     def log(self, level: int, message: bytes) -> None:
         self._show(partial(console.log, _LOG_LEVELS[level], message.decode("utf-8", "replace")))

@@ -5,23 +5,27 @@ from collections.abc import Callable
 import trio
 
 from makoredis.base import console
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.stats.latencies import no_latencies, record_latency
 
 
 class ClientTable:
     """All open sessions."""
 
-    def __init__(self, close: Callable[[Session, str], None]) -> None:
+    def __init__(self, close: Callable[[Session, str], None], now: Callable[[], float]) -> None:
         """
         Args:
             close: ends a connection, with a reason (`Reactor.close`).
         """
         self.close = close
+        self._now = now
         self.by_id: dict[int, Session] = {}
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
         self.sleep: trio.CancelScope | None = None
         """While the reactor waits for a descriptor."""
+        self.latencies = no_latencies()
+        """From a request's start to its reply; without those that waited for keys."""
 
     def resume(self, session: Session) -> None:
         """Continues with a session's backlog in this turn or the next."""
@@ -32,6 +36,32 @@ class ClientTable:
         """Ends a session's wait and resumes it."""
         session.unblock()
         self.resume(session)
+
+    def hold(self, session: Session, now: float = 0.0) -> None:
+        """Has a session wait until it gets its `reply`. A caller that knows the monotonic time passes it."""
+        if session.blocked is not Wait.REPLY:
+            session.blocked, session.waits_since = Wait.REPLY, now or self._now()
+            session.is_silent = session.is_special and session.reply_mode in ("off", "skip")
+        if session.tracking is not None and session.late_pushes is None:
+            session.late_pushes = []  # an invalidation must not overtake the value that it is about
+
+    def reply(self, session: Session, data: bytes, now: float = 0.0) -> None:
+        """Ends a client's wait with replies, forgets its request, and goes on with what it has sent meanwhile."""
+        session.clear()
+        if session.blocked is Wait.REPLY:
+            is_silent = session.is_silent
+            if data:
+                record_latency(self.latencies, int(((now or self._now()) - session.waits_since) * 1e9))
+        else:
+            is_silent = session.reply_mode in ("off", "skip")
+        session.blocked = None
+        if data and not is_silent and session.closed_reason is None:
+            session.out.append(data)
+            session.want_flush()
+        if session.late_pushes is not None:
+            session.flush_late()
+        if session.has_ended or session.backlog:
+            self.resume(session)
 
     def defer(self, work: Callable[[], None]) -> None:
         """Runs something in the next turn, so that other clients are served in between."""

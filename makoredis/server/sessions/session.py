@@ -6,14 +6,18 @@ does not take stays in `unsent` until it is writable again, bounded by the outpu
 
 import socket
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable
 from enum import Enum, auto
 from itertools import islice
 from typing import Any, Final
 
 from makoredis.base.tls import TlsSocket
+from makoredis.cluster.net.batch_messages import Result
+from makoredis.fastpath.quorum import Tally
+from makoredis.server.lookup.reach import EXEC
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.caching import Tracking
+from makoredis.server.sessions.request import NO_WATCHES, Request
 from makoredis.server.users.user import User
 from resp.encode import encode
 from resp.parser import RequestLimits, RequestParser
@@ -57,70 +61,46 @@ _ENDS_WITH_INPUT: Final = (Wait.KEYS, Wait.REPLICAS, Wait.PAUSE, Wait.FULL_COPY)
 """As in Redis, a client that shuts down its side in one of these is closed."""
 
 
-class Session:
-    """The state of one connection.
+class State(Enum):
+    """Where a session's request is."""
 
-    `is_special` is the one thing the fast path of dispatch looks at: it is set whenever anything below makes this
-    client's requests differ from "run it and answer" (see `refresh_special`).
+    IDLE = auto()
+    """There is none."""
+    QUEUED = auto()
+    """It leaves with this turn's batch for its shard."""
+    UNSENT = auto()
+    """It waits for a leader that can be reached."""
+    SENT = auto()
+    """A leader has it, on this node or another."""
+    PARKED = auto()
+    """It waits for keys at its leader."""
+    SCHEDULED = auto()
+    """The scheduler of transactions over several shards has it."""
+    ENDED = auto()
+    """It has its result, and is finished before the turn ends."""
+
+
+class Errand:
+    """What follows a request that is an operation, in place of commands or behind them."""
+
+    def __init__(self, then: Callable[[Any], None], again: Callable[[], None], *, follows_commit: bool = False) -> None:
+        """
+        Args:
+            then: gets the leader's `Reply`, or the coordinator's `Finished`.
+            again: starts over, when keys are in other shards than was thought.
+            follows_commit: whether the client's command has taken effect in part.
+        """
+        self.then = then
+        self.again = again
+        self.follows_commit = follows_commit
+
+
+class Session(Request):
+    """The state of one connection, and of its request in flight.
+
+    `is_special` is the one thing that dispatch looks at for most clients: it is set whenever anything below makes this
+    client's commands differ from "run it and answer" (see `refresh_special`).
     """
-
-    __slots__ = (
-        "address",
-        "authenticated",
-        "backlog",
-        "backlog_bytes",
-        "blocked",
-        "channels",
-        "close_after_reply",
-        "closed_reason",
-        "connected_at",
-        "database",
-        "fd",
-        "flush_queue",
-        "has_ended",
-        "id",
-        "in_exec",
-        "is_ahead",
-        "is_cluster_client",
-        "is_full",
-        "is_lost",
-        "is_monitor",
-        "is_silent",
-        "is_special",
-        "laddress",
-        "last_active",
-        "last_command",
-        "late_pushes",
-        "library_name",
-        "library_version",
-        "multi",
-        "multi_failed",
-        "name",
-        "no_evict",
-        "no_touch",
-        "out",
-        "overdue",
-        "parser",
-        "patterns",
-        "protocol",
-        "reads_here",
-        "remote_bytes",
-        "reply_mode",
-        "reply_mode_waiting",
-        "seen_ts",
-        "sent_bytes",
-        "sequence",
-        "shard_channels",
-        "sock",
-        "soft_limit_since",
-        "tracking",
-        "unsent",
-        "unsent_bytes",
-        "user",
-        "waits_since",
-        "watch_marks",
-        "writable_wanted",
-    )
 
     def __init__(
         self,
@@ -136,11 +116,40 @@ class Session:
             sock: None for a stand-in, such as the caller of another node's script.
             limits: what requests may be; None for Redis's defaults.
         """
-        self.id = id
+        super().__init__(id, 0, 2)
+        self.state = State.IDLE
+        self.shard = 0
+        self.leader = self.term = 0
+        """The leadership that has the present attempt."""
+        self.since = 0.0
+        """When a leader was last there for the request, monotonic seconds."""
+        self.then: Callable[[], None] | None = None
+        """Takes the result in place of the client: that of a blocking command, or of the EXEC of a queued block."""
+        self.result_ts = 0
+        """For `then`: the timestamp of the result."""
+        self.errand: Errand | None = None
+        self.tally: Tally[tuple[Result, int]] | None = None
+        """On the fast path: the votes for its first attempt."""
+        self.observe: Callable[[float], None] | None = None
+        """Gets the seconds that the request has taken, for the choice of the fast path."""
+        self.needs_caller = False
+        """Whether the request has to run on this node, whatever its commands are."""
+        self.is_shown = False
+        """Whether MONITOR has been shown its commands."""
+        self.is_noted = False
+        """Whether the tracking table has been told what it reads."""
+        self.is_refused = False
+        """Whether its command was refused on the way, and does not count as called."""
+        self.redirections = 0
+        """How often in a row its keys were in another shard."""
+        self.cut_max = 1 << 30
+        """The next request begins no step behind so many commands. It falls when requests are cut short."""
+        self.careful_until = 0.0
+        """Until then its scripts run alone, since one was declined in a batch; monotonic seconds."""
+        self.hears_after_ts = 0
+        """It gets no messages up to this timestamp: its MULTI block has subscribed behind them."""
         self.sock = sock
         self.fd = -1 if sock is None else sock.fileno()
-        self.sequence = 0
-        """Numbers its requests to the shards."""
         self.remote_bytes = REMOTE_BYTES_AT_FIRST
         """How long the next reply may be, judged by the last ones."""
         self.seen_ts = 0
@@ -154,8 +163,6 @@ class Session:
         self.address = address
         self.laddress = laddress
         self.parser = RequestParser(limits)
-        self.protocol = 2
-        self.database = 0
         self.name = b""
         self.library_name = b""
         self.library_version = b""
@@ -180,7 +187,6 @@ class Session:
         """How many queued commands EXEC is running, whose replies are elements of one array; 0: it is not."""
         self.is_monitor = False
         self.no_evict = False
-        self.no_touch = False
         self.reply_mode = ""
         """"" on; "off"; "skip" this request's; "skip_next" the next one's (CLIENT REPLY)."""
         self.reply_mode_waiting = ""
@@ -200,7 +206,7 @@ class Session:
         self.backlog_bytes = 0
         """About how large that is; counted while the session is blocked."""
         self.overdue = 0
-        """How many of its next commands do not wait for a missing leader (`makoredis.server.request.outage`)."""
+        """How many of its next commands do not wait for a missing leader (`makoredis.server.state.outage`)."""
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
         self.is_ahead = False
@@ -220,11 +226,9 @@ class Session:
     def block(self, wait: Wait) -> None:
         """Its further commands go to the backlog."""
         self.blocked = wait
-        self.is_special = True
 
     def unblock(self) -> None:
         self.blocked = None
-        self.refresh_special()
 
     def has_more(self) -> bool:
         """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
@@ -248,6 +252,23 @@ class Session:
         self.overdue = len(self.backlog)
         self.refresh_special()
 
+    def clear(self) -> None:
+        super().clear()
+        self.needs_caller = self.is_shown = self.is_noted = self.is_refused = False
+        self.redirections = 0
+        self.tally = self.observe = None
+
+    def hand_back(self, count: int) -> None:
+        """Cuts the request short. The commands from a position on begin the next one."""
+        commands, switches = self.commands, self.switches
+        if count < len(commands):
+            self.backlog.extendleft(reversed(commands[count:]))
+            self.cut_max = max(2 * count, 2)
+            self.switches = None if switches is None else {at: each for at, each in switches.items() if at <= count}
+            if not any(route.kind == EXEC for route in self.routes[:count]):
+                self.watches = NO_WATCHES
+            self.set_commands(self.routes[:count], commands[:count])
+
     def is_occupied(self) -> bool:
         """Whether its next request is not simply run and answered, whatever its user may do."""
         return (
@@ -255,7 +276,6 @@ class Session:
             or self.multi is not None
             or self.is_monitor
             or bool(self.reply_mode)
-            or self.blocked is not None
             or self.close_after_reply
             or self.overdue > 0
             or self.subscription_count() > 0
@@ -304,6 +324,12 @@ class Session:
         else:
             self.out.append(data)
             self.want_flush()
+
+    def flush_late(self) -> None:
+        """Nothing goes behind a reply any more."""
+        late, self.late_pushes = self.late_pushes, None
+        for data in late or ():
+            self.push(data)
 
     def want_flush(self) -> None:
         """Makes sure that this turn's end sends what is in `out`."""
@@ -395,10 +421,6 @@ class Session:
     def pending_bytes(self) -> int:
         """The same as `output_bytes`, this turn's replies included."""
         return self.unsent_bytes + sum(map(len, self.out))
-
-
-Work = tuple[Session, Sequence[list[bytes]]]
-"""What a session has sent: requests to be run, in their order."""
 
 
 def is_local(sock: socket.socket) -> bool:

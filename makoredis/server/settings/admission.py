@@ -49,7 +49,6 @@ class Admission:
         """Each with the request that it waits for, and since when in monotonic seconds."""
         self._cleared: dict[int, list[bytes]] = {}
         """By session, the command that has waited."""
-        settings.on_answer = self.tick
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether a command has to wait."""

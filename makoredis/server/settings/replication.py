@@ -21,10 +21,8 @@ from makoredis.cluster.node import Node
 from makoredis.data.effects import SetString
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
-from makoredis.server.jobs.definitions import PATIENCE_SECONDS
 from makoredis.server.lookup.routes import NO_REPLY
-from makoredis.server.request.in_flight import Requests
-from makoredis.server.request.outage import UNKNOWN_OUTCOME
+from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.model import (
@@ -39,6 +37,9 @@ from makoredis.server.settings.model import (
     pruned,
     with_files,
 )
+from makoredis.server.settings.propagation import PATIENCE_SECONDS
+from makoredis.server.state.outage import UNKNOWN_OUTCOME
+from makoredis.server.turn.agenda import SETTINGS, Agenda
 from makoredis.txn.shard.participant import Participant
 from resp.encode import encode
 from resp.replies import Reply
@@ -66,12 +67,21 @@ class _Held:
 class SharedSettings:
     """One node's side of the protocol, and the leader's while it leads."""
 
-    def __init__(self, node: Node, config: Config, acl: AccessControl, requests: Requests) -> None:
+    def __init__(
+        self,
+        node: Node,
+        config: Config,
+        agenda: Agenda,
+        acl: AccessControl,
+        clients: ClientTable,
+        on_answer: Callable[[], None],
+    ) -> None:
         self._node = node
         self._config = config
-        self._requests = requests
+        self._agenda = agenda
+        self._clients = clients
         self.local = LocalSettings(node, config, acl)
-        self.on_answer: Callable[[], None] = nothing
+        self.on_answer = on_answer
         self.asked = 0
         self.answered = 0
         """The numbers of the last request that is wanted, and of the last one that a leader has answered."""
@@ -81,8 +91,8 @@ class SharedSettings:
         """Number, leader and term."""
         self._sent_at = -inf
         self._held: list[_Held] = []
-        self._in_exec: set[int] = set()
-        """The sessions whose running EXEC has made an edit."""
+        self._in_exec: dict[int, int] = {}
+        """The sessions whose running EXEC has made an edit, each with the edit's number."""
         self._shown: dict[NodeId, int] = {}
         """The version that each peer has confirmed."""
         self._awaited_since: dict[NodeId, float] = {}
@@ -101,6 +111,7 @@ class SharedSettings:
     def ask(self) -> int:
         """Has the leader asked. The settings here are as of now or later once `answered` has reached the result."""
         self.asked += 1
+        self._agenda.announce(SETTINGS)
         return self.asked
 
     def is_waiting(self) -> bool:
@@ -120,9 +131,9 @@ class SharedSettings:
                 raise ClientError(f"MISCONF the change is applied, but could not be saved: {self.local.failure}")
             return reply
         if session.in_exec:
-            self._in_exec.add(session.id)
+            self._in_exec[session.id] = self.local.pending[-1].number
             return reply
-        self._hold(session, encode(reply, session.protocol))
+        self._hold(session, encode(reply, session.protocol), self.local.pending[-1].number)
         return NO_REPLY
 
     def saved(self, entries: Entries) -> None:
@@ -137,16 +148,16 @@ class SharedSettings:
 
     def reply_to_exec(self, session: Session, data: bytes) -> None:
         if session.id in self._in_exec:
-            self._in_exec.remove(session.id)
-            self._hold(session, data)
+            self._hold(session, data, self._in_exec.pop(session.id))
         else:
-            self._requests.reply(session, data)
+            self._clients.reply(session, data)
 
-    def _hold(self, session: Session, data: bytes) -> None:
+    def _hold(self, session: Session, data: bytes, number: int) -> None:
+        self._agenda.announce(SETTINGS)
         deadline = self._node.now() + self._config.request_timeout_seconds
-        self._held.append(_Held(session, data, self.local.pending[-1].number, deadline, session.close_after_reply))
+        self._held.append(_Held(session, data, number, deadline, session.close_after_reply))
         session.close_after_reply = False
-        self._requests.hold_up(session)
+        self._clients.hold(session)
 
     # -- the turn
 
@@ -168,8 +179,8 @@ class SharedSettings:
 
     def _send_request(self) -> None:
         node, local = self._node, self.local
-        leader = self._requests.reachable_leader(METADATA)
-        if leader is None or (self._sent == (self.asked, *leader) and node.now() < self._sent_at + RETRY_SECONDS):
+        leader = node.shards.leaders.reachable(METADATA)
+        if not leader[0] or (self._sent == (self.asked, *leader) and node.now() < self._sent_at + RETRY_SECONDS):
             return
         self._sent, self._sent_at = (self.asked, *leader), node.now()
         version, edits = local.committed.version, wire_encode(local.pending)
@@ -191,7 +202,7 @@ class SharedSettings:
             return False
         session = held.session
         session.close_after_reply = session.close_after_reply or held.closes
-        self._requests.reply(session, held.data if held.version else encode(UNKNOWN_OUTCOME, session.protocol))
+        self._clients.reply(session, held.data if held.version else encode(UNKNOWN_OUTCOME, session.protocol))
         return True
 
     # -- messages
@@ -276,4 +287,4 @@ class SharedSettings:
         access.is_replica = False
         access.apply(SetString(0, KEY, wire_encode(settings)))
         participant.in_place.commit([(0, KEY)])
-        self._requests.clients.defer(nothing)  # the next turn proposes it
+        self._clients.defer(nothing)  # the next turn proposes it

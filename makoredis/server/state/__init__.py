@@ -1,5 +1,5 @@
 """The state of the node that stages consult.
 
 `conditions` refuse requests, and `oversize` those that are too large for the log. `monitors` is MONITOR. `topology` is
-the cluster as clients are shown it.
+the cluster as clients are shown it. `outage` has the errors for shards without a leader.
 """

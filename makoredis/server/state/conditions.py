@@ -8,6 +8,8 @@ from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import ShardId
+from makoredis.cluster.full_disk import refusal_for
+from makoredis.cluster.membership.members import placement_of
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.data import events
@@ -59,6 +61,7 @@ class Conditions:
             or self.is_out_of_memory
             or bool(self.full_shards)
             or self.node.full_disk.refusal is not None
+            or self.node.identity.refusal is not None
             or self.lacks_replicas()
             or self.notes_misses
             or self.is_busy
@@ -78,8 +81,11 @@ class Conditions:
 
     def write_refusal(self, route: Route, argv: Sequence[bytes]) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""
-        if self.node.full_disk.refusal is not None and route.is_write and self._leads_all():
-            return ClientError(self.node.full_disk.refusal)
+        refusal = refusal_for(self.node.full_disk.refusal, [route.row]) if route.is_write else None
+        if refusal is not None and self._leads_all():
+            return ClientError(refusal)
+        if route.is_write and self.node.identity.refusal is not None:
+            return ClientError(self.node.identity.refusal)
         if route.is_write and self.lacks_replicas():
             return NO_REPLICAS
         if "denyoom" in route.row.flags and self.lacks_memory(route.row, argv):
@@ -89,7 +95,7 @@ class Conditions:
     def leader_refusal(self, space: Keyspace) -> str | None:
         """Why the shard that is led here on a keyspace takes no writes now, from any node's clients."""
         lacks = self.replicas_min > 0 and any(is_short for led, is_short in self._led_shards() if led is space)
-        return self.node.full_disk.refusal or (NO_REPLICAS.text if lacks else None)
+        return NO_REPLICAS.text if lacks else self.node.full_disk.refusal
 
     def lacks_memory(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         """Whether `maxmemory` keeps a command from adding data: to the shards of its keys, or else to this node."""
@@ -103,7 +109,9 @@ class Conditions:
         shards = self.node.shards
         if not self.replicas_min or not all(map(shards.holds, shards.slots.shards)):
             return False
-        return {is_short for _, is_short in self._led_shards()} == {True}
+        led = self._led_shards()
+        speaks_for_all = not placement_of(shards.cluster()).replicas or len(led) == len(shards.replicas)
+        return speaks_for_all and {is_short for _, is_short in led} == {True}
 
     def _led_shards(self) -> list[tuple[Keyspace, bool]]:
         """Their keyspaces, and whether they have fewer live followers than `min-replicas-to-write` asks for."""

@@ -34,13 +34,13 @@ class Stats:
 
     def error_reply(self, error: ClientError) -> Error:
         """The reply for an error, counted by its code."""
-        error.__traceback__ = None  # constants are raised again and again, and would gather tracebacks for ever
-        text = error.text
-        if type(error) is not CountedError:
-            self._count_error(text)
-        return Error(text)
+        errors: list[str] = []
+        reply = reply_of(error, errors)
+        for text in errors:
+            self.count_error(text)
+        return reply
 
-    def _count_error(self, text: str) -> None:
+    def count_error(self, text: str) -> None:
         """Counts an error reply by its code, which is its first word, or ERR if there is but one."""
         code, blank, _ = text[: _CODE_LETTERS_MAX + 1].partition(" ")
         if not blank:
@@ -48,3 +48,11 @@ class Stats:
         if code not in self.errors and len(self.errors) >= ERROR_CODES_MAX:
             code = _OTHERS
         self.errors[code] = self.errors.get(code, 0) + 1
+
+
+def reply_of(error: ClientError, errors: list[str]) -> Error:
+    """The reply for an error. What `Stats.count_error` needs of it is appended to `errors`."""
+    error.__traceback__ = None  # constants are raised again and again, and would gather tracebacks for ever
+    if type(error) is not CountedError:
+        errors.append(error.text[: _CODE_LETTERS_MAX + 1])
+    return Error(error.text)

@@ -6,7 +6,7 @@ counted for each command, in the loop in which most of a server's time is spent.
 
 from typing import Final
 
-UNITS_PER_SECOND: Final = 1e9 / 1024
+_UNIT_BITS: Final = 10
 """Redis counts in 1,024 ns too."""
 _UNIT_MICROSECONDS: Final = 1.024
 _BUCKET_COUNT: Final = 48
@@ -20,9 +20,9 @@ def no_latencies() -> Latencies:
     return [0] * _BUCKET_COUNT
 
 
-def record_latency(latencies: Latencies, seconds: float, count: int = 1) -> None:
-    """Takes note of `count` calls that took `seconds` each."""
-    latencies[int(seconds * UNITS_PER_SECOND).bit_length()] += count
+def record_latency(latencies: Latencies, nanos: int) -> None:
+    """Counts one call."""
+    latencies[(nanos >> _UNIT_BITS).bit_length()] += 1
 
 
 def upper_us(bits: int) -> float:

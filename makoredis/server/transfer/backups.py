@@ -29,9 +29,12 @@ from makoredis.cluster.state.backup import (
     beginning,
 )
 from makoredis.cluster.state.frames import ending
-from makoredis.server.request.router import Router
+from makoredis.server.config.config import Config
+from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.settings.local import LocalSettings
+from makoredis.server.stats.counters import Stats
+from makoredis.server.turn.clock import TurnClock
 from makoredis.version import VERSION
 from resp.encode import encode
 from resp.replies import Map, Reply
@@ -95,9 +98,14 @@ class _Backup:
 class Backups:
     """Those of this node's clients, and its part in those of other nodes."""
 
-    def __init__(self, node: Node, router: Router, settings: LocalSettings) -> None:
+    def __init__(
+        self, node: Node, config: Config, clock: TurnClock, stats: Stats, clients: ClientTable, settings: LocalSettings
+    ) -> None:
         self._node = node
-        self._router = router
+        self._config = config
+        self._clock = clock
+        self._stats = stats
+        self._clients = clients
         self._settings = settings
         self._numbers = count(node.incarnation)
         self._backups: dict[int, _Backup] = {}
@@ -106,8 +114,6 @@ class Backups:
         """By the client's node and its number for the backup."""
         self._covering: dict[tuple[NodeId, int], int] = {}
         """Those whose logs are awaited, each with the timestamp."""
-        router.receivers.update({BackupRequest: self._serve, BackupResponse: self._take})
-        router.on_connected.append(self._drop_peer)
 
     def is_waiting(self) -> bool:
         return bool(self._backups or self._held)
@@ -127,7 +133,7 @@ class Backups:
             wanted.setdefault(self._source_of(shard), []).append(shard)
         version, deadline = shards.slots.set.version, node.now() + BEGIN_SECONDS
         backup = self._backups[session.id] = _Backup(next(self._numbers), session, version, list(wanted), deadline)
-        self._router.requests.hold_up(session)
+        self._clients.hold(session)
         for source, numbers in wanted.items():
             self._ask(backup, source, Freeze(numbers))
 
@@ -136,22 +142,22 @@ class Backups:
         if shards.holds(shard):
             return shards.node
         shards.wake(shard)
-        leader = self._router.requests.reachable_leader(shard)
-        if leader is None:
+        leader, _ = shards.leaders.reachable(shard)
+        if not leader:
             raise ClientError(f"TRYAGAIN shard {shard} has no reachable leader")
-        return NodeId(leader[0])
+        return NodeId(leader)
 
     def read(self, session: Session) -> None:
         """Raises: ClientError."""
         backup = self._backups.get(session.id)
         if backup is None:
             raise ClientError("ERR no backup is in progress on this connection; send MAKO BACKUP BEGIN first")
-        self._router.requests.hold_up(session)
+        self._clients.hold(session)
         if backup.unread or not backup.sources:
             data, backup.unread = backup.unread, b""
             self._reply(backup, data)
         else:
-            backup.deadline = self._node.now() + self._router.config.request_timeout_seconds
+            backup.deadline = self._node.now() + self._config.request_timeout_seconds
             self._ask(backup, backup.sources[0], Read())
 
     def end(self, session: Session) -> None:
@@ -159,7 +165,7 @@ class Backups:
         backup = self._backups.get(session.id)
         if backup is not None and backup.is_begun and not backup.sources:
             try:
-                replace_file(self._node.store.directory.path / LAST_BACKUP_FILE, b"%d\n" % self._router.clock.now_ms)
+                replace_file(self._node.store.directory.path / LAST_BACKUP_FILE, b"%d\n" % self._clock.now_ms)
             except OSError as error:
                 console.log("warning", f"the time of the backup cannot be recorded: {error.strerror}")
         self.close(session)
@@ -176,27 +182,21 @@ class Backups:
         backup = self._backups.pop(session.id, None)
         if backup is not None:
             for source in backup.sources:
-                self._send(source, BackupRequest(backup.number, wire_encode(Close())))
+                self._node.shards.tell(source, BackupRequest(backup.number, wire_encode(Close())))
 
     def _ask(self, backup: _Backup, source: NodeId, request: Request) -> None:
         if self._backups.get(backup.session.id) is backup:  # this node may have refused its own part
-            self._send(source, BackupRequest(backup.number, wire_encode(request)))
-
-    def _send(self, peer: NodeId, message: BackupRequest | BackupResponse) -> None:
-        if peer == self._node.settings.id:
-            self._router.peer_message(peer, message)
-        else:
-            self._node.outbox.send(peer, message)
+            self._node.shards.tell(source, BackupRequest(backup.number, wire_encode(request)))
 
     def _reply(self, backup: _Backup, reply: Reply) -> None:
         backup.deadline = None
-        self._router.requests.reply(backup.session, encode(reply, backup.session.protocol))
+        self._clients.reply(backup.session, encode(reply, backup.session.protocol))
 
     def _fail(self, backup: _Backup, text: str) -> None:
         self.close(backup.session)
-        self._reply(backup, self._router.stats.error_reply(ClientError(text)))
+        self._reply(backup, self._stats.error_reply(ClientError(text)))
 
-    def _take(self, sender: NodeId, message: BackupResponse) -> None:
+    def take(self, sender: NodeId, message: BackupResponse) -> None:
         """A source has responded."""
         backup = next((each for each in self._backups.values() if each.number == message.backup), None)
         if backup is None:
@@ -238,7 +238,7 @@ class Backups:
             version=FORMAT_VERSION,
             software=VERSION,
             cluster=node.store.identity.cluster,
-            created_ms=self._router.clock.now_ms,
+            created_ms=self._clock.now_ms,
             index=parts[0].index if is_sole else node.metadata.applied_index,
             term=covered[0].term if is_sole else node.metadata.term,
             checkpoint_index=0,
@@ -269,7 +269,7 @@ class Backups:
 
     # -- as a source
 
-    def _serve(self, sender: NodeId, message: BackupRequest) -> None:
+    def serve(self, sender: NodeId, message: BackupRequest) -> None:
         name, request = (sender, message.backup), _decode_request(message.encoded)
         if isinstance(request, Close):
             self._release(name)
@@ -286,7 +286,7 @@ class Backups:
             response = Failed(f"ERR {error}")
         if response is not None:
             self._covering.pop(name, None)
-            self._send(name[0], BackupResponse(name[1], wire_encode(response)))
+            self._node.shards.tell(name[0], BackupResponse(name[1], wire_encode(response)))
 
     def _perform(self, name: tuple[NodeId, int], request: Freeze | Cover | Read) -> Response | None:
         """None: not yet. Raises: ClientError, StorageError."""
@@ -306,7 +306,7 @@ class Backups:
         if name in self._held:
             self._held.pop(name).close()
 
-    def _drop_peer(self, peer: NodeId) -> None:
+    def peer_connected(self, peer: NodeId) -> None:
         """Messages from or to that node may have been lost."""
         for name in [name for name in self._held if name[0] == peer]:
             self._release(name)
@@ -322,7 +322,7 @@ class Backups:
         peers = {peer for peer, _ in self._held}.union(*(backup.sources for backup in self._backups.values()))
         for peer in sorted(peers - {node.settings.id}):
             if not node.is_connected(peer):
-                self._drop_peer(peer)
+                self.peer_connected(peer)
         for backup in list(self._backups.values()):
             if backup.deadline is not None and node.now() >= backup.deadline:
                 self._fail(backup, "TRYAGAIN a replica has not caught up yet, or does not respond")

@@ -1,1 +1,5 @@
-"""The time of a turn (`clock`), the turns that no input causes (`timer`), and what waits on the tick (`polls`)."""
+"""The event loop's turns.
+
+`clock` is the time of a turn, and `agenda` the stages that have work in it. `timer` makes the turns that no input
+causes, and `polls` wait on the tick.
+"""

@@ -2,11 +2,18 @@
 
 import time
 
+from makoredis.cluster.node import Node
+
+CHECK_US = 1_000_000
+"""The system's clock is compared with the other nodes' whenever it has moved so far."""
+
 
 class TurnClock:
     """Unix time, read before each turn and transaction: a deadline must not count from before a slow script."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._checked_us = 0
         self.now = 0.0
         self.now_ms = 0
         self.wall_us = 0
@@ -15,7 +22,9 @@ class TurnClock:
 
     def advance(self) -> None:
         """Reads the system's clock."""
-        now_ns = time.time_ns()
-        self.now = now_ns / 1e9
-        self.now_ms = now_ns // 1_000_000
-        self.wall_us = now_ns // 1000
+        now_us = time.time_ns() // 1000
+        if not 0 <= now_us - self._checked_us < CHECK_US:
+            now_us = self._checked_us = self._node.clocks.trusted_us(now_us, self._node.now())
+        self.now = now_us / 1e6
+        self.now_ms = now_us // 1000
+        self.wall_us = now_us

@@ -52,7 +52,7 @@ class Timer:
         """Makes sure that deadlines are looked at at a moment, Unix milliseconds."""
         scope = self._scope
         if scope is not None:
-            at = trio.current_time() + max(0, when_ms - int(time.time() * 1000)) / 1000
+            at = trio.current_time() + max(0, when_ms - self._wall_ms()) / 1000
             self._set_deadline(scope, min(scope.deadline, at))
 
     async def run(self) -> None:
@@ -105,6 +105,9 @@ class Timer:
             self._next_tick = min(self._next_tick, trio.current_time() + tick_seconds)
         self.rearm()
 
+    def _wall_ms(self) -> float:
+        return time.time() * 1000 - self.node.clocks.excess_us / 1000
+
     def rearm(self) -> None:
         """Something may be due earlier than before."""
         if self._scope is not None:
@@ -117,4 +120,4 @@ class Timer:
             due = self.node.transport.next_due()
             at = at if due is None else min(at, now + max(0.0, due - self.node.now()))
         deadline = self.schedule.next_deadline_ms()
-        return at if deadline is None else min(at, now + max(0, deadline - time.time() * 1000) / 1000)
+        return at if deadline is None else min(at, now + max(0, deadline - self._wall_ms()) / 1000)

@@ -66,6 +66,8 @@ SLOW_PATIENCE_MAX_US = 2_000_000
 """So much longer they wait at most because earlier attempts took too long."""
 AUTHORS_MAX = 10_000
 """Of so many transactions that wrote it is known whose they were, the last ones."""
+ABORTS_MAX = 64
+"""So many aborts are repeated, the last ones."""
 RETRY_AFTER_US = 5_000
 """Pause before an attempt at a shard that is without leader, or in another epoch."""
 
@@ -97,6 +99,8 @@ class Finished:
     """Of the transaction; what a later read of a snapshot must have seen."""
     blocked: Sequence[KeyLock] = ()
     """Of a tentative one: the locks in its way, if that is why it was declined. There may be more in other shards."""
+    is_late: bool = False
+    """Whether it was declined because a vote was late."""
 
 
 class _Phase(IntEnum):
@@ -119,7 +123,8 @@ class _Transaction:
     is_ordered: bool = False
     replaces: TransactionId | None = None
     may_lack: bool = False
-    on_end: Callable[[], None] | None = None
+    author: int = 0
+    is_mixed: bool = False
     set_version: int = 0
     asked_first: frozenset[int] = frozenset()
     """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
@@ -159,8 +164,6 @@ class Coordinator:
         """Attempts that met a lock of somebody else."""
         self.authors: OrderedDict[TransactionId, tuple[int, int]] = OrderedDict()
         """Session and timestamp of the last transactions that wrote. Not the tickets: they may hold whole batches."""
-        self.session_of: Callable[[Hashable], int] = lambda ticket: 0
-        """Set by the driver: the one client that a ticket stands for; 0 if there is none."""
         self.combined: TransactionId = (0, 0)
         """The attempt whose `combine` was called last."""
         self._combining: _Transaction | None = None
@@ -182,6 +185,9 @@ class Coordinator:
         """The highest proposal in any vote."""
         self._settled = -1
         """The version of what was known when `settle` was called last."""
+        self._aborts: list[tuple[Abort, list[int], int]] = []
+        """Of patient attempts: each with its participants, and until when they might wait for it."""
+        self._aborts_due_us = 0
         self._messages: list[tuple[int, Prepare | Commit | Abort]] = []
         self._finished: list[Finished] = []
 
@@ -202,7 +208,8 @@ class Coordinator:
         result_bytes: int = 0,
         combine_us: int = 0,
         since_us: int = 0,
-        on_end: Callable[[], None] | None = None,
+        author: int = 0,
+        is_mixed: bool = False,
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -210,7 +217,8 @@ class Coordinator:
             result_bytes: how long the results will be, if that is known and much.
             combine_us: how long it will take to combine them, if that is known.
             since_us: when its time limit began, if it has waited elsewhere; 0: now.
-            on_end: called when it has a verdict, whichever that is. It must not call the coordinator.
+            author: the session of the one client that it stands for, if there is one (`authors`).
+            is_mixed: whether a tentative one is declined as soon as a vote is late: some clients can do without.
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             is_ordered: whether the first attempt waits for locks already, because a conflict is likely.
@@ -225,7 +233,7 @@ class Coordinator:
         transaction = _Transaction(ticket, parts, is_read_only, combine, give_up_us, patience_us, is_tentative)
         assert replaces is None or not is_ordered, "who keeps locks must not wait for more"
         transaction.is_ordered, transaction.replaces, transaction.may_lack = is_ordered, replaces, may_lack
-        transaction.on_end = on_end
+        transaction.author, transaction.is_mixed = author, is_mixed
         transaction.set_version = self.knowledge.set_version
         self.begun += 1
         self._attempt(transaction)
@@ -279,11 +287,17 @@ class Coordinator:
         """Whether the leaders of all these are likely to answer."""
         return not self._silent or self._silent.isdisjoint(shards)
 
+    def is_prompt(self) -> bool:
+        """Whether every shard whose vote was late has answered since."""
+        return not self._late
+
     def tick(self, now_us: int) -> None:
         """Time has passed: resends, retries, gives up."""
         self.now_us = now_us
         for transaction in list(self._by_id.values()):
             self._on_time(transaction)
+        if self._aborts:
+            self._repeat_aborts()
 
     def step(self, message: CoordinatorMessage) -> None:
         """A participant answers. Answers to past attempts are ignored."""
@@ -336,7 +350,7 @@ class Coordinator:
             blocked: the locks in its way, as far as known.
         """
         if self._by_id.pop(transaction.id, None) is not None and transaction.is_tentative:
-            self._report(transaction, Finished(transaction.ticket, Verdict.DECLINED, {}, blocked=blocked))
+            self._finished.append(Finished(transaction.ticket, Verdict.DECLINED, {}, blocked=blocked))
             return
         self.attempts += 1
         transaction.id = (self.incarnation, self.attempts)
@@ -424,7 +438,7 @@ class Coordinator:
             self._finish(transaction, Verdict.WATCH_FAILED)
         elif refusal.reason == Refusal.MOVED:
             del self._by_id[transaction.id]
-            self._report(transaction, Finished(transaction.ticket, Verdict.MOVED, {refusal.shard: refusal.moved}))
+            self._finished.append(Finished(transaction.ticket, Verdict.MOVED, {refusal.shard: refusal.moved}))
         elif refusal.reason == Refusal.CONFLICT:
             self.conflicts += 1
             transaction.is_ordered = True
@@ -436,6 +450,18 @@ class Coordinator:
         """Only of an attempt that was not committed anywhere, or only reads."""
         for shard in transaction.parts:
             self._messages.append((shard, Abort(transaction.id, transaction.started_ts)))
+        if transaction.patience_us > self.prepare_timeout_us:
+            abort, until_us = Abort(transaction.id, transaction.started_ts), self.now_us + transaction.patience_us
+            if not self._aborts:
+                self._aborts_due_us = self.now_us + self.prepare_timeout_us
+            self._aborts.append((abort, list(transaction.parts), until_us))
+
+    def _repeat_aborts(self) -> None:
+        """A participant that misses the abort of a patient attempt would keep its locks for all of that patience."""
+        if self.now_us >= self._aborts_due_us:
+            self._aborts_due_us = self.now_us + self.prepare_timeout_us
+            self._aborts = [each for each in self._aborts[-ABORTS_MAX:] if each[2] > self.now_us]
+            self._messages += [(shard, abort) for abort, shards, _ in self._aborts for shard in shards]
 
     def _pause(self, transaction: _Transaction) -> None:
         """Begins anew, a little later."""
@@ -499,7 +525,7 @@ class Coordinator:
                 self._send_prepare(transaction, shard)
 
     def _note_author(self, transaction: _Transaction) -> None:
-        session = self.session_of(transaction.ticket)
+        session = transaction.author
         if not session:
             return
         if len(self.authors) >= AUTHORS_MAX:
@@ -532,12 +558,7 @@ class Coordinator:
     def _finish(self, transaction: _Transaction, verdict: Verdict) -> None:
         del self._by_id[transaction.id]
         results = {shard: vote.results for shard, vote in transaction.votes.items()}
-        self._report(transaction, Finished(transaction.ticket, verdict, results, transaction.ts))
-
-    def _report(self, transaction: _Transaction, finished: Finished) -> None:
-        self._finished.append(finished)
-        if transaction.on_end is not None:
-            transaction.on_end()
+        self._finished.append(Finished(transaction.ticket, verdict, results, transaction.ts))
 
     # -- time
 
@@ -555,7 +576,10 @@ class Coordinator:
             self._late.update(late)
             self._abort(transaction)
             del self._by_id[transaction.id]  # nothing has failed: a tentative one goes on, too
-            self._attempt(transaction)
+            if transaction.is_mixed:
+                self._finished.append(Finished(transaction.ticket, Verdict.DECLINED, {}, is_late=True))
+            else:
+                self._attempt(transaction)
         elif now_us >= transaction.resend_us:
             if transaction.phase is _Phase.PREPARING:
                 self._send_prepares(transaction)

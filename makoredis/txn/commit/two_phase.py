@@ -14,6 +14,10 @@ are collected:
 * all are frozen ⇒ nobody has committed and nobody will: everybody aborts. So does at once who takes part alone, as in a
   script that may touch more keys than it names.
 
+A shard logs only its own effects. If the coordinator has worked them out, a participant that missed the commit gets
+its own from the memory of one that committed. That one's successor knows only that it did commit. The participant then
+stays undecided, and so in doubt: the end of its epoch voids the transaction, of which no client can have heard.
+
 A later leader without a record is as good as an abort because every participant of a writing transaction logs a
 record, also one that only reads: had the record been chosen, the later leader would have it; if not, its epoch was
 closed below the participant's proposal, because an undecided transaction holds `closed_ts` back.
@@ -110,6 +114,8 @@ class TwoPhaseCommit:
         self.prepared: dict[TransactionId, PreparedTransaction] = {}
         self.outcomes: dict[TransactionId, PendingTransaction] = {}
         """Committed ones that somebody may still ask about: those that are neither final nor void."""
+        self._decisions: dict[TransactionId, Commit | Answer] = {}
+        """Of those outcomes whose effects the coordinator has worked out. They have all shards', and are not logged."""
         self._refused = Refusals()
         self._queued: dict[TransactionId, tuple[Prepare, int]] = {}
         """They wait for locks; each with the time at which its coordinator last sent it."""
@@ -165,9 +171,10 @@ class TwoPhaseCommit:
     def forget(self, knowledge: "Knowledge") -> None:
         """No participant is undecided about a final transaction, and any may abort a void one. The replica remembers
         the final ones for a while."""
-        for id, outcome in list(self.outcomes.items()):
+        for id, outcome in list(self.outcomes.items()) if self.outcomes else ():
             if knowledge.is_decided(outcome.record.ts, outcome.vector):
                 del self.outcomes[id]
+                self._decisions.pop(id, None)
                 if not knowledge.is_broken(outcome.vector):
                     self.participant.replica.committed[id] = outcome.record.ts
 
@@ -337,9 +344,11 @@ class TwoPhaseCommit:
         participant.want(decision.ts)
         by_shard = dict(decision.effects)
         effects = by_shard.get(self.shard, []) if by_shard else transaction.effects
-        participant.space.begins_long(sum([len(each) for each in by_shard.values()]))  # all of them are logged
+        participant.space.begins_long(len(effects))
         notices = (decision.notices if self.shard == min(by_shard) else []) if by_shard else transaction.notices
-        cross = CrossShard(id, decision.vector, decision.effects, decision.notices)
+        cross = CrossShard(id, decision.vector, [(self.shard, [])] if by_shard else [])
+        if by_shard:
+            self._decisions[id] = decision
         record_ = TransactionRecord(decision.ts, effects, None, notices, [], cross)
         item = self.outcomes[id] = participant.append(PendingTransaction(record_, vector))
         if participant.is_synchronous:
@@ -400,14 +409,19 @@ class TwoPhaseCommit:
         if outcome is not None:
             ts, cross = outcome.record.ts, outcome.record.cross
             assert cross is not None
+            known = self._decisions.get(message.id) or cross
             vector = cross.dependencies
-            answer = Answer(message.id, self.shard, Fate.COMMITTED, ts, vector, cross.effects, cross.notices)
+            answer = Answer(message.id, self.shard, Fate.COMMITTED, ts, vector, known.effects, known.notices)
         elif transaction is not None:
             self._freeze(transaction)
             answer = Answer(message.id, self.shard, Fate.FROZEN, 0, [], [])
         else:
             self._abort(message.id, message.started_ts)
         self.participant.output.to_shards.append((message.shard, answer))
+
+    def _has_own_effects(self, answer: Answer) -> bool:
+        """Whether an answer is enough to commit. A successor of the leader that committed lists only its own shard."""
+        return not answer.effects or any(shard == self.shard for shard, _ in answer.effects)
 
     def _on_answer(self, message: Answer) -> None:
         transaction = self.prepared.get(message.id)
@@ -416,6 +430,7 @@ class TwoPhaseCommit:
         if message.state == Fate.FROZEN:
             transaction.inquiry.discard(message.shard)
         if message.state == Fate.COMMITTED:
-            self._commit(transaction, message)
+            if self._has_own_effects(message):
+                self._commit(transaction, message)
         elif message.state == Fate.ABORTED or not transaction.inquiry:
             self._abort(message.id, transaction.prepare.started_ts)

@@ -150,10 +150,10 @@ class AskedLast:
         """How many sessions of other processes than this one have sent anything."""
         return sum(len(known) for each, known in self._by_incarnation.items() if each != incarnation)
 
-    def is_last(self, incarnation: int, session: int, sequence: int) -> bool:
-        """Whether the first attempt of a request is the last that its session has sent."""
+    def is_last(self, incarnation: int, session: int, sequence: int, attempt: int) -> bool:
+        """Whether an attempt of a request is the last that its session has sent."""
         known = self._by_incarnation.get(incarnation)
-        return known is not None and known.get(session) == (sequence, 1)
+        return known is not None and known.get(session) == (sequence, attempt)
 
     def close_range(self, incarnation: int, first: int, last: int) -> None:
         """Forgets all these sessions."""

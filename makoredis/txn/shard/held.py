@@ -5,9 +5,10 @@ A confirmation is a *round*: the driver asks a quorum once for all that has come
 Execution has to come before the question, so what is read later waits for the next round.
 """
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 
+from makoredis.data.access import Access
 from makoredis.txn.commit.messages import Commit, Part, TransactionId
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.output import Reply, Turned
@@ -17,7 +18,10 @@ from makoredis.txn.shard.pending import PendingTransaction
 class Submission:
     """A transaction of one shard that has come with a ticket."""
 
-    def __init__(self, ticket: Hashable, part: Part, request: RequestRecord | None) -> None:
+    def __init__(
+        self, ticket: Hashable, part: Part, request: RequestRecord | None, program: Callable[[Access], bytes] | None
+    ) -> None:
+        self.program = program
         self.ticket = ticket
         self.part = part
         self.request = request

@@ -36,7 +36,7 @@ class InPlace:
         self.entry_gate: Gate | None = None
         """Of the next entry's transactions that depend on their place in the log alone: they are final together."""
 
-    def is_free(self, names: Sequence[Name], *, is_exclusive: bool) -> bool:
+    def is_free(self, names: list[Name], *, is_exclusive: bool) -> bool:
         """Whether a transaction that touches these may run now: they are here, not `locked`, and not stuck."""
         participant = self.participant
         pending = participant.pending
@@ -49,6 +49,25 @@ class InPlace:
                 if table.shard_of(key) != shard:
                     return False
         return participant.locks.is_empty() or not self.locked(names, is_exclusive=is_exclusive)
+
+    def is_clear(self) -> bool:
+        """Whether `is_plain` holds for any keys."""
+        participant = self.participant
+        table, pending = participant.space.slot_table, participant.pending
+        has_all = table is None or table.sole_shard == participant.shard
+        return has_all and participant.locks.is_empty() and not pending.has_bound and len(pending.stuck) == 0
+
+    def is_plain(self, names: list[Name], *, is_exclusive: bool) -> bool:
+        """Whether these keys are free, and show no unfinished work of other shards."""
+        return self.is_free(names, is_exclusive=is_exclusive) and not (self.has_bound() and self.awaited_shards(names))
+
+    def has_bound(self) -> bool:
+        return self.participant.pending.has_bound
+
+    def has_answered(self, incarnation: int, session: int, sequence: int) -> bool:
+        """Whether the deduplication table has a request, or a later one of its session."""
+        table = self.participant.requests
+        return table.find(incarnation, session, sequence) is not None or table.is_past(incarnation, session, sequence)
 
     def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
         """Those of them that somebody holds; with synchronous execution also those that somebody waits for."""
@@ -93,12 +112,12 @@ class InPlace:
         pending = self.participant.pending
         return pending.awaited_shards(names) if pending.has_bound else {}
 
-    def admit(self, incarnation: int, session: int, sequence: int) -> bool:
-        """Takes note of a request's first attempt. False: it is a late copy, and must not run."""
+    def admit(self, incarnation: int, session: int, sequence: int, attempt: int = 1) -> bool:
+        """Takes note of an attempt of a request. False: it is a late copy, and must not run."""
         participant = self.participant
         if not participant.asked.knows(incarnation, session) and (incarnation, session) in participant.requests.gone:
             return False
-        return participant.asked.note(incarnation, session, sequence, 1)
+        return participant.asked.note(incarnation, session, sequence, attempt)
 
     def add_answer(self, request: RequestRecord) -> None:
         """Logs the answer to one more request of the transaction that was just committed. The record is in the same

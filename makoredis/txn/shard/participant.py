@@ -25,7 +25,7 @@ is final: its watermark may wait for somebody prepared beside it, who waits for 
 """
 
 from collections import deque
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from random import Random
 
 from makoredis.base.clock import HybridClock
@@ -125,12 +125,20 @@ class Participant:
         if now_us - self._last_entry_us >= IDLE_ADVANCE_US and self.knowledge.highest_ts > self.closed_ts:
             self.want(self.knowledge.highest_ts)
 
-    def submit(self, ticket: Hashable, part: Part, request: RequestRecord | None = None, attempt: int = 1) -> bool:
+    def submit(
+        self,
+        ticket: Hashable,
+        part: Part,
+        request: RequestRecord | None = None,
+        attempt: int = 1,
+        program: Callable[[Access], bytes] | None = None,
+    ) -> bool:
         """A transaction of this shard alone. A `Reply` follows when it is final, or `Turned`.
 
         Args:
             request: what the client calls it, if it may come again; its answer will be filled in.
             attempt: numbers how often it was asked, whomever. The client goes by the answer to the last one alone.
+            program: runs in place of the part's operation.
         Returns: False for a late copy, to which there is no answer.
         """
         if not self.is_serving:
@@ -138,7 +146,7 @@ class Participant:
             return True
         if request is not None and not self.asked.note(request.incarnation, request.session, request.sequence, attempt):
             return False
-        self._start(Submission(ticket, part, request))
+        self._start(Submission(ticket, part, request, program))
         return True
 
     @staticmethod
@@ -444,7 +452,7 @@ class Participant:
             self.locks.try_lock(submission, part.locks)
         self.clock.observe(part.after_ts)
         access = self.new_access()
-        results = self.program(access, part.operation)
+        results = self.program(access, part.operation) if submission.program is None else submission.program(access)
         locks = part.locks
         if access.unnamed:
             locks = [*locks, *(KeyLock(*name, True) for name in access.unnamed)]
@@ -510,7 +518,11 @@ class Participant:
         Not the clock, which may be ahead of the log: a later leader's begins above what is in that, and no higher if
         clocks were set back. So what is written later is later than this, whoever leads.
         """
-        return max(self.final_ts, self.replica.closed_ts, latest_ts(seen))
+        return max(self.settled_ts(), latest_ts(seen))
+
+    def settled_ts(self) -> int:
+        """The same for a reply that shows nothing pending."""
+        return max(self.final_ts, self.replica.closed_ts)
 
     def _release_replies(self) -> None:
         for one in self.held.release(self.output.replies):

@@ -83,6 +83,10 @@ class PendingList:
         """Transactions that are not final."""
         return len(self._plain) + len(self._bound)
 
+    def is_settled(self) -> bool:
+        """Whether all transactions are final."""
+        return len(self._bound) == 0 and not self._plain
+
     def execute(self, transaction: PendingTransaction, undo: list[Undo] | None = None) -> None:
         """Appends a transaction. `undo` given: its effects are in the keyspace already."""
         if undo is None:

@@ -31,8 +31,9 @@ RUNS_MAX = 128
 """Runs of keys that were handed over lately."""
 RUNS_KEEP_US = 10_000_000
 """For how long they are known; then all that is as old counts as written then."""
-WATCHED_MAX = 10_000
-WATCHED_KEY_BYTES_MAX = 512
+WATCHED_BYTES_MAX = 64 * 1024 * 1024
+"""Of the watched keys whose last write is kept exactly. Beyond it the older half counts as any other key."""
+WATCHED_ENTRY_BYTES = 200
 _NONE: Final[dict[bytes, int]] = {}
 
 
@@ -55,6 +56,7 @@ class WriteTimes:
         "_runs",
         "_taken_ts",
         "_watched",
+        "_watched_bytes",
         "_young",
         "_young_bytes",
         "bytes_max",
@@ -71,6 +73,7 @@ class WriteTimes:
         """If the last change of the whole shard was SWAPDB: its timestamp, and the times before it."""
         self._watched: dict[tuple[int, bytes], tuple[int, bool]] = {}
         """The last write of each, unless a generation has a later one; and whether the key was missing after it."""
+        self._watched_bytes = 0
         self._young_bytes = self._old_bytes = 0
         self.bytes_max = 1 << 60
         """Of both generations together."""
@@ -103,13 +106,17 @@ class WriteTimes:
 
     def watch(self, db: int, key: bytes, *, is_missing: bool) -> None:
         """Keeps a key's last write exact while other keys and databases change."""
-        if len(key) > WATCHED_KEY_BYTES_MAX or self._runs:
+        if self._runs:
             return
         ts = self._of_watched(db, key)
-        self._watched.pop((db, key), None)
+        if not self._watched:
+            self._watched_bytes = 0
+        if self._watched.pop((db, key), None) is None:
+            self._watched_bytes += WATCHED_ENTRY_BYTES + len(key)
         self._watched[db, key] = (ts, is_missing)
-        if len(self._watched) > WATCHED_MAX:
-            self._watched = dict(list(self._watched.items())[WATCHED_MAX // 2 :])
+        if self._watched_bytes > WATCHED_BYTES_MAX:
+            self._watched = dict(list(self._watched.items())[len(self._watched) // 2 :])
+            self._watched_bytes = sum([WATCHED_ENTRY_BYTES + len(name[1]) for name in self._watched])
 
     def _of_watched(self, db: int, key: bytes) -> int:
         known = self._watched.get((db, key))

@@ -32,7 +32,7 @@ from makoredis.data.values.stream_group import Consumer, Group, Pending
 from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.search.definition import Definition
-from makoredis.server.jobs import operations
+from makoredis.server.execute import operations
 from makoredis.storage import layout, log, state
 from makoredis.txn import entries
 from makoredis.txn.commit import messages as txn_messages
@@ -50,7 +50,7 @@ STATE = [
 MESSAGES = [
     *(messages.PeerMessage, consensus_messages.Message, txn_messages.Message, Report),
     *(txn_messages.Refusal, txn_messages.Fate),
-    *(operations.Operation, operations.Ran, operations.Fetched, operations.Looked, operations.Surveyed),
+    *(operations.Operation, operations.Voted, operations.Fetched, operations.Looked, operations.Surveyed),
     *(question.found for _, question in sorted(QUESTIONS.items())),
     *(handover.Operation, handover.Left, handover.Described, snapshot_stream.StreamHeader, lanes.PieceHead),
 ]

@@ -12,8 +12,8 @@ from unittest.mock import patch
 
 import hiredis
 
-from makoredis.server.crossshard import delta_fetch
-from makoredis.server.crossshard.combining import Combining
+from makoredis.server.crossshard.scheduler import Scheduler
+from makoredis.server.execute import values
 from tests.sim.cluster import faults
 from tests.sim.cluster.faults import MOMENT_US, connect
 from tests.sim.cluster.node import Process
@@ -50,7 +50,7 @@ class Client:
         if process is None:
             self.world.clock.after(100 * MS, self.connect)
             return
-        self.world.coordinators.add(process.server.router.combining)
+        self.world.coordinators.add(process.server.scheduler)
         self.life = self.world.next_number()
         self.reader = hiredis.Reader()
         self.connection = connect(process, partial(self._hear, self.life), self.rng)
@@ -157,7 +157,7 @@ class World(faults.World):
         self.history = History()
         self.places: dict[int, int] = {}
         """By element, the length that RPUSH has answered."""
-        self.coordinators: set[Combining] = set()
+        self.coordinators: set[Scheduler] = set()
         """Of all lives of all nodes that had clients."""
         self._number = 0
 
@@ -171,15 +171,15 @@ class World(faults.World):
 
     def run(self, milliseconds: int = 0) -> None:
         """All lists count as large."""
-        with patch.multiple(delta_fetch, WEIGHT_MIN=1, ELEMENTS_PER_CHANGE=0):
+        with patch.multiple(values, WEIGHT_MIN=1, ELEMENTS_PER_CHANGE=0):
             super().run(milliseconds)
 
     def counts(self) -> Counter[str]:
         """What the nodes did."""
         found: Counter[str] = Counter()
-        for combining in self.coordinators:
-            found["borrowed"] += combining.borrowing.borrowed
-            found["joined"] += combining.bundles.committed_jobs - combining.bundles.committed
+        for scheduler in self.coordinators:
+            found["borrowed"] += scheduler.fetching.borrowing.borrowed
+            found["joined"] += scheduler.committed_requests - scheduler.committed_groups
         return found
 
     def _make_clients(self) -> list[Any]:

@@ -170,5 +170,5 @@ class Chaos(chaos.World):
 
     def _count_work(self, process: Process) -> None:
         super()._count_work(process)
-        self.events["fast"] += process.server.router.batcher.fast_path.success_count
+        self.events["fast"] += process.server.requests.fast_path.success_count
         self.events["replayed"] += process.node.shards.fast_path.replayed_count

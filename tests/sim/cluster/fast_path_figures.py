@@ -71,7 +71,7 @@ def measure(
     for _ in range(clients):
         _keep_writing(near, next_key, took)
     world.run(int(1000 * seconds))
-    counts = near.server.router.batcher.fast_path
+    counts = near.server.requests.fast_path
     return Figures(median(took), mean(took), len(took) / seconds, counts.attempt_count, counts.success_count)
 
 

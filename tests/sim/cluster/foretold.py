@@ -20,6 +20,7 @@ from tests.sim.cluster.own_requests import WAITING, OwnRequests, Words, food_for
 from tests.sim.cluster.world import MS, Connection
 
 UNANSWERED_MAX = 40
+ABANDONED = (b"-CLUSTERDOWN", b"-UNKNOWN")
 NILS = (b"*-1\r\n", b"_\r\n")
 STALE = b"-STALE this replica lags, or has not heard from a shard's leader, for more than 10000 ms\r\n"
 PUSH_ONCE = b"if redis.call('SETNX', KEYS[2], 1) == 1 then redis.call(unpack(ARGV)) end return 1"
@@ -53,6 +54,7 @@ class Client:
         self.data = self.foretold = b""
         """What has come, and what is left of the reply that is expected."""
         self.asked = Asked(self.world.oracle)
+        self.is_shut_down = False
         self.early_count = 0
         """How many of the first unanswered requests were sent before the node had caught up."""
         self.connection: Connection | None = connect(process, partial(self._hear, self.life), self.rng)
@@ -103,7 +105,7 @@ class Client:
         self._think()
 
     def _shut_down(self, connection: Connection) -> None:
-        """Its side; it is answered all the same, and then hung up on."""
+        """Its side; it is answered all the same, unless it would have to wait for a leader, and then hung up on."""
 
         def closed() -> None:
             if self.connection is connection:
@@ -113,7 +115,7 @@ class Client:
                 self._give_up()
                 self.connect()
 
-        connection.socket.on_close = closed
+        connection.socket.on_close, self.is_shut_down = closed, True
         connection.say()
 
     def send(self, requests: list[Words]) -> None:
@@ -138,6 +140,11 @@ class Client:
                     return  # whether it has failed is not known yet
                 if self._may_be_stale() and self.data == STALE[:1]:
                     return  # which error it is, is not known yet
+                if self.is_shut_down and any(each.startswith(self.data[:3]) for each in ABANDONED):
+                    if len(self.data) >= 3:
+                        self._give_up()
+                        self.connect()
+                    return
                 self.foretold = self._foretell(self.unanswered[0])
             size = min(len(self.data), len(self.foretold))
             if self.data[:size] != self.foretold[:size]:

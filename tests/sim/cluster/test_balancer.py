@@ -6,8 +6,9 @@ import pytest
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import notes_of, placement_of
+from makoredis.cluster.net.messages import Consensus
 from makoredis.cluster.state import snapshots
-from makoredis.consensus.messages import AppendRequest, SnapshotChunk
+from makoredis.consensus.messages import AppendRequest, SnapshotChunk, decode_message
 from makoredis.placement.model import Labels
 from tests.sim.cluster.world import MS, Client, World, in_turn, replies
 
@@ -216,15 +217,17 @@ def test_the_balancer_can_be_stopped_and_a_move_outlives_the_metadata_leader():
 
 def record_arrivals(process, kind):
     """The list to which the time and the payload's size of each such message for shard 1 are added."""
-    arrivals, step = [], process.node.inbox._step
+    arrivals, receivers = [], process.node.inbox.receivers
+    step = receivers[Consensus]
 
-    def recording(sender, shard, message):
-        if shard == 1 and type(message) is kind:
+    def recording(sender, encoded):
+        message = decode_message(encoded.encoded)
+        if encoded.shard == 1 and type(message) is kind:
             size = len(message.data) if kind is SnapshotChunk else sum(len(each.payload) for each in message.entries)
             arrivals.append((process.world.clock.now / 1e6, size))
-        step(sender, shard, message)
+        step(sender, encoded)
 
-    process.node.inbox._step = recording
+    receivers[Consensus] = recording
     return arrivals
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.batching.request import LOGGED_BYTES_MAX, WATCHES_MAX
+from makoredis.server.execute.limits import LOGGED_BYTES_MAX
 from makoredis.txn.commit.messages import KeyLock
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.test_shard_series import HERE_AND_ELSEWHERE, is_nothing_kept, last_replies
@@ -194,9 +194,8 @@ def test_nothing_is_sent_for_a_batch_that_is_declined(world: SpreadWorld) -> Non
     assert sent == []
 
 
-def test_who_watches_many_keys_goes_alone(world: SpreadWorld) -> None:
-    """To add one after the other would take ever longer."""
-    client = world.send(3, ["WATCH", *(f"{{a}}{number}" for number in range(WATCHES_MAX + 1))])
+def test_many_watched_keys_are_all_checked(world: SpreadWorld) -> None:
+    client = world.send(3, ["WATCH", *(f"{{a}}{number}" for number in range(300))])
     world.run(50)
     say(client, "WATCH a")
     world.run(50)

@@ -4,13 +4,15 @@ import pytest
 
 from makoredis.data.effects import ListPush
 from makoredis.data.encoding import encode_value
-from makoredis.server.jobs.operations import Difference, Fetched, Surveyed
+from makoredis.server.execute.operations import Difference, Fetched, Surveyed
 from makoredis.txn.entries import ClosedEpochs, TransactionRecord
 from makoredis.txn.shard.pending import PendingTransaction
 from tests.sim.cluster.spread import SpreadWorld
 
 NUMBERS = [str(number) for number in range(300)]
 PAIRS = [word for number in NUMBERS for word in (number, number)]
+FETCHING = "EVAL return(0) 0"
+"""A block with a script runs at its coordinator."""
 FILL_STREAM = ["EVAL", "for i = 1, 300 do redis.call('XADD', KEYS[1], i, 'f', i) end", "1", "a"]
 
 
@@ -51,7 +53,7 @@ def test_a_transaction_sees_what_its_replica_does_not_show_yet(
 ) -> None:
     settled(world, *fill)
     world.ask(2, change)
-    assert world.ask(node, "MULTI", change, "INCR c", look, "EXEC")[-1] == seen
+    assert world.ask(node, "MULTI", FETCHING, change, "INCR c", look, "EXEC")[-1] == seen
     assert (world.info(node, "large_values_borrowed"), world.info(node, "large_values_copied")) == (1, 0)
     assert world.ask(2, look) == seen
     assert len(stored(world)) == 1
@@ -67,7 +69,7 @@ def test_a_value_that_was_just_replaced_is_sent(world: SpreadWorld) -> None:
 def test_a_deadline_is_among_the_changes(world: SpreadWorld) -> None:
     settled(world, "RPUSH", "a", *NUMBERS)
     world.ask(3, "PEXPIREAT a 4000000000000")
-    assert world.ask(1, "MULTI", "PEXPIRETIME a", "GET c", "EXEC") == [4_000_000_000_000, None]
+    assert world.ask(1, "MULTI", FETCHING, "PEXPIRETIME a", "GET c", "EXEC") == [0, 4_000_000_000_000, None]
     assert world.info(1, "large_values_borrowed") == 1
 
 
@@ -87,7 +89,7 @@ def test_what_a_replica_cannot_lend(world: SpreadWorld) -> None:
 
     def lends(node: int, epoch: int, base_ts: int) -> bool:
         fetched = {3: Surveyed([Fetched(0, b"a", b"", 0, Difference(epoch, base_ts, []))])}
-        return world.node(node).server.router.combining.borrowing.values(fetched, [(0, b"a")]) is not None
+        return world.node(node).server.scheduler.fetching.borrowing.values(fetched, [(0, b"a")]) is not None
 
     assert lends(1, epoch, written_ts) and not lends(1, epoch, written_ts + 60_000_000)
     assert lends(3, epoch, written_ts) and not lends(3, epoch + 1, written_ts)
@@ -96,9 +98,9 @@ def test_what_a_replica_cannot_lend(world: SpreadWorld) -> None:
 def test_then_the_value_is_sent(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     settled(world, "RPUSH", "a", *NUMBERS)
     settled(world, "SET", "b", "later")
-    monkeypatch.setattr(world.node(1).server.router.combining.borrowing, "known_ts", lambda shard: 1)
+    monkeypatch.setattr(world.node(1).server.scheduler.fetching.borrowing, "known_ts", lambda shard: 1)
     assert world.ask(1, "LMOVE a c LEFT LEFT") == "0"
-    assert world.ask(1, "EXISTS a c") == 2
+    assert world.ask(1, "MULTI", FETCHING, "EXISTS a c", "EXEC") == [0, 2]
     assert (world.info(1, "large_values_borrowed"), world.info(1, "large_values_copied")) == (0, 2)
 
 

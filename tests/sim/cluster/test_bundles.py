@@ -24,13 +24,13 @@ def test_what_comes_together_is_one_transaction(world: SpreadWorld) -> None:
 
 def test_each_keeps_its_database_protocol_and_errors(world: SpreadWorld) -> None:
     clients = [
-        world.send(1, "SELECT 1", "MSET a 1 c 2"),
+        world.send(1, "SELECT 1", "MSETNX a 1 c 2"),
         world.send(1, "HELLO 3", "LMOVE a c LEFT LEFT"),
         world.send(1, "RENAME a c"),
         world.send(1, "LMOVE a c LEFT LEFT"),
     ]
     world.run(100)
-    assert [client.replies.splitlines()[-1] for client in clients] == [b"+OK", b"_", b"-ERR no such key", b"$-1"]
+    assert [client.replies.splitlines()[-1] for client in clients] == [b":1", b"_", b"-ERR no such key", b"$-1"]
     assert world.info(1, "coordinated_attempts") == 1
 
 
@@ -52,15 +52,17 @@ def test_who_waits_for_a_hot_key_goes_with_all_who_come_meanwhile(
     assert world.ask(2, "MGET a c") == ["30", "-30"]
 
 
-def test_nobody_waits_for_a_key_that_another_wants(world: SpreadWorld) -> None:
+@pytest.mark.parametrize(("command", "reply", "attempts"), [("MSETNX", 1, 2), ("MSET", "OK", 3)])
+def test_nobody_waits_for_a_key_that_another_wants(world: SpreadWorld, command: str, reply, attempts: int) -> None:
+    """A group that fetches goes on without the key. One that executes at the shards goes again without its client."""
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
-    clients = [world.send(1, f"MSET {{a}}{number} x {{c}}{number} x") for number in range(4)]
+    clients = [world.send(1, f"{command} {{a}}{number} x {{c}}{number} x") for number in range(4)]
     world.run(50)
-    assert [replies(client) for client in clients] == [[], ["OK"], ["OK"], ["OK"]]
-    assert world.info(1, "coordinated_attempts") == 2, "the others have not begun anew"
+    assert [replies(client) for client in clients] == [[], [reply], [reply], [reply]]
+    assert world.info(1, "coordinated_attempts") == attempts
     world.participant(3).unlock("somebody")
     world.run(50)
-    assert replies(clients[0]) == ["OK"]
+    assert replies(clients[0]) == [reply]
 
 
 def test_a_script_gets_no_key_that_its_bundle_lacks(world: SpreadWorld) -> None:
@@ -155,11 +157,11 @@ def test_nothing_is_kept_of_equal_requests_that_were_answered_one_by_one(world: 
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
     clients = [world.send(1, f"INCR {{a}}{number}") for number in range(5)]
     world.run(50)
-    under_way = world.node(1).server.router.requests.waiting
-    assert under_way
+    under_way = world.node(1).server.requests.in_flight
+    assert under_way()
     world.participant(3).unlock("somebody")
     world.run(200)
-    assert [replies(client) for client in clients] == [[1]] * 5 and not under_way
+    assert [replies(client) for client in clients] == [[1]] * 5 and not under_way()
 
 
 def test_a_node_that_hangs_does_not_hold_back_the_other_shards_until_it_is_suspected(world: SpreadWorld) -> None:

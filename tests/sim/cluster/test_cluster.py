@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.batching import leader
+from makoredis.server.execute import leader
 from tests.sim.cluster.chaos import World
 from tests.sim.cluster.checker import Inconsistent, Operation, check
 

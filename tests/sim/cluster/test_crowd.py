@@ -1,21 +1,20 @@
 """Many clients on few keys of several shards, under faults; and that broken rules of what they share show."""
 
 from collections import Counter
-from functools import partial
 from typing import Any
 
 import pytest
 
-from makoredis.cluster.net.batch_messages import Result
 from makoredis.data.access import Access
-from makoredis.server.batching.batcher import Batcher
-from makoredis.server.batching.execute import Execution
-from makoredis.server.batching.leader import Answer, Leader
+from makoredis.server.crossshard.at_shards import Division
 from makoredis.server.crossshard.delta_fetch import Borrowing
-from makoredis.server.crossshard.group_commit import Bundles
+from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.crossshard.workspace import Scratch
+from makoredis.server.execute.bounds import Bounds
+from makoredis.server.execute.leader import Batch, Leader
+from makoredis.server.execute.watching import Watching
 from makoredis.server.request.in_flight import Requests
-from makoredis.server.scripts.bounds import Bounds
+from makoredis.server.request.router import Router
 from makoredis.txn.commit.coordinator import Coordinator, Verdict
 from makoredis.txn.shard.history import History
 from makoredis.txn.shard.locks import LockTable
@@ -34,15 +33,16 @@ def with_several_shards(kind: type[World], seed: int) -> World:
 def test_histories_are_strictly_serializable(monkeypatch: pytest.MonkeyPatch) -> None:
     counts: Counter[str] = Counter()
 
-    def counted(leader: Leader, participant: Any, batch: Any, group: Any, alone: Any, **kind: bool) -> None:
-        counts["parts beside locks"] += bool(alone)
-        counts["parts by shards"] += len(group) + len(alone) < sum(
-            each.is_write == kind["is_write"] for each in batch.requests
-        )
-        run_group(leader, participant, batch, group, alone, **kind)
+    def counted(leader: Leader, participant: Any, batch: Any, others: Any, writes: Any) -> None:
+        in_place = participant.in_place
+        is_free = [in_place.is_free(each.names(), is_exclusive=each.is_write) for each in others]
+        counts["parts beside locks"] += not all(is_free) and (any(is_free) or bool(writes))
+        awaited = {frozenset().union(*in_place.awaited_shards(each.names()).values()) for each in [*others, *writes]}
+        counts["parts by shards"] += len(awaited) > 1
+        run_others(leader, participant, batch, others, writes)
 
-    run_group = Leader._run_group
-    monkeypatch.setattr(Leader, "_run_group", counted)
+    run_others = Leader._run_others
+    monkeypatch.setattr(Leader, "_run_others", counted)
     for seed in range(12):
         for kind in KINDS:
             world = with_several_shards(kind, seed)
@@ -75,38 +75,44 @@ def _inherit_all(table: LockTable, owner: Any, wanted: Any, holder: Any) -> bool
     return True
 
 
-def _answer_at_once(bundles: Bundles, bundle: Any, results: Any, sound: Any = Bundles._combine) -> Any:
-    effects = sound(bundles, bundle, results)
+def _answer_at_once(scheduler: Scheduler, group: Any, results: Any, sound: Any = Scheduler._combine) -> Any:
+    effects = sound(scheduler, group, results)
     if effects is not None:
-        jobs, bundle.jobs = bundle.jobs, []
-        for job in jobs:
-            bundles._answer(job, Verdict.DONE, 0)
+        if not group.is_fetched:
+            scheduler._divisions.pop(group).answer()
+        members, group.members = group.members, []
+        for member in members:
+            scheduler._end(member, Verdict.DONE)
     return effects
 
 
-def _answer_at_no_gate(answer: Answer, gate: Any) -> None:
-    answer.release()
+def _answer_at_no_gate(batch: Batch, gate: Any, ts: int, sound: Any = Batch.wait_at) -> None:
+    sound(batch, None, ts)
 
 
-def _finish_unguarded(batcher: Batcher, outstanding: Any, result: Any, ts: int, sound: Any = Batcher._answered) -> None:
-    sound(batcher, outstanding, result, ts)
-    if not result.count:
-        outstanding.session.watch_marks.clear()
+def _start_again_unguarded(router: Router, session: Any, sound: Any = Router._start_again) -> None:
+    session.watches = []
+    sound(router, session)
+
+
+def _run_in_another_order(division: Division, group: Any, sound: Any = Division.__init__) -> None:
+    """One shard runs the members backwards, and its replies are handed out as if it had not."""
+    sound(division, group)
+    share = division._shares[min(division._shares)]
+    share.routes.reverse()
+    share.commands.reverse()
 
 
 def _is_in_the_shard(bounds: Bounds, name: Any) -> bool:
     return bounds.participant.space.slot_table.shard_of(name[1]) == bounds.participant.shard
 
 
-def _is_stale_before(execution: Execution, request: Any) -> bool:
-    return not execution.participant.watches_hold(request.watches)
-
-
-def _retry_under_a_new_id(requests: Any, outstanding: Any, sound: Any = Requests.send) -> None:
-    if outstanding.request is not None and outstanding.attempt:
-        requests.clients.defer(partial(requests.resolve, outstanding, Result(b"", 0, []), 0))
+def _retry_under_a_new_id(requests: Any, session: Any, shard: int, sound: Any = Requests.queue) -> None:
+    if session.attempt and session.part is None:
+        session.set_result(b"", 0, [], 0)
+        requests.end(session)
     else:
-        sound(requests, outstanding)
+        sound(requests, session, shard)
 
 
 MUTATIONS = {
@@ -115,19 +121,20 @@ MUTATIONS = {
     "apply-changes-twice": (Borrowing, "_borrow", _apply_twice),
     "inherit-others-locks": (LockTable, "try_inherit", _inherit_all),
     "run-without-locks": (Coordinator, "lacking", lambda *arguments: []),
-    "answer-bundle-early": (Bundles, "_combine", _answer_at_once),
+    "shards-disagree-on-order": (Division, "__init__", _run_in_another_order),
+    "answer-bundle-early": (Scheduler, "_combine", _answer_at_once),
 }
 OF_SERIES = {
-    "answer-part-early": (Answer, "wait_at", _answer_at_no_gate),
+    "answer-part-early": (Batch, "wait_at", _answer_at_no_gate),
     "series-past-locks": (LockTable, "blocked_keys", lambda *arguments, **kinds: []),
-    "forget-void-part": (Answer, "turn_away", _nothing),
+    "forget-void-part": (Batch, "turn_away", _nothing),
 }
 OF_BATCHES = {
     "keep-declined-effects": (Access, "rollback_to", _nothing),
-    "watch-past-the-series": (Execution, "_is_stale", _is_stale_before),
-    "forget-watches-when-handed-back": (Batcher, "_answered", _finish_unguarded),
+    "watch-past-the-series": (Watching, "_changed", lambda *arguments: []),
+    "forget-watches-when-handed-back": (Router, "_start_again", _start_again_unguarded),
     "unnamed-keys-past-locks": (Bounds, "_is_here", _is_in_the_shard),
-    "hand-back-unasked": (Requests, "send", _retry_under_a_new_id),
+    "hand-back-unasked": (Requests, "queue", _retry_under_a_new_id),
 }
 FIRST_SEEDS = {
     "inherit-others-locks": 3,

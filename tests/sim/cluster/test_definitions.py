@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.server.jobs.definitions import PATIENCE_SECONDS
+from makoredis.server.settings.propagation import PATIENCE_SECONDS
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import Client, World, replies
 

@@ -7,7 +7,7 @@ import pytest
 
 from makoredis.consensus.core import ChangeRefused, ElectionRule
 from makoredis.consensus.types import Configuration
-from makoredis.server.batching import request as limits
+from makoredis.server.execute import limits
 from makoredis.txn.entries import ClosedEpochs
 from tests.sim.cluster.fast_path import WAY_MS, Chaos, Story, info
 from tests.sim.cluster.fast_path_figures import failover_ms, measure

@@ -9,7 +9,7 @@ import pytest
 from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.fastpath import quorum
 from makoredis.fastpath.pool import Pool
-from makoredis.server.batching import leader
+from makoredis.server.execute import leader
 from makoredis.txn.dedup.table import ForgetAnswers
 from tests.sim.cluster.checker import Inconsistent
 from tests.sim.cluster.fast_path import WAY_MS, Story
@@ -164,7 +164,7 @@ def serve_before_the_reproposal(patch: pytest.MonkeyPatch) -> None:
 
 def refusals_are_not_logged(patch: pytest.MonkeyPatch) -> None:
     logged = leader._logged
-    patch.setattr(leader, "_logged", lambda *each: None if each[2][0].replies == b":0\r\n" else logged(*each))
+    patch.setattr(leader, "_logged", lambda batch: None if batch.requests[0].replies == b":0\r\n" else logged(batch))
 
 
 def rollback_keeps_sequences(patch: pytest.MonkeyPatch) -> None:

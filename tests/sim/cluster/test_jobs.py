@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.server.batching import request as limits
+from makoredis.server.execute import limits
 from makoredis.server.lookup.routes import Routes
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, replies
@@ -56,7 +56,7 @@ def test_readonly_pipelines_are_read_from_the_snapshot_in_order(world: World, mo
     follower = world.follower(world.node(1).node.shards.slots.shard_of(b"a"))
     client = world.send(follower.id, "READONLY", "GET a")
     world.run(1500)
-    requests = follower.server.router.requests
+    requests = follower.server.requests
     forwarded = requests.forwarded_count
     client.say([b"GET", b"a"], [b"MGET", b"a", b"{a}2"], [b"GET", b"b"], [b"LLEN", b"a"])
     world.run(5)

@@ -10,14 +10,15 @@ from typing import Any
 import pytest
 
 from makoredis.base.ids import ShardId
-from makoredis.server.crossshard import group_commit as bundles
-from makoredis.server.crossshard import solo
+from makoredis.server.crossshard import contention, scheduler
+from makoredis.server.crossshard.member import Group
 from makoredis.txn.commit.messages import KeyLock
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import Client, replies
 
 TRANSFER = [[b"MULTI"], [b"INCR", b"a"], [b"INCR", b"b"], [b"INCR", b"c"], [b"EXEC"]]
+COUNT_ALL = "return {redis.call('INCR', 'a'), redis.call('INCR', 'b'), redis.call('INCR', 'c')}"
 REPLY_LINES = 8
 CLIENTS = 100
 """On each of the nodes 1 and 2."""
@@ -130,7 +131,7 @@ def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[Sprea
 
 
 def test_the_collapse_is_noticed_without_admission_control(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(solo, "_line_names", lambda member: [])
+    monkeypatch.setattr(contention, "_lines_of", lambda member: [])
     crowd = Crowd(world)
     rate_before, _ = crowd.run(1000)
     kill_a_leader(world, crowd)
@@ -141,14 +142,14 @@ def test_the_collapse_is_noticed_without_admission_control(world: SpreadWorld, m
 
 def test_the_work_per_job_does_not_grow_with_the_backlog(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """A bundle has time for 50 jobs. The others leave it, and were packed and sent for nothing."""
-    node, combining = world.node(1).node, world.node(1).server.router.combining
-    now, run, add = node.now, combining.run, bundles.Bundle.add
+    node, combining = world.node(1).node, world.node(1).server.scheduler.fetching
+    now, run, add = node.now, combining.run, Group.add
     ran, packed = [], []
-    monkeypatch.setattr(bundles, "SECONDS_MAX", 49.5e-6)
+    monkeypatch.setattr(scheduler, "SECONDS_MAX", 49.5e-6)
     monkeypatch.setattr(node, "now", lambda: now() + 1e-6 * len(ran))
     monkeypatch.setattr(combining, "run", lambda job, scratch: (ran.append(job), run(job, scratch)))
-    monkeypatch.setattr(bundles.Bundle, "add", lambda bundle, member: (packed.append(member), add(bundle, member)))
-    clients = [world.send(1, "MULTI", "INCR a", "INCR b", "INCR c", "EXEC") for _ in range(1500)]
+    monkeypatch.setattr(Group, "add", lambda bundle, member: (packed.append(member), add(bundle, member)))
+    clients = [world.send(1, ["EVAL", COUNT_ALL, "3", "a", "b", "c"]) for _ in range(1500)]
     world.run(6000)
     assert sorted(last_replies(clients)) == [[count] * 3 for count in range(1, 1501)]
     assert len(packed) <= 4 * len(clients)
@@ -159,7 +160,7 @@ def test_jobs_that_cannot_share_a_transaction_wait_at_their_node(world: SpreadWo
     clients = [world.send(1, "CLIENT NO-TOUCH ON", "MULTI", "INCR a", "INCR b", "INCR c", "EXEC") for _ in range(100)]
     for _ in range(200):
         world.run(50)
-        assert longest_queue(world) <= solo.RUNNING_MAX
+        assert longest_queue(world) <= contention.RUNNING_MAX
     assert sorted(last_replies(clients)) == [[count] * 3 for count in range(1, 101)]
     assert world.info(1, "coordinated_attempts") <= 2 * len(clients), "one that meets a lock, and one that waits for it"
 
@@ -173,7 +174,7 @@ def test_a_job_that_waits_for_one_key_is_not_passed_for_ever_by_those_that_wait_
     other = send("{a}other", "c")
     world.run(2000)
     [(_, count)] = last_replies([other])
-    assert count <= 3 * solo.RUNNING_MAX
+    assert count <= 3 * contention.RUNNING_MAX
 
 
 def lose_shard_3(world: SpreadWorld) -> None:

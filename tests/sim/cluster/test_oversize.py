@@ -59,16 +59,17 @@ def test_several_that_are_too_much_together_take_place(world: World) -> None:
     assert all(client.replies.endswith(b"*4\r\n" + 4 * b"+OK\r\n") for client in clients)
 
 
-@pytest.mark.parametrize("key", [b"{one}", b"several"])
-def test_the_same_with_several_shards(key: bytes) -> None:
+@pytest.mark.parametrize(("key", "count"), [(b"{one}", 12), (b"several", 48)])
+def test_the_same_with_several_shards(key: bytes, count: int) -> None:
+    """Each shard's own part counts."""
     world = limited(ShardsWorld())
     processes = list(world.processes.values())
     bad, good = Client(processes[0]), [Client(process) for process in processes]
-    bad.say([b"MULTI"], *([b"SET", b"%b:%d" % (key, number), bytes(1000)] for number in range(12)), [b"EXEC"])
+    bad.say([b"MULTI"], *([b"SET", b"%b:%d" % (key, number), bytes(1000)] for number in range(count)), [b"EXEC"])
     for client in good:
         client.say([b"INCR", b"{one}"])
     world.run(8000)
-    assert bad.replies.rpartition(b"+QUEUED\r\n")[2] in (TOLD, b"*12\r\n" + 12 * TOLD), "by its node, or a leader"
+    assert bad.replies.rpartition(b"+QUEUED\r\n")[2] in (TOLD, b"*%d\r\n" % count + count * TOLD), "by node or leader"
     assert sorted(client.replies for client in good) == [b":1\r\n", b":2\r\n", b":3\r\n"]
     bad.say([b"EXISTS", key + b":0"], [b"SET", key, b"v"])
     world.run(1000)

@@ -9,7 +9,6 @@ import pytest
 from makoredis.base.record import changed
 from makoredis.cluster.membership.members import placement_of, with_placement
 from makoredis.cluster.net.feed_messages import Changes
-from makoredis.server.jobs.jobs import Jobs
 from makoredis.server.notify.feed import Feed
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import Client, World, replies
@@ -178,7 +177,7 @@ def test_a_script_that_finds_one_key_in_each_run_does_not_copy_large_shards(monk
     world, process = deploy("no shard")
     world.ask(process.id, LINKS, ["MSET", *map(str, range(10_000))])
     world.run(1000)
-    monkeypatch.delattr(Jobs, "_escalate")
+    monkeypatch.setattr("makoredis.server.crossshard.fetching.LockedShards", None)  # an escalation would fail
     assert world.ask(process.id, ["EVAL", CHAIN, "0", "45"]) == "link:45"
 
 

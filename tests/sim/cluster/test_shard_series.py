@@ -26,7 +26,7 @@ def last_replies(clients: list[Any]) -> list[Any]:
 
 
 def is_nothing_kept(world: SpreadWorld, node: int) -> bool:
-    return not world.node(node).server.router.requests.waiting
+    return not world.node(node).server.requests.in_flight()
 
 
 @HERE_AND_ELSEWHERE
@@ -162,7 +162,7 @@ def test_all_keys_of_a_command_count(world: SpreadWorld, node: int) -> None:
 @HERE_AND_ELSEWHERE
 def test_long_answers_end_a_transaction(world: SpreadWorld, node: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log keeps the answers. Nothing is run twice for that."""
-    monkeypatch.setattr("makoredis.server.batching.request.REPLY_BYTES_MAX", 3000)
+    monkeypatch.setattr("makoredis.server.execute.limits.REPLY_BYTES_MAX", 3000)
     long = "x" * 1000
     for number in range(5):
         world.ask(1, f"RPUSH a {number}{long}")

@@ -4,7 +4,7 @@ from hashlib import sha1
 
 import pytest
 
-from makoredis.server.request import constants
+from makoredis.server.execute import limits as constants
 from tests.sim.cluster.world import Client, ShardsWorld, ask
 
 LIBRARY = b"#!lua name=l\nredis.register_function('f', function() return 1 end)"
@@ -122,7 +122,7 @@ def test_who_is_told_that_its_request_has_failed_waits_no_more() -> None:
     world = ShardsWorld()
     process = world.member(leads=False)
     client, other = Client(process), Client(process)
-    waiting = process.server.router.waiting
+    waiting = process.server.waiting
     client.say([b"BLPOP", b"a", b"0"])
     world.run(1500)
     assert not client.replies and waiting.waiters

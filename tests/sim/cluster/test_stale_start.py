@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.cluster.watermark.freshness import Freshness
-from makoredis.server.jobs.snapshot_reads import SnapshotReads
+from makoredis.server.execute.snapshot_reads import SnapshotReads
 from tests.sim.cluster import faults, foretold
 from tests.sim.cluster.world import MS, ShardsWorld, ask
 

@@ -7,6 +7,7 @@ nothing is on the disk.
 
 from collections.abc import Callable
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.errors import ClientError, Retryable
@@ -16,15 +17,17 @@ from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.cluster.net.messages import (
+    Announced,
     Clock,
+    CloseSessions,
     Consensus,
     PeerMessage,
-    Submit,
     decode_peer_message,
     encode_peer_message,
 )
-from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Shards, Ticket
+from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Outside, Shards, Ticket
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import load_replica
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
@@ -95,6 +98,10 @@ class Replica(ShardReplica):
         """Nobody reads it."""
 
 
+NO_LONG_VALUES: Any = SimpleNamespace(outbox=SimpleNamespace(begin_long_value=lambda size: None))
+"""No value here is long enough to be sent ahead."""
+
+
 class SimulatedShards(Shards):
     """Clients have the same names on all nodes, so that any node answers from a log whoever waits."""
 
@@ -149,13 +156,15 @@ class Process:
         """In a row, for want of anything to do."""
         self.said = 0
         """Messages."""
-        self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, self._send, Random(0))
+        outside = Outside(
+            self._send, self.receive, nothing, lambda: [NodeId(node.id) for node in world.nodes if node is not self],
+            lambda node: True, self.joint_disk, NO_LONG_VALUES, lambda participant, records: 0,
+        )  # fmt: skip
+        self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, outside, Random(0), uses_fast_path=False)
         self.shards.world = world
         self.held = [shard for shard in slots.shards if self.id in world.members(shard)]
         self._use(world.machines)
         self.shards.resolve_after_us = world.options.resolve_after_us
-        self.shards.peers = lambda: [NodeId(node.id) for node in world.nodes if node is not self]
-        self.shards.write_logs = self.joint_disk.write_all
         self.shards.sessions.tell_seconds = 0.05
         self.keepers: list[Keeper] = []
         for shard in self.held:
@@ -329,8 +338,10 @@ class Process:
     def flush(self) -> None:
         """The end of a turn."""
         before = self.snapshot.ts
-        is_at_rest = self.shards.is_at_rest()
+        is_at_rest = self.shards.is_at_rest() and not self.shards.has_results()
         state = self._said_and_done() if is_at_rest else ()
+        if is_at_rest:
+            self.shards.stir()  # so a replica is found that has work and did not announce it
         self.shards.end_turn()
         results, turned, voided = self.shards.take_results(), self.shards.take_turned(), self.shards.take_voided()
         if is_at_rest:
@@ -381,7 +392,23 @@ class Process:
         elif isinstance(message, Clock):
             receiver.stated(NodeId(self.id), message)
         else:
-            receiver.shards.peer_message(NodeId(self.id), message, receiver.came_since())  # type: ignore[arg-type]
+            receiver.receive(NodeId(self.id), message)
+
+    def receive(self, sender: NodeId, message: Any) -> None:
+        """As the node's inbox and the server's leader do."""
+        shards = self.shards
+        if isinstance(message, Announced):
+            shards.hear(sender, message, self.came_since())
+        elif isinstance(message, Submit):
+            [sent], replica = message.requests, shards.groups.get(message.shard)
+            ticket = Ticket(sender, message.incarnation, sent.session, sent.sequence, sent.attempt)
+            is_current = replica is not None and replica.term == message.term
+            if not (is_current and shards.submit(message.shard, ticket, sent.options.part)):
+                shards.turn_away(ticket)
+        else:
+            if isinstance(message, CloseSessions):
+                shards.stir()
+            shards.receivers()[type(message)](sender, message)
 
 
 class ClusterWorld(World):
@@ -465,7 +492,8 @@ class ClusterWorld(World):
         elif leader:
             process.shards.wake(ShardId(shard))
             self.attempts[number] = attempt
-            process._send(NodeId(leader), Submit(shard, term, *name, part, attempt))
+            sent = BatchedRequest(*name[1:], attempt, 0, 2, [], RequestOptions([], None, 0, False, False, part))
+            process._send(NodeId(leader), Submit(shard, term, name[0], 0, [sent]))
 
     def _run_gathered(self, node: Any, incarnation: int, shard: int) -> None:
         gathered = self._gathered.pop((node.id, incarnation, shard))
@@ -560,6 +588,7 @@ class ClusterWorld(World):
         if target == configuration:
             return False
         try:
+            leader.announce()
             leader.core.propose_configuration(target)
         except (Retryable, ClientError):
             return False
@@ -602,6 +631,7 @@ class ClusterWorld(World):
             voters = [node for node in leader.core.status().configuration.voters if node != leader.leader]
             if voters:
                 try:
+                    leader.announce()
                     leader.core.transfer_leadership(self.rng.choice(voters))
                     self.count("hand-over")
                 except (Retryable, ClientError):

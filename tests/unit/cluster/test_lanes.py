@@ -7,9 +7,9 @@ from random import Random
 import msgspec
 import pytest
 
-from makoredis.cluster.net.batch_messages import BatchedRequest, SubmitBatch
+from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE, PIECE_BYTES, Assembly, Lanes, long_strings
-from makoredis.cluster.net.messages import Submit, encode_peer_message
+from makoredis.cluster.net.messages import encode_peer_message
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.payload import dump
 from makoredis.txn.commit.messages import Part
@@ -153,14 +153,15 @@ def test_what_is_missing_is_noticed() -> None:
 
 
 def batch_of(commands: list[list[bytes]]) -> bytes:
-    return encode_peer_message(SubmitBatch(1, 2, 3, 4, [BatchedRequest(5, 6, 0, 2, commands, [])]))
+    return encode_peer_message(Submit(1, 2, 3, 4, [BatchedRequest(5, 6, 1, 0, 2, commands)]))
 
 
 def test_where_requests_have_long_strings() -> None:
     commands = [[b"SET", b"key", LONG, b"EX", b"10"], [b"MSET", b"a", LONG[1:], b"b", b"short"]]
     batch = batch_of(commands)
     assert [batch[at : at + size] for at, size in long_strings(batch)] == [LONG, LONG[1:]]
-    submit = encode_peer_message(Submit(1, 2, 3, 4, 5, Part(msgspec.msgpack.encode(commands), []), 1))
+    options = RequestOptions([], None, 0, False, False, Part(msgspec.msgpack.encode(commands), []))
+    submit = encode_peer_message(Submit(1, 2, 3, 4, [BatchedRequest(5, 6, 1, 0, 2, [], options)]))
     assert [submit[at : at + size] for at, size in long_strings(submit)] == [LONG, LONG[1:]]
     assert not list(long_strings(batch_of([[b"GET", bytes(1000)]])))
 

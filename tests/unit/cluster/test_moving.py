@@ -11,9 +11,8 @@ from makoredis.cluster.directory.slots import SlotMap
 def test_a_value_that_was_sent_ahead_is_forgotten_with_the_leadership() -> None:
     replica, ended = SimpleNamespace(participant=object()), []
     replicas: Any = {ShardId(1): replica}
-    mover = Mover(replicas, lambda shard, part: None, SlotMap(2))
     long_values: Any = SimpleNamespace(end=ended.append)
-    mover.long_values = long_values
+    mover = Mover(replicas, lambda shard, part: None, SlotMap(2), long_values)
     ahead: Any = object()
     mover._batches[1] = MoveTicket(ShardId(1), 2, 0, 1, ahead, 2)
     mover.tick()

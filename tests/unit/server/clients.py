@@ -27,7 +27,7 @@ class Client:
     def receive(self) -> bytes:
         """All there is to be read, once the server has answered everything that does not wait for keys."""
         server, deadline = self.server, time.monotonic() + 60
-        while server.reactor.turn(0.001) or server.router.requests.is_asking():
+        while server.reactor.turn(0.001) or server.requests.is_asking():
             assert time.monotonic() < deadline
         try:
             return self.socket.recv(1 << 20)

@@ -14,11 +14,10 @@ from hypothesis import strategies as st
 
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
-from makoredis.commands.registry import SERIES
 from makoredis.data.access import Access
-from makoredis.server.batching.request import COMMANDS_MAX
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
+from makoredis.server.execute.limits import COMMANDS_MAX
 from makoredis.server.server import Server
 from makoredis.storage import disk
 from resp.encode import encode_command
@@ -240,10 +239,6 @@ def runs(draw: st.DrawFn) -> list[Request]:
     return requests
 
 
-def test_every_handler_of_a_series_is_compared() -> None:
-    assert {name.encode() for name in SERIES} <= set(ARGUMENTS)
-
-
 @pytest.mark.usefixtures("one_moment")
 @pytest.mark.parametrize("durability", ["memory", "interval", "replicated"])
 def test_together_as_one_by_one(make_server: MakeServer, durability: str) -> None:
@@ -358,18 +353,6 @@ def test_a_defect_in_a_pipeline_fails_the_one_command_that_it_concerns(make_serv
     assert [reply.split(b"\r\n", 1)[1] for reply in replies[:2] + replies[3:]] == [b":1\r\n:1\r\n:-2\r\n"] * 5
     assert replies[2] == b":3\r\n-ERR internal error, see the server's log\r\n:1\r\n:-2\r\n"
     assert clients[0].ask((b"MGET", b"n", b"k1", b"k2")) == b"*3\r\n$1\r\n6\r\n$1\r\nx\r\n$-1\r\n"
-
-
-def test_a_defect_of_a_series_alone_is_logged(make_server: MakeServer, capfd: pytest.CaptureFixture[str]) -> None:
-    """Everybody is answered all the same."""
-    server = make_server()
-
-    def fail(*_: object) -> None:
-        raise Defect
-
-    server.routes.by_name["INCR"].series = fail
-    assert Client(server).ask(*[(b"INCR", b"n")] * 4) == b":1\r\n:2\r\n:3\r\n:4\r\n"
-    assert "INCR: a batch failed" in capfd.readouterr().out
 
 
 def test_requests_of_many_clients_make_one_batch(make_server: MakeServer) -> None:
@@ -534,8 +517,9 @@ def test_a_client_that_was_closed_or_restricted_meanwhile_is_not_in_a_batch(make
     server = make_server()
     clients = [Client(server) for _ in range(6)]
     clients[5].say("ACL SETUSER reader on nopass ~* +get", "AUTH reader any")
+    for client in clients:
+        server.dispatcher.take(client.session, [[b"INCR", b"n"]])
     server.reactor.close(clients[0].session, "killed")
-    server.dispatcher.run([(client.session, [[b"INCR", b"n"]]) for client in clients])
     server.end_turn()
     clients[5].session.want_flush()
     server.reactor.flush()

@@ -42,7 +42,7 @@ def test_one_who_waits_for_time_to_pass(server: Server, monkeypatch: pytest.Monk
         continue
     bob.send("XREADGROUP GROUP g bob BLOCK 90000 CLAIM 60000 STREAMS s >")
     server.reactor.turn()
-    waiting = server.router.waiting
+    waiting = server.waiting
     due_ms = waiting.next_deadline_ms()
     assert due_ms is not None and 0 <= server.now_ms + 60_000 - due_ms < 30_000
 

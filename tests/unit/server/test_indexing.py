@@ -6,7 +6,7 @@ import pytest
 
 from makoredis.commands.registry import load
 from makoredis.data.access import Access
-from makoredis.server.jobs import indexing
+from makoredis.server.execute import indexing
 from makoredis.server.server import Server
 from tests.unit.server.clients import Client
 

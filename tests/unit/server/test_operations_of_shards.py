@@ -3,7 +3,7 @@
 import pytest
 
 from makoredis.cluster.net.batch_messages import Result, Stop
-from makoredis.server.batching.request import Request
+from makoredis.server.sessions.request import Request
 
 
 @pytest.mark.parametrize("replies", [b"+OK\r\n", b":1\r\n", b"$-1\r\n", b"*0\r\n", b"_\r\n", b"-ERR no\r\n", b"%0\r\n"])
@@ -12,5 +12,9 @@ def test_a_later_leader_finds_how_far_a_request_got(replies, count, stop):
     request = Request(1, 0, 2)
     request.commands = [[b"INCR", b"a"]] * 2
     result = Result(replies * count, count, [], stop)
-    assert request.decode(request.logged(result)) == result
-    assert request.decode(b"") == Result(b"", 0, [])
+    request.take(result)
+    logged, other = request.logged(), request.copy()
+    other.take_encoded(logged)
+    assert other.result() == result
+    other.take_encoded(b"")
+    assert other.result() == Result(b"", 0, [])

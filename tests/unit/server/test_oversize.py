@@ -43,8 +43,7 @@ def receive(server: Server, client: socket.socket, end: bytes) -> bytes:
     for _ in range(1000):
         server.reactor.turn(0.001)
         server.begin_turn()
-        server.node.tick()
-        server.router.tick()
+        server.tick()
         server.end_turn()
         server.reactor.flush()
         try:

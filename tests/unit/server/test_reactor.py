@@ -1,13 +1,12 @@
 """What goes wrong for one connection ends that connection, and no other."""
 
 import socket
-from collections.abc import Iterable
 
 import pytest
 
 from makoredis.server.net.reactor import REQUESTS_PER_LOOK
 from makoredis.server.server import Server
-from makoredis.server.sessions.session import Session, Work
+from makoredis.server.sessions.session import Session
 from makoredis.txn.commit.messages import KeyLock
 
 
@@ -48,15 +47,16 @@ def test_who_is_served_in_between_is_answered_in_order(server: Server, monkeypat
     busy, session = connect(server)
     other.sendall(b"ECHO 1\r\n")
     busy.sendall(b"PING\r\n" * (REQUESTS_PER_LOOK + 1))
-    run, starts = server.dispatcher.run, iter([True])
+    run, starts = server.dispatcher.take, []
 
-    def slow(work: Iterable[Work]) -> None:
-        if next(starts, False):
+    def slow(taken: Session, commands: list[list[bytes]]) -> None:
+        if taken is session and not starts:
+            starts.append(taken)
             other.sendall(b"ECHO 2\r\n")
             server.reactor.serve_while_busy(session)
-        run(work)
+        run(taken, commands)
 
-    monkeypatch.setattr(server.dispatcher, "run", slow)
+    monkeypatch.setattr(server.dispatcher, "take", slow)
     assert server.reactor.turn()
     assert other.recv(100) == b"$1\r\n1\r\n$1\r\n2\r\n"
     assert len(busy.recv(10_000)) == (REQUESTS_PER_LOOK + 1) * len(b"+PONG\r\n")

@@ -1,12 +1,12 @@
 """Scripts where there are several shards: on the leader of their keys, or with the values of all keys."""
 
-from typing import Any
 
 import pytest
 
-from makoredis.server.jobs.operations import decode_operation
+from makoredis.server.execute.wire import message_of
 from makoredis.server.server import Server
-from makoredis.txn.commit.messages import KeyLock, Part
+from makoredis.server.sessions.request import Request
+from makoredis.txn.commit.messages import KeyLock
 from tests.unit.server.test_shard_time_series import Client
 
 APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
@@ -15,7 +15,7 @@ APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 @pytest.fixture(params=["in a batch", "alone"])
 def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
     if request.param == "alone":
-        monkeypatch.setattr(server_with_shards.router.batcher, "_measure", lambda *arguments: 0)  # type: ignore[union-attr]
+        monkeypatch.setattr(server_with_shards.router, "_is_careful", lambda session: True)
     return Client(server_with_shards)
 
 
@@ -36,22 +36,12 @@ def test_a_script_runs_where_its_keys_are(server_with_shards: Server, client: Cl
     assert coordinated(server_with_shards) == 0
 
 
-@pytest.mark.parametrize("client", ["alone"], indirect=True)
-def test_who_leads_next_need_not_know_the_script(
-    server_with_shards: Server, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The same is asked again there if this leader is lost."""
-    shards, asked = server_with_shards.node.shards, []
-    submit = shards.submit
-
-    def note(shard: int, ticket: Any, part: Part) -> bool:
-        asked.append(decode_operation(part.operation).batch.scripts)
-        return submit(shard, ticket, part)
-
-    monkeypatch.setattr(shards, "submit", note)
-    sha = client.run("SCRIPT LOAD 'return 5'")
-    assert client.run(f"EVALSHA {sha.decode()} 1 a") == 5
-    assert asked == [{sha: b"return 5"}]
+def test_who_leads_next_need_not_know_the_script(server_with_shards: Server, client: Client) -> None:
+    """Each attempt that leaves the node brings the text."""
+    sha, scripting = client.run("SCRIPT LOAD 'return 5'"), server_with_shards.scripting
+    request, argv = Request(1, 0, 2), [b"EVALSHA", sha, b"1", b"a"]
+    request.set_commands([scripting.routes.find(argv)], [argv])
+    assert message_of(scripting, [request]).scripts == {sha: b"return 5"}
 
 
 @pytest.mark.parametrize(

@@ -154,6 +154,6 @@ def test_no_attempt_is_taken_up_behind_a_later_one() -> None:
     assert asked.note(*third, 1) and not asked.note(*second, 4)
     assert not asked.note(7, 1, 3, 1) and asked.note(7, 1, 4, 1) and asked.note(7, 2, 1, 1)
     assert not asked.note(*third, 2) and not asked.note(7, 2, 1, 1) and asked.note(8, 2, 1, 1)
-    assert asked.is_last(7, 1, 4) and asked.note(7, 1, 4, 2) and not asked.is_last(7, 1, 4)
+    assert asked.is_last(7, 1, 4, 1) and asked.note(7, 1, 4, 2) and not asked.is_last(7, 1, 4, 1)
     asked.close_range(7, 1, 9)
     assert not asked.knows(7, 1) and asked.note(7, 1, 1, 1)

@@ -1,0 +1,76 @@
+"""What the effects on a key of any type do, and their inverses."""
+
+from makoredis.data.effects.base import Forget, PutBack, Undo, remove_key
+from makoredis.data.effects.declaring import applies
+from makoredis.data.effects.keys import Delete, MoveValue, PutValue, SetDeadline
+from makoredis.data.encoding import decode_value
+from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.values.module import BYTES_PER_ELEMENT
+
+
+@applies(Delete)
+def delete(effect: Delete, space: Keyspace) -> Undo:
+    return remove_key(space.by_id[effect.db], effect.key)
+
+
+@applies(SetDeadline)
+def set_deadline(effect: SetDeadline, space: Keyspace) -> Undo:
+    return change_deadline(space.by_id[effect.db], effect.key, effect.deadline_ms)
+
+
+def change_deadline(database: Database, key: bytes, deadline_ms: int) -> Undo:
+    return _RestoreDeadline(database.id, key, database.set_deadline(key, deadline_ms))
+
+
+class _RestoreDeadline:
+    """Inverse of SetDeadline."""
+
+    def __init__(self, db: int, key: bytes, deadline_ms: int) -> None:
+        self.db = db
+        self.key = key
+        self.deadline_ms = deadline_ms
+
+    def apply(self, space: Keyspace) -> None:
+        space.by_id[self.db].set_deadline(self.key, self.deadline_ms)
+
+
+@applies(PutValue)
+def put_value(effect: PutValue, space: Keyspace) -> Undo:
+    database = space.by_id[effect.db]
+    deadline = database.expires.get(effect.key, 0)
+    space.begins_long(len(effect.encoded) // BYTES_PER_ELEMENT)
+    old = database.put(effect.key, decode_value(effect.encoded))
+    database.set_deadline(effect.key, effect.deadline_ms)
+    if old is None:
+        return Forget(effect.db, effect.key)
+    return PutBack(effect.db, effect.key, old, deadline)
+
+
+@applies(MoveValue)
+def move_value(effect: MoveValue, space: Keyspace) -> Undo:
+    origin, database = space.by_id[effect.source_db], space.by_id[effect.db]
+    value = origin.get(effect.source)
+    assert value is not None
+    move_value_note(effect, space)
+    old = database.put(effect.key, value)
+    deadline = database.set_deadline(effect.key, origin.expires.get(effect.source, 0))
+    if old is None:
+        return _MoveBack(effect, Forget(effect.db, effect.key))
+    return _MoveBack(effect, PutBack(effect.db, effect.key, old, deadline))
+
+
+def move_value_note(effect: MoveValue, space: Keyspace) -> None:
+    """Ties the rows of both keys together."""
+    space.moves.note((effect.source_db, effect.source), (effect.db, effect.key))
+
+
+class _MoveBack:
+    """Inverse of MoveValue."""
+
+    def __init__(self, move: MoveValue, restore: Undo) -> None:
+        self.move = move
+        self.restore = restore
+
+    def apply(self, space: Keyspace) -> None:
+        move_value_note(self.move, space)
+        self.restore.apply(space)

@@ -1,0 +1,73 @@
+"""What the effects on sets do, and their inverses."""
+
+from makoredis.data.config import DataConfig
+from makoredis.data.effects.base import Forget, Undo, remove_key
+from makoredis.data.effects.declaring import applies
+from makoredis.data.effects.sets import SetAdd, SetRemove
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import Set
+
+
+@applies(SetAdd)
+def set_add(effect: SetAdd, space: Keyspace) -> Undo:
+    database = space.by_id[effect.db]
+    value = database.get(effect.key)
+    if value is None:
+        value = Set(effect.members)
+        value.convert(effect.members, space.config)
+        database.put(effect.key, value)
+        return Forget(effect.db, effect.key)
+    assert isinstance(value, Set)
+    return set_add_change(effect, value, space.config)
+
+
+def set_add_change(effect: SetAdd, value: Set, config: DataConfig) -> Undo:
+    members = effect.members
+    for member in members:
+        value.add(member)
+    if value.may_convert:
+        value.convert(members, config)
+    return _TakeOut(effect.db, effect.key, members)
+
+
+@applies(SetRemove)
+def set_remove(effect: SetRemove, space: Keyspace) -> Undo:
+    database = space.by_id[effect.db]
+    value = database.get(effect.key)
+    assert isinstance(value, Set)
+    if len(effect.members) == len(value.members):
+        return remove_key(database, effect.key)
+    if not value.form:
+        value.convert(value.members, space.config)  # it stays what it is with all of them
+    return _PutBackMembers(effect.db, effect.key, effect.members, [value.discard(member) for member in effect.members])
+
+
+class _TakeOut:
+    """Inverse of SetAdd to a set that was there: the members are its last ones."""
+
+    def __init__(self, db: int, key: bytes, members: list[bytes]) -> None:
+        self.db = db
+        self.key = key
+        self.members = members
+
+    def apply(self, space: Keyspace) -> None:
+        value = space.by_id[self.db].get(self.key)
+        assert isinstance(value, Set)
+        for member in reversed(self.members):
+            value.discard(member)
+
+
+class _PutBackMembers:
+    """Inverse of SetRemove: also the places are as before, because scans depend on them."""
+
+    def __init__(self, db: int, key: bytes, members: list[bytes], places: list[int]) -> None:
+        self.db = db
+        self.key = key
+        self.members = members
+        self.places = places
+
+    def apply(self, space: Keyspace) -> None:
+        value = space.by_id[self.db].get(self.key)
+        assert isinstance(value, Set)
+        for member, at in zip(reversed(self.members), reversed(self.places)):
+            value.put_back(member, at)

@@ -1,0 +1,84 @@
+"""What the effects on strings do, and their inverses."""
+
+from typing import Final
+
+from makoredis.data.effects.base import Forget, PutBack, Undo
+from makoredis.data.effects.declaring import applies
+from makoredis.data.effects.strings import SetRange, SetString, SpliceString
+from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.values.module import BYTES_PER_ELEMENT
+
+KEEP_DEADLINE: Final = -1
+
+
+def put_string(database: Database, key: bytes, value: bytes, deadline_ms: int) -> Undo:
+    """What `SetString` does."""
+    old = database.put(key, value)
+    deadline = 0 if old is None else database.expires.get(key, 0)
+    if deadline_ms != deadline and deadline_ms != KEEP_DEADLINE:
+        database.set_deadline(key, deadline_ms)
+    return Forget(database.id, key) if old is None else PutBack(database.id, key, old, deadline)
+
+
+@applies(SetString)
+def set_string(effect: SetString, space: Keyspace) -> Undo:
+    return put_string(space.by_id[effect.db], effect.key, effect.value, effect.deadline_ms)
+
+
+@applies(SetRange)
+def set_range(effect: SetRange, space: Keyspace) -> Undo:
+    database = space.by_id[effect.db]
+    old = database.get(effect.key)
+    end = effect.offset + len(effect.data)
+    if old is None:
+        space.begins_long(end // BYTES_PER_ELEMENT)
+        created = bytearray(end)
+        created[effect.offset :] = effect.data
+        database.put(effect.key, created)
+        return Forget(effect.db, effect.key)
+    assert isinstance(old, bytes | bytearray)
+    if isinstance(old, bytes):
+        space.begins_long(len(old) // BYTES_PER_ELEMENT)
+        changed = bytearray(old)
+        database.put(effect.key, changed)
+        undo: Undo = PutBack(effect.db, effect.key, old, database.expires.get(effect.key, 0))
+    else:
+        changed = old
+        replaced = bytes(old[effect.offset : effect.offset + len(effect.data)])
+        undo = _RestoreRange(effect.db, effect.key, effect.offset, replaced, len(old))
+    if effect.offset > len(changed):
+        space.begins_long((effect.offset - len(changed)) // BYTES_PER_ELEMENT)
+        changed.extend(bytes(effect.offset - len(changed)))
+    changed[effect.offset : effect.offset + len(effect.data)] = effect.data
+    return undo
+
+
+class _RestoreRange:
+    """Inverse of SetRange in place: the bytes that were overwritten, and the length before."""
+
+    def __init__(self, db: int, key: bytes, offset: int, data: bytes, length: int) -> None:
+        self.db = db
+        self.key = key
+        self.offset = offset
+        self.data = data
+        self.length = length
+
+    def apply(self, space: Keyspace) -> None:
+        value = space.by_id[self.db].get(self.key)
+        assert isinstance(value, bytearray)
+        value[self.offset : self.offset + len(self.data)] = self.data
+        del value[self.length :]
+
+
+@applies(SpliceString)
+def splice_string(effect: SpliceString, space: Keyspace) -> Undo:
+    database = space.by_id[effect.db]
+    old = database.get(effect.key)
+    assert isinstance(old, bytes | bytearray)
+    end = effect.offset + effect.removed
+    if isinstance(old, bytes):
+        database.put(effect.key, bytearray(old[: effect.offset] + effect.data + old[end:]))
+        return PutBack(effect.db, effect.key, old, database.expires.get(effect.key, 0))
+    undo = SpliceString(effect.db, effect.key, effect.offset, len(effect.data), bytes(old[effect.offset : end]))
+    old[effect.offset : end] = effect.data
+    return undo

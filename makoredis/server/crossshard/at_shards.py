@@ -1,0 +1,225 @@
+"""The mode *execute at the shards*: each leader gets its commands, runs them, and votes with their replies.
+
+It serves pipelines and MULTI blocks whose commands each stay in one shard, and the commands that divide by key. Every
+shard runs its commands in the same order of clients, so the transaction equals the requests one after the other. No
+value travels except in a reply, and each shard logs the effects of its own commands.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from makoredis.base.record import wire_encode
+from makoredis.data.slot_table import SlotTable
+from makoredis.server.crossshard.member import Group, Member
+from makoredis.server.execute.loop import exec_replies
+from makoredis.server.execute.operations import RunPart, decode_voted
+from makoredis.server.execute.wire import message_of
+from makoredis.server.lookup.keys import Name, locks_on, names_of
+from makoredis.server.lookup.reach import BETWEEN, BLOCKING, EXEC, KEYLESS, MESSAGE, MULTI, SELECT, UNWATCH
+from makoredis.server.lookup.routes import Route
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.request import NO_STOP, Request
+from makoredis.txn.commit.messages import Part
+from resp.replies import OK
+
+_WITHOUT_KEYS: Final = KEYLESS | MESSAGE | SELECT | BETWEEN | UNWATCH
+"""These go to the shard of the request's first key, so its messages keep their order."""
+_KINDS: Final = _WITHOUT_KEYS | MULTI | EXEC | BLOCKING
+_NOWHERE: Final = 0
+"""In place of a command's shard: MULTI and EXEC."""
+_DIVIDED: Final = -1
+"""Likewise: each shard gets the command with its own keys."""
+_WORDS_PER_KEY: Final = {"MGET": 1, "MSET": 2, "DEL": 1, "UNLINK": 1, "EXISTS": 1, "TOUCH": 1}
+"""The commands that divide by key."""
+_ERROR: Final = ord("-")
+
+
+def place(member: Member, table: SlotTable) -> bool:
+    """Finds the shard of each command and key of a request. False: it cannot be executed at the shards."""
+    request, names = member.request, member.names
+    if request.kinds & ~_KINDS or not names or request.routes[0].kind == BLOCKING:
+        return False
+    shards = [table.shard_of(name[1]) for name in names]
+    places: list[int] = []
+    taken = 0
+    for at, route in enumerate(request.routes):
+        argv = request.commands[at]
+        if route.only_key:
+            places.append(shards[taken])
+            taken += 1
+        elif route.kind & (MULTI | EXEC | _WITHOUT_KEYS):
+            places.append(shards[0] if route.kind & _WITHOUT_KEYS else _NOWHERE)
+        else:
+            count = len(names_of(route, argv, request.context_at(at)[0]))
+            own = set(shards[taken : taken + count]) or {shards[0]}
+            if len(own) > 1 and count * _WORDS_PER_KEY.get(route.name, 0) != len(argv) - 1:
+                return False
+            places.append(_DIVIDED if len(own) > 1 else own.pop())
+            taken += count
+    divided: dict[int, list[Name]] = {}
+    for at, name in enumerate(names):
+        own_names = divided.get(shards[at])
+        if own_names is None:
+            divided[shards[at]] = [name]
+        else:
+            own_names.append(name)
+    member.places, member.divided = places, divided
+    return True
+
+
+class _Share:
+    """One shard's commands, and then their replies."""
+
+    def __init__(self, database: int, protocol: int) -> None:
+        self.request = Request(0, database, protocol)
+        self.database = database
+        self.protocol = protocol
+        self.routes: list[Route] = []
+        self.commands: list[list[bytes]] = []
+        self.least = 0
+        """How many belong to the group's first step, which has to be answered however long that is."""
+        self.replies: list[bytes] = []
+        self.nanos: list[int] = []
+        self.taken = 0
+
+    def add(self, route: Route, argv: list[bytes], database: int, protocol: int) -> None:
+        if database != self.database or protocol != self.protocol:
+            self.database, self.protocol = database, protocol
+            self.request.switches = {**(self.request.switches or {}), len(self.routes): (database, protocol)}
+        self.routes.append(route)
+        self.commands.append(argv)
+
+
+class Division:
+    """A group's commands, divided among the shards."""
+
+    def __init__(self, group: Group) -> None:
+        self.group = group
+        first = group.members[0].request
+        self._divided = group.divided()
+        self._shares = {shard: _Share(first.database, first.protocol) for shard in self._divided}
+        self._awaited: set[Name] = set()
+        for member in group.members:
+            self._add(member, first.step_end(0) if member.request is first else 0)
+
+    def _add(self, member: Member, least: int) -> None:
+        request, shares = member.request, self._shares
+        database, protocol = request.database, request.protocol
+        for at, shard in enumerate(member.places):
+            route, argv = request.routes[at], request.commands[at]
+            if request.switches is not None:
+                database, protocol = request.context_at(at)
+            if shard > 0:
+                shares[shard].add(route, argv, database, protocol)
+            elif shard == _DIVIDED:
+                step, words = _WORDS_PER_KEY[route.name], dict[int, list[bytes]]()
+                for first in range(1, len(argv), step):
+                    own = words.setdefault(self.group.owners[database, argv[first]], [argv[0]])
+                    own += argv[first : first + step]
+                for each, own in words.items():
+                    shares[each].add(route, own, database, protocol)
+            if at + 1 == least:
+                for share in shares.values():
+                    share.least = len(share.routes)
+
+    def parts(self, scripting: Scripting, now_ms: int) -> dict[int, Part]:
+        """What each shard is sent."""
+        group, parts = self.group, dict[int, Part]()
+        first, after_ts = group.members[0], group.after_ts()
+        for shard, share in self._shares.items():
+            share.request.set_commands(share.routes, share.commands)
+            share.request.no_touch = first.request.no_touch
+            least = share.least if group.is_read_only else len(share.routes)
+            operation = wire_encode(RunPart(message_of(scripting, [share.request]), now_ms, least))
+            names = self._divided[shard] if group.is_shared else list(dict.fromkeys(self._divided[shard]))
+            locks = locks_on(names, is_exclusive=not group.is_read_only)
+            parts[shard] = Part(operation, locks, first.watched(names), after_ts)
+        return parts
+
+    def take_votes(self, results: Mapping[int, bytes]) -> bool:
+        """Takes in what the shards have answered. False: one of them votes no."""
+        self._awaited = set()
+        for shard, encoded in results.items():
+            voted, share = decode_voted(encoded), self._shares[shard]
+            if voted.is_refused:
+                return False
+            share.replies, share.nanos = voted.replies, voted.nanos
+            self._awaited.update(voted.awaited)
+        return True
+
+    def overtakers(self) -> list[Member]:
+        """The pipelines that would get ahead of a blocked client, which is to be served between two of their steps."""
+        found: list[Member] = []
+        for member in self.group.members if self._awaited else ():
+            awaited = [name for name in member.names if name in self._awaited]
+            if len(set(awaited)) < len(awaited) and member.request.step_end(0) < len(member.places):
+                found.append(member)
+        return found
+
+    def answer(self) -> None:
+        """Gives each request its result. Reads whose replies were too long end before their first step without one."""
+        for member in self.group.members:
+            self._answer(member)
+
+    def _answer(self, member: Member) -> None:
+        request, nanos, steps, elements = member.request, list[int](), list[bytes](), list[bytes]()
+        request.set_result(b"", 0, nanos, NO_STOP)
+        is_in_block = is_cut = False
+        for at, shard in enumerate(member.places):
+            if shard == _NOWHERE:
+                reply, is_in_block = b"" if not is_in_block else exec_replies(elements), not is_in_block
+                nanos.append(0)
+                if is_in_block:
+                    elements = []
+                    continue
+            else:
+                reply = self._take(self._shares[shard], nanos) if shard > 0 else self._join(request, at, nanos)
+                is_cut = is_cut or not reply
+                if not is_cut and reply[0] == _ERROR:
+                    request.own_notes().failed.append(at)
+                    request.own_notes().errors.append(reply[1:33].decode("latin-1").rstrip())
+            if is_in_block:
+                elements.append(reply)
+            elif not is_cut:
+                steps.append(reply)
+                request.count = at + 1
+        request.replies = steps[0] if len(steps) == 1 else b"".join(steps)
+        if member.session.then is not None:
+            request.sizes = [len(each) for each in elements]
+
+    @staticmethod
+    def _take(share: _Share, nanos: list[int]) -> bytes:
+        """A shard's next reply; empty if it has stopped before."""
+        at = share.taken
+        share.taken += 1
+        nanos.append(share.nanos[at] if at < len(share.replies) else 0)
+        return share.replies[at] if at < len(share.replies) else b""
+
+    def _join(self, request: Request, at: int, nanos: list[int]) -> bytes:
+        """The reply of a command that was divided by key."""
+        route, argv, database = request.routes[at], request.commands[at], request.context_at(at)[0]
+        owners = [self.group.owners[database, key] for key in argv[1 :: _WORDS_PER_KEY[route.name]]]
+        times: list[int] = []
+        replies = {shard: self._take(self._shares[shard], times) for shard in dict.fromkeys(owners)}
+        nanos.append(sum(times))
+        if b"" in replies.values():
+            return b""
+        if route.name == "MSET":
+            return OK.encoded
+        if route.name != "MGET":
+            return b":%d\r\n" % sum([int(reply[1:]) for reply in replies.values()])
+        values = {shard: iter(_elements(reply)) for shard, reply in replies.items()}
+        return b"*%d\r\n%b" % (len(owners), b"".join([next(values[shard]) for shard in owners]))
+
+
+def _elements(array: bytes) -> list[bytes]:
+    """The encoded elements of an array of strings and nulls."""
+    elements: list[bytes] = []
+    at = array.index(b"\n") + 1
+    while at < len(array):
+        end = array.index(b"\n", at) + 1
+        if array[at] == ord("$") and array[at + 1] != ord("-"):
+            end += int(array[at + 1 : end]) + 2
+        elements.append(array[at:end])
+        at = end
+    return elements

@@ -1,0 +1,286 @@
+"""The mode *fetch and execute*, for scripts and for commands that combine values of several shards.
+
+The values of all keys are fetched under locks, the commands run here on a keyspace that holds just those (`workspace`),
+and each shard gets its effects, all or none. A run that touches a key which was not fetched changes nothing, and is
+repeated with it; after too many keys or runs, with locks on all shards (`escalation`).
+"""
+
+import traceback
+from collections.abc import Callable, Iterable, Mapping
+from itertools import islice
+from random import Random
+from typing import Final
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal
+from makoredis.base.record import wire_encode
+from makoredis.cluster.full_disk import refusal_for
+from makoredis.cluster.node import Node
+from makoredis.commands.search.questions import QUESTIONS
+from makoredis.data.effects import Effect
+from makoredis.data.slot_table import SlotTable
+from makoredis.server.crossshard.delta_fetch import Borrowing, Values
+from makoredis.server.crossshard.escalation import LockedShards
+from makoredis.server.crossshard.member import Group, Member, Needs
+from makoredis.server.crossshard.parts import Missing
+from makoredis.server.crossshard.workspace import NAMES_MAX, Scratch
+from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers
+from makoredis.server.execute.operations import Fetch, Surveyed, decode_surveyed
+from makoredis.server.execute.snapshot_reads import SnapshotReads
+from makoredis.server.execute.values import survey
+from makoredis.server.lookup.keys import Name, divide, lock_on_all, locks_on, ranges_of, wants_names
+from makoredis.server.lookup.reach import CENSUS, EXEC, MULTI, OTHER, Reach
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.state.oversize import TOO_LARGE, Oversize
+from makoredis.server.turn.clock import TurnClock
+from makoredis.txn.commit.coordinator import PATIENCE_MAX_US
+from makoredis.txn.commit.messages import Part
+from resp.encode import encode
+
+NAME_US: Final = 25
+"""What it takes to list, send and take in the name of a key, on a busy machine."""
+FEW_NAMES: Final = 1000
+"""So many fit into the time that any transaction has."""
+RUNS_MAX = 32
+"""How often a command is repeated because it touched keys that it had not named; then it locks whole shards."""
+RUN_NAMES: Final = 50
+"""A run costs about as much as fetching so many keys, beside those that it locks."""
+
+
+class Fetching:
+    """Runs requests on values from anywhere."""
+
+    def __init__(
+        self,
+        node: Node,
+        clock: TurnClock,
+        handlers: Handlers,
+        pubsub: PubSub,
+        oversize: Oversize,
+        snapshot: SnapshotReads,
+    ) -> None:
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        self.pubsub = pubsub
+        self.oversize = oversize
+        self.snapshot = snapshot
+        self.shards = node.shards
+        self.scripting = handlers.scripting
+        self.borrowing = Borrowing(node)
+
+    # -- what a request needs
+
+    def survey(self, member: Member) -> None:
+        """Puts a request into this mode, with what its commands are known to need beyond their keys."""
+        request, needs = member.request, Needs()
+        member.needs = needs
+        for at, route in enumerate(request.routes) if request.kinds & (CENSUS | OTHER) else ():
+            if route.reach is Reach.EVERYTHING:
+                database = request.context_at(at)[0]
+                needs.walks = needs.walks or set()
+                needs.ranges.update(dict.fromkeys(ranges_of(route.row, request.commands[at], database)))
+                if wants_names(route):
+                    needs.walks.add(0 if route.name in QUESTIONS else database)
+
+    def widen(self, member: Member, missing: Missing) -> None:
+        """Has a request's next run get what the last one has lacked."""
+        needs = member.own_needs()
+        needs.missing, member.names = None, [*member.names, *missing.names]
+        if len(member.names) > NAMES_MAX:
+            needs.is_escalated, needs.walks = True, needs.walks or set()
+        if missing.needs_all_shards():
+            needs.ranges.update(missing.ranges)
+            needs.walks = missing.walks | (needs.walks or set())
+        needs.runs -= missing.is_building  # waiting for an index is no reason to escalate
+
+    def needs_shards(self, member: Member) -> bool:
+        """Begins a run. Returns False if it is over: the request names no keys, or the snapshot has them."""
+        needs, request, slots, snapshot = member.own_needs(), member.request, self.shards.slots, self.snapshot
+        needs.runs += 1
+        if needs.runs > RUNS_MAX and needs.runs * (RUN_NAMES + len(member.names) // 2) > self._remote_key_count():
+            needs.is_escalated, needs.walks = True, needs.walks or set()
+        if needs.walks is not None and not needs.seed:
+            needs.seed = self.node.rng.getrandbits(32)
+        names = [(watch.db, watch.key) for watch in request.watches] if needs.is_escalated else member.names
+        if not names and needs.walks is None:  # whether it gets by without keys is seen by trying
+            self._try([member], names, Values({}), lambda scratch: self.run(member, scratch))
+            return False
+        is_read = not request.is_write and not request.watches and snapshot.may_read(member.session)
+        if is_read and snapshot.has(names) and (needs.walks is None or snapshot.has_all()):
+            self._try([member], names, self._of_snapshot(needs, names), lambda scratch: self.run(member, scratch))
+            member.ts = self.shards.snapshot.ts
+            return False
+        divided = divide(slots, names)
+        member.divided = divided if needs.walks is None else {each: divided.get(each, []) for each in slots.shards}
+        return True
+
+    def _of_snapshot(self, needs: Needs, names: list[Name]) -> Values:
+        """What a request reads. It must not be changed."""
+        snapshot = self.snapshot
+        values = Values({name: stored for name in names if (stored := snapshot.guess(name)) is not None})
+        if needs.walks is not None:
+            views = [snapshot.view(shard) for shard in self.shards.snapshot.local]
+            values.surveys = [survey(view, needs.walks, [*needs.ranges]) for view in views]
+        if needs.is_escalated:
+            values.read_other = snapshot.read_any
+        return values
+
+    def _remote_key_count(self) -> int:
+        """How many keys an escalation would copy. Without a replica to guess from, a script may find only one more key
+        in each run; it goes on until its runs have cost as much as that copy."""
+        shards = self.shards
+        summaries = [self.node.summaries.of(shard) for shard in shards.slots.shards if not shards.holds(shard)]
+        return sum([counts[0] for each in summaries if each is not None for counts in each.databases.values()])
+
+    @staticmethod
+    def runs_unlocked(member: Member) -> bool:
+        """Whether a request that is alone runs when its locks are gone, so that it may take as long as it likes.
+
+        An escalated one reads the local replicas, so it has to run under its locks even if it only reads. It commits
+        through the logs then, too: the lease that would confirm a read does not outlast a long run."""
+        return not member.request.is_write and not member.own_needs().is_escalated
+
+    def expected_us(self, member: Member) -> int:
+        """About how long a request holds its locks."""
+        needs = member.own_needs()
+        if needs.is_escalated:
+            return PATIENCE_MAX_US
+        walked = 0
+        for number in needs.walks or ():
+            walked += sum(self._sizes(number))
+        for number, wanted in needs.ranges:
+            sizes = self._sizes(number)
+            walked += sum(sizes) if wanted.limit is None else sum([min(size, wanted.limit) for size in sizes])
+        return int(needs.seconds * 1e6) + NAME_US * max(0, walked - FEW_NAMES)
+
+    def _sizes(self, number: int) -> list[int]:
+        """How many keys each shard has in a database."""
+        shards, sizes = self.shards, list[int]()
+        for shard in shards.slots.shards:
+            if shards.holds(shard):
+                sizes.append(shards.snapshot.local[shard].space.databases[number].size)
+            elif (summary := self.node.summaries.of(shard)) is not None and number in summary.databases:
+                sizes.append(summary.databases[number][0])
+        return sizes
+
+    # -- a transaction
+
+    def parts(self, group: Group) -> dict[int, Part]:
+        """What each shard has to fetch. Members of a group differ only in their keys, as far as shards know."""
+        first, parts = group.members[0], dict[int, Part]()
+        needs, writes, after_ts = first.own_needs(), first.request.is_write, group.after_ts()
+        runs_locked = group.is_shared or not group.is_read_only
+        may_borrow = runs_locked and all(each.own_needs().may_borrow for each in group.members)
+        walks = None if needs.walks is None else sorted(needs.walks)
+        whole = [] if walks is None else lock_on_all(is_exclusive=writes)
+        for shard, names in group.divided().items():
+            known_ts = self.borrowing.known_ts(shard) if may_borrow else 0
+            fetch = Fetch(names, first.request.no_touch, writes, known_ts, walks, [*needs.ranges], needs.is_escalated)
+            locks = whole + locks_on(names, is_exclusive=writes)
+            parts[shard] = Part(wire_encode(fetch), locks, first.watched(names), after_ts)
+        return parts
+
+    def combine(
+        self, group: Group, results: Mapping[int, bytes], run: Callable[[Scratch], None]
+    ) -> dict[int, list[Effect]] | None:
+        """Has `run` run the commands on what was fetched. Returns every shard's effects; None if the run was void, or
+        there was none: a disk is full, or a value cannot be borrowed."""
+        if b"" in results.values():
+            return self._fail(group, None)
+        first, surveys = group.members[0], {shard: decode_surveyed(results[shard]) for shard in sorted(results)}
+        refusals = sorted({each.refusal for each in surveys.values() if each.refusal is not None})
+        refusal = next(iter(refusals), None)
+        if len(refusals) == 1:
+            refusal = refusal_for(refusal, [route.row for each in group.members for route in each.request.routes])
+        if refusal is not None:
+            group.dissolve()
+            if not group.is_shared:
+                first.own_needs().refusal, first.request.is_write = refusal, False
+            return None
+        values = self.borrowing.values(surveys, group.owners)
+        if values is None:
+            group.may_repeat = True
+            for each in group.members:
+                each.own_needs().may_borrow = False
+            return None
+        owner = self._owner({name[1]: shard for name, shard in group.owners.items()}, surveys)
+        if first.own_needs().is_escalated:
+            values.read_other = LockedShards(self.shards, surveys, owner).read
+        scratch = self._try(group.members, group.owners, values, run)
+        if scratch.missing:
+            return None
+        if not self.oversize.takes((scratch.effects, scratch.notices)):  # a commit has them all
+            return self._fail(group, TOO_LARGE)
+        if first.request.is_write:
+            self.shards.coordinator.notify(scratch.notices)
+        return scratch.effects_by_shard(owner, results)
+
+    def _fail(self, group: Group, error: ClientError | None) -> dict[int, list[Effect]] | None:
+        """Nothing may take place. A request that is alone is answered with the error; None: with an internal one."""
+        if group.is_shared:
+            group.dissolve()
+            return None
+        request = group.members[0].request
+        request.fail(encode(INTERNAL_ERROR if error is None else self.handlers.stats.error_reply(error), 2))
+        return {}
+
+    def _try(
+        self, members: list[Member], names: Iterable[Name], values: Values, run: Callable[[Scratch], None]
+    ) -> Scratch:
+        """Has `run` run requests in a workspace that guesses from this node's snapshot.
+
+        A run that is void leaves no trace: neither in the counters of the commands that its scripts have called, nor
+        with those who see all commands."""
+        needs = members[0].own_needs()
+        rng = self.node.rng if needs.walks is None else Random(needs.seed)
+        ranges = dict(zip(needs.ranges, zip(*[each.ranges for each in values.surveys])))
+        scratch = Scratch(self.node, self.handlers, names, values, rng, self.snapshot.guess, ranges)
+        scratch.access.count_receivers = self.pubsub.count_receivers
+        self.scripting.hold()
+        try:
+            run(scratch)
+        finally:
+            self.scripting.let_go(is_void=bool(scratch.missing))
+            scratch.close()
+        return scratch
+
+    def run(self, member: Member, scratch: Scratch) -> None:
+        """Runs a request, behind whatever has run there before, and notes what it is the first to lack."""
+        needs, request, missing = member.own_needs(), member.request, scratch.missing
+        if needs.is_killed:
+            return
+        self.scripting.session = member.session
+        began, kill_count, known_count = self.node.now(), self.scripting.kill_count, len(missing.names)
+        try:
+            scratch.run(request, needs.refusal, self.clock.now_ms)
+        except Fatal:
+            raise
+        except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
+            console.log("error", f"a command of {member.session.address} failed:\n{traceback.format_exc()}")
+            request.fail(encode(INTERNAL_ERROR, 2))
+        if missing:
+            names = dict.fromkeys(islice(missing.names, known_count, None))
+            names = names if needs.missing is None else needs.missing.names | names
+            own = Missing(names, missing.sizes, set(missing.walks), dict(missing.ranges), missing.is_building)
+            needs.missing = own if own else None
+        needs.seconds = self.node.now() - began
+        if needs.seconds > self.node.settings.tick_seconds:
+            self.node.keep_alive()
+        if self.scripting.kill_count > kill_count:
+            needs.is_killed = sum([not route.kind & (MULTI | EXEC) for route in request.routes]) == 1
+
+    def _owner(self, shards: Mapping[bytes, int], surveys: Mapping[int, Surveyed]) -> Callable[[bytes], int]:
+        """Says whose a key is: whom it was fetched from, or who says so of itself."""
+        tables: dict[int, SlotTable] = {}
+
+        def owner(key: bytes) -> int:
+            known = shards.get(key)
+            if known is not None:
+                return known
+            if not tables:
+                tables.update({shard: SlotTable.decode(each.table) for shard, each in surveys.items() if each.table})
+            claims = (shard for shard, table in tables.items() if table.shard_of(key) == shard)
+            return next(claims, self.shards.slots.shard_of(key))
+
+        return owner

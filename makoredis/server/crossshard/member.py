@@ -1,0 +1,161 @@
+"""A request at the scheduler, and a group commit of several."""
+
+from typing import Final
+
+from makoredis.server.crossshard.parts import Missing
+from makoredis.server.lookup.keys import Name, Wanted
+from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.session import Session, State
+from makoredis.txn.commit.coordinator import Verdict
+from makoredis.txn.commit.messages import WatchedKey
+
+NAMES_MAX: Final = 2000
+"""Keys of a group's members; the next request begins another group."""
+BYTES_MAX: Final = 1024 * 1024
+"""The same for their arguments."""
+SETBACKS_MAX: Final = 4
+"""After so many groups that came to nothing, or runs that lacked keys, a request goes on by itself."""
+
+Line = tuple[Name, frozenset[int], bool]
+"""A key, the shards that its requests need, and whether they may be in a group (`contention`)."""
+
+
+class Needs:
+    """What a request in the mode *fetch and execute* needs beyond the keys that it names. Its runs find that out."""
+
+    def __init__(self) -> None:
+        self.seed = 0
+        """Of chance, for commands on all keys: what they pick in one run has been fetched in the next."""
+        self.walks: set[int] | None = None
+        """Of commands on all keys: the databases of which all keys' names are needed; None: no such commands."""
+        self.ranges: dict[Wanted, None] = {}
+        """The ordered ranges that every shard has to send; only with `walks`."""
+        self.missing: Missing | None = None
+        """What its last run has lacked."""
+        self.runs = 0
+        self.seconds = 0.0
+        """How long the last run took."""
+        self.is_escalated = False
+        """Whether it locks all shards whole, and may touch any key (`escalation`)."""
+        self.is_killed = False
+        """Whether it is a script that SCRIPT KILL has ended before it wrote anything: its result stays what it is."""
+        self.refusal: str | None = None
+        """The error for writes, when a shard's leader has said that it takes none. Then the request only reads."""
+        self.may_borrow = True
+        """Whether large values may be those of this node's replicas (`delta_fetch`)."""
+
+
+class Member:
+    """One request, from its arrival at the scheduler to its verdict."""
+
+    def __init__(self, session: Session) -> None:
+        self.session = session
+        self.request: Request = session.copy()
+        """The session may give up and go on, while a transaction that has this request is still under way."""
+        self.names = session.names()
+        """With those that a run has lacked."""
+        self.size = session.size()
+        self.divided: dict[int, list[Name]] = {}
+        """The keys that are locked one by one, by shard."""
+        self.places: list[int] = []
+        """To execute at the shards: the shard of each command (`at_shards`)."""
+        self.needs: Needs | None = None
+        """None: it executes at the shards."""
+        self.may_join = False
+        """Whether it may share a group commit."""
+        self.has_met_locks = False
+        """Whether it had better wait for its locks than try them."""
+        self.setbacks = 0
+        """How many of its groups came to nothing."""
+        self.since_us = 0
+        """When it first had to run alone, which is when its time limit began; 0: it has not had to."""
+        self.verdict = Verdict.DONE
+        self.ts = 0
+
+    def is_live(self) -> bool:
+        """Whether its client still waits for it."""
+        return self.session.state is State.SCHEDULED and self.session.sequence == self.request.sequence
+
+    def own_needs(self) -> Needs:
+        """`needs`, where it is known to fetch."""
+        assert self.needs is not None
+        return self.needs
+
+    def can_share(self) -> bool:
+        """Whether the shards need to know nothing of it but its keys, and nobody who it was that changed them."""
+        needs, request = self.needs, self.request
+        if needs is not None and (needs.walks is not None or needs.refusal is not None or needs.runs > SETBACKS_MAX):
+            return False
+        return not (request.watches or request.no_touch or request.before) and self.session.tracking is None
+
+    def watched(self, names: list[Name]) -> list[WatchedKey]:
+        """Those of some keys that must not have been written."""
+        if not self.request.watches:
+            return []
+        among = set(names)
+        return [watch for watch in self.request.watches if (watch.db, watch.key) in among]
+
+
+class Group:
+    """The requests of one two-phase commit, which are all in one mode. It is its own ticket at the coordinator."""
+
+    def __init__(self, first: Member, *, is_shared: bool = True) -> None:
+        self.is_fetched = first.needs is not None
+        self.is_read_only = not first.request.is_write
+        self.is_shared = is_shared
+        """False: it is one request's own, and the coordinator retries it."""
+        self.is_ordered = False
+        """Whether it waits for its locks instead of trying them."""
+        self.is_mixed = False
+        """Whether some members need nodes that others do not."""
+        self.members: list[Member] = []
+        self.owners: dict[Name, int] = {}
+        """The shard of each key."""
+        self.name_count = 0
+        self.size = 0
+        self.lines: list[Line] = []
+        """Those that a request of its own keeps busy."""
+        self.growths = 0
+        """How many groups have passed their locks on to this one."""
+        self.is_locking = False
+        """From its beginning until it has all votes, or is refused."""
+        self.may_repeat = False
+        """Whether it was given up for a reason that the next attempt will not have."""
+
+    def has_room(self, member: Member) -> bool:
+        """Requests that were placed before and after a key moved are kept apart: only one shard would lock it."""
+        for shard, names in member.divided.items():
+            for name in names:
+                if self.owners.get(name, shard) != shard:
+                    return False
+        return self.name_count + len(member.names) <= NAMES_MAX and self.size + member.size <= BYTES_MAX
+
+    def add(self, member: Member) -> None:
+        self.members.append(member)
+        self.name_count += len(member.names)
+        self.size += member.size
+        for shard, names in member.divided.items():
+            for name in names:
+                self.owners[name] = shard
+
+    def divided(self) -> dict[int, list[Name]]:
+        """Its keys by shard, each once."""
+        if not self.is_shared:
+            return self.members[0].divided
+        divided: dict[int, list[Name]] = {}
+        for name, shard in self.owners.items():
+            names = divided.get(shard)
+            if names is None:
+                divided[shard] = [name]
+            else:
+                names.append(name)
+        return divided
+
+    def after_ts(self) -> int:
+        """The highest timestamp that any of the clients has seen."""
+        return max([member.session.seen_ts for member in self.members])
+
+    def dissolve(self) -> None:
+        """Another group of these requests would fail in the same way: each has to run alone."""
+        for member in self.members:
+            member.may_join = False

@@ -1,0 +1,266 @@
+"""The one scheduler of transactions over several shards: it begins each at the coordinator, and takes its verdict.
+
+A request executes at the shards if it can (`at_shards`), and otherwise fetches its values (`fetching`). Either way it
+is a member of a group commit, as `contention` decides.
+
+* A shared group has a single attempt. If that fails, nothing has happened and its members go again.
+* A shard's vote of no, for a full disk for example, sends the members to the other mode, which has the exact replies.
+* A group that fetches takes the locks that are free. Members that want others leave it, and cost the rest nothing.
+* If members touch keys that they have not named, the run counts for nothing and the group *grows*: one with these keys,
+  too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
+"""
+
+from collections.abc import Hashable, Mapping
+from functools import partial
+from typing import Final
+
+from makoredis.cluster.net.batch_messages import Stop
+from makoredis.cluster.node import Node
+from makoredis.data.effects import Effect
+from makoredis.server.crossshard.at_shards import Division, place
+from makoredis.server.crossshard.contention import Contention
+from makoredis.server.crossshard.fetching import Fetching
+from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
+from makoredis.server.crossshard.parts import Missing
+from makoredis.server.crossshard.workspace import Scratch
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.request import NO_NANOS
+from makoredis.server.sessions.session import Session, State
+from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.commit.messages import Part, TransactionId
+from makoredis.txn.shard.slot_migration import decode_moved
+from resp.encode import encode
+from resp.replies import NULL_ARRAY
+
+SECONDS_MAX = 0.02
+"""After running for so long, a group that fetches leaves its other members to the next one."""
+GROWTHS_MAX: Final = 3
+"""So often in a row a group passes its locks on, while others wait for them."""
+PIPELINE_NAMES_MAX: Final = 2000
+"""With more keys, some of them not named by its commands, a pipeline's steps had better be run one by one."""
+NAMES_PER_TURN: Final = 500
+"""With more keys than this, a request's next run waits for the next turn."""
+
+Effects = dict[int, list[Effect]] | None
+"""See `Combine`."""
+
+
+class Scheduler:
+    """The requests of this node's clients that no single leader can run."""
+
+    def __init__(self, node: Node, clients: ClientTable, scripting: Scripting, fetching: Fetching) -> None:
+        self.node = node
+        self.clients = clients
+        self.scripting = scripting
+        self.fetching = fetching
+        self.shards = node.shards
+        self.coordinator = node.shards.coordinator
+        self.contention = Contention(node)
+        self.ended: list[Member] = []
+        """Each has its verdict, and with DONE its result. The router takes them."""
+        self.committed_groups = 0
+        self.committed_requests = 0
+        """Of the groups that could be shared."""
+        self._divisions: dict[Group, Division] = {}
+
+    # -- arriving
+
+    def add(self, session: Session, *, must_fetch: bool) -> bool:
+        """Takes a session's request. Returns False, and does nothing, if it would have to fetch."""
+        member = Member(session)
+        if must_fetch:
+            self.fetching.survey(member)
+        elif not place(member, self.shards.slots.table):
+            return False
+        session.state = State.SCHEDULED
+        self._start(member)
+        return True
+
+    def coordinate(self, ticket: Hashable, parts: Mapping[int, Part], author: int, *, is_read_only: bool) -> None:
+        """Begins a transaction of operations on whole shards. It shares nothing, and its sender takes the verdict."""
+        self.coordinator.begin(ticket, parts, is_read_only=is_read_only, author=author)
+
+    def _start(self, member: Member) -> None:
+        """Starts a request, or starts it again with more keys."""
+        if not member.is_live():
+            return
+        if member.needs is not None and not self.fetching.needs_shards(member):
+            self._ran(member)
+            return
+        member.may_join, member.setbacks, member.since_us = member.can_share(), 0, 0
+        self.contention.add(member)
+
+    def has_work(self) -> bool:
+        return len(self.ended) > 0 or self.contention.has_work()
+
+    def tick(self) -> None:
+        for member in self.contention.tick():
+            self._end(member, Verdict.NOT_DONE)
+
+    # -- one group
+
+    def begin(self) -> None:
+        """Begins the groups that need not wait."""
+        if self.contention.has_work():
+            for group in self.contention.take():
+                self._prepare(group, None)
+
+    def _prepare(self, group: Group, replaces: TransactionId | None) -> None:
+        first, is_alone = group.members[0], not group.is_shared
+        if group.is_fetched:
+            group.is_read_only = self.fetching.runs_unlocked(first) if is_alone else group.is_read_only
+            parts, has_combine = self.fetching.parts(group), not (is_alone and group.is_read_only)
+        else:
+            division = self._divisions[group] = Division(group)
+            parts, has_combine = division.parts(self.scripting, self.scripting.clock.now_ms), True
+        self.coordinator.begin(
+            group,
+            parts,
+            is_read_only=group.is_read_only,
+            combine=partial(self._combine, group) if has_combine else None,
+            is_tentative=group.is_shared,
+            is_ordered=group.is_ordered,
+            is_mixed=group.is_mixed,
+            replaces=replaces,
+            may_lack=group.is_fetched and len(group.members) > 1 and not group.is_ordered and replaces is None,
+            combine_us=self.fetching.expected_us(first) if is_alone and group.is_fetched else 0,
+            since_us=first.since_us if is_alone else 0,
+            author=first.session.id if is_alone else 0,
+        )
+
+    def _combine(self, group: Group, results: Mapping[int, bytes]) -> Effects:
+        """All shards have voted. Returns None if nothing is to be committed."""
+        is_in_round = self.contention.make_way(group)
+        if not group.is_shared and not group.members[0].is_live():
+            return None
+        if not group.is_fetched:
+            return self._count_votes(group, results)
+        blocked = {(lock.db, lock.key) for lock in self.coordinator.lacking(self.coordinator.combined)}
+        if blocked:
+            self._leave_out(group, blocked)
+        return self.fetching.combine(group, results, partial(self._run, group, is_in_round)) if group.members else None
+
+    def _count_votes(self, group: Group, results: Mapping[int, bytes]) -> Effects:
+        """The shards commit what they have prepared, unless one votes no or a blocked client would be overtaken."""
+        division = self._divisions[group]
+        if not division.take_votes(results):
+            members, group.members = group.members, []
+            for member in members:
+                self.fetching.survey(member)
+                self.clients.defer(partial(self._start, member))
+            return None
+        overtakers = division.overtakers()
+        for member in overtakers:
+            group.members.remove(member)
+            self._split(member)
+        group.may_repeat = bool(overtakers)
+        return None if overtakers else {}
+
+    def _leave_out(self, group: Group, blocked: set[tuple[int, bytes | None]]) -> None:
+        """A group has not got these keys. The members that want one wait for it in another group."""
+        members, group.members = group.members, []
+        for member in members:
+            if blocked.isdisjoint(member.names):
+                group.members.append(member)
+            else:
+                member.has_met_locks = True
+                self.contention.add(member)
+        group.owners = {name: shard for name, shard in group.owners.items() if name not in blocked}
+
+    def _run(self, group: Group, is_in_round: bool, scratch: Scratch) -> None:
+        """Runs the members that there is time for. The others leave."""
+        now, missing, members = self.node.now, scratch.missing, group.members
+        latest = now() + SECONDS_MAX
+        for count, member in enumerate(members, 1):
+            self.fetching.run(member, scratch)
+            is_late = count < len(members) and now() > latest
+            if is_late:
+                self.contention.ran_out_of_time(count)
+            if is_late or missing.needs_all_shards():
+                for each in members[count:]:
+                    self.contention.add(each)
+                group.members = members[:count]
+                break
+        if missing and group.is_shared:
+            group.may_repeat = True
+            self._grow(group, missing, is_in_round=is_in_round)
+
+    def _grow(self, group: Group, missing: Missing, *, is_in_round: bool) -> None:
+        """Passes members and locks on to a group that has these keys, too, if there may be one."""
+        more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
+        is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
+        if is_much or group.growths >= GROWTHS_MAX or not self.coordinator.hears(more.values()):
+            return
+        heir = Group(group.members[0])
+        heir.members, group.members = group.members, []
+        heir.owners, heir.growths, heir.is_mixed = group.owners | more, group.growths + 1, group.is_mixed
+        self.contention.lock(heir, is_in_round=is_in_round)
+        self._prepare(heir, self.coordinator.combined)
+
+    # -- verdicts
+
+    def finished(self, group: Group, result: Finished) -> None:
+        """A group's transaction is over."""
+        self.contention.ended(group)
+        members, verdict, division = group.members, result.verdict, self._divisions.pop(group, None)
+        if verdict is Verdict.DECLINED:
+            self._declined(group, result)
+            return
+        if verdict is Verdict.MOVED:
+            for moved in result.results.values():
+                self.shards.slots.learn(decode_moved(moved))
+        elif verdict is Verdict.DONE and division is not None:
+            division.answer()
+        if group.is_shared and verdict in (Verdict.DONE, Verdict.UNKNOWN):
+            self.committed_groups += 1
+            self.committed_requests += len(members)
+        for member in members:
+            member.ts = result.ts
+            if verdict is Verdict.WATCH_FAILED:
+                replies = member.request.replies_of_step(0, encode(NULL_ARRAY, member.request.protocol))
+                member.request.set_result(replies, member.request.step_end(0), NO_NANOS, Stop.NONE)
+                self._end(member, Verdict.DONE)
+            elif verdict is Verdict.DONE and member.needs is not None:
+                member.needs.missing = None  # its group may have grown by that
+                if not group.is_shared and group.is_read_only:
+                    self.fetching.combine(group, result.results, partial(self.fetching.run, member))
+                self._ran(member)
+            else:
+                self._end(member, verdict)
+
+    def _declined(self, group: Group, result: Finished) -> None:
+        """Nothing was done."""
+        others: list[Member] = []
+        for member in group.members:
+            if member.needs is not None and member.needs.missing is not None:
+                self._ran(member)
+            elif not group.is_shared:
+                self._start(member)
+            else:
+                others.append(member)
+        group.may_repeat = group.may_repeat or result.is_late
+        self.contention.declined(group, others, {(lock.db, lock.key) for lock in result.blocked})
+
+    def _ran(self, member: Member) -> None:
+        """A run in a workspace is over: the request has its result, or starts again with what it has lacked."""
+        missing, request = member.own_needs().missing, member.request
+        if missing is None:
+            self._end(member, Verdict.DONE)
+            return
+        self.fetching.widen(member, missing)
+        if len(member.names) > PIPELINE_NAMES_MAX and request.step_end(0) < len(request.routes):
+            self._split(member)
+        elif len(member.names) > NAMES_PER_TURN or missing.is_building:
+            self.clients.defer(partial(self._start, member))
+        else:
+            self._start(member)
+
+    def _split(self, member: Member) -> None:
+        """Hands a pipeline back, of which nothing has happened, to be run in smaller pieces."""
+        member.request.set_result(b"", 0, NO_NANOS, Stop.SPLIT)
+        self._end(member, Verdict.DONE)
+
+    def _end(self, member: Member, verdict: Verdict) -> None:
+        member.verdict = verdict
+        self.ended.append(member)

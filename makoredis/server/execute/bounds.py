@@ -1,0 +1,125 @@
+"""Scripts where their keys are.
+
+If all keys that a script names are in one shard, its leader runs it on the shard's state, as it runs any command: no
+value has to travel. The script may use more keys than it names, as long as they are there too and nobody has locked
+them. As soon as it wants others, its run is void, and it runs on its client's node with the values of all keys
+(`workspace`). That is also where it runs from the start if its caller matters: for users who may not do everything, and
+clients that are told of changes to what they have read.
+
+It is first tried in a batch (`leader`), within narrower bounds.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from makoredis.commands.lua.run import RunEnded
+from makoredis.commands.table import CommandRow
+from makoredis.data.access import Access
+from makoredis.server.execute import limits
+from makoredis.server.lookup.keys import Name, names_of
+from makoredis.server.lookup.reach import BLOCKING, MESSAGE, PLAIN, SCRIPT
+from makoredis.server.scripts.scripting import Limits, Scripting
+from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.session import Session
+from makoredis.txn.shard.participant import Participant
+
+BY_SHA1: Final = {"EVALSHA": "EVAL", "EVALSHA_RO": "EVAL_RO"}
+"""And the commands that take the text instead."""
+_WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
+"""Commands that are not on keys, and do the same for everybody."""
+
+
+class Bounds(Limits):
+    """What the commands of one transaction may use beside the keys that they name."""
+
+    def __init__(self, scripting: Scripting, participant: Participant, access: Access, *, is_shared: bool) -> None:
+        """
+        Args:
+            access: to the state of that leader's shard.
+            is_shared: whether it is one of several clients. Then a script must not take long, or see what
+                depends on other shards: all would wait for it.
+        """
+        super().__init__(is_shared=is_shared)
+        self.scripting = scripting
+        self.participant = participant
+        self.access = access
+        self.names: set[Name] = set()
+        """What was used, or may be: nobody else has locked these keys."""
+        self.added: list[Name] = []
+        """The keys that were used without being named."""
+        self._request: Request | None = None
+        self._are_crossed = False
+        self._has_scripts = False
+        self._latest = 0.0
+        """Where it is shared, until when the present scripts may run; monotonic seconds."""
+        self._caller = scripting.session
+        self._libraries = access.space.libraries
+
+    def begin(self, request: Request) -> None:
+        """Commands of a request are run that have to keep to them. `end` has to follow."""
+        has_scripts = request.kinds & SCRIPT != 0
+        if request is not self._request:
+            self._request = request
+            self.names.update(request.names())
+        self._are_crossed, self._has_scripts = False, has_scripts
+        self.access.unnamed = set()
+        if has_scripts:
+            scripting, space = self.scripting, self.access.space
+            space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
+            scripting.bounds, scripting.session = self, scripting.nobody
+            scripting.hold()
+            self._latest = scripting.node.now() + limits.PIPELINE_SECONDS_MAX
+
+    def end(self, *, is_void: bool = False) -> bool:
+        """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
+        unnamed, self.access.unnamed = self.access.unnamed, None
+        counts = not is_void and not self._are_crossed and (not unnamed or all(map(self._is_here, unnamed)))
+        if self._has_scripts:
+            scripting = self.scripting
+            scripting.let_go(is_void=not counts)
+            scripting.bounds, scripting.session = None, self._caller
+            self.access.space.libraries = self._libraries
+        return counts
+
+    def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
+        """A script calls a command. Raises: RunEnded if it is not to be had here."""
+        self.check_time()
+        route = self.scripting.routes.by_name[row.name]
+        if route.kind in (PLAIN, BLOCKING):
+            access = self.access
+            if route.only_key and (access.number, argv[route.only_key]) in self.names:
+                return
+            for name in names_of(route, argv, access.number):
+                if not self._is_here(name):
+                    self._cross()
+            return
+        if route.kind != MESSAGE and row.name not in _WITHOUT_CALLER:
+            self._cross()
+
+    def check_time(self) -> None:
+        """Raises: RunEnded if others have waited long enough."""
+        if self.is_shared and self.scripting.node.now() > self._latest:
+            self._cross()
+
+    def _cross(self) -> None:
+        self._are_crossed = True
+        raise RunEnded("ERR it is run once more elsewhere")  # nobody gets to see this
+
+    def _is_here(self, name: Name) -> bool:
+        if name in self.names:
+            return True
+        in_place = self.participant.in_place
+        if not in_place.is_free([name], is_exclusive=True):
+            return False
+        if self.is_shared and in_place.awaited_shards([name]):
+            return False
+        if not self.is_shared and self.participant.is_synchronous:
+            return False  # it would have to stay locked until it is durable
+        self.names.add(name)
+        self.added.append(name)
+        return True
+
+
+def needs_caller(scripting: Scripting, session: Session) -> bool:
+    """Whether a session's scripts have to run on its own node: for its permissions, its cache, or MONITOR."""
+    return session.is_restricted() or session.tracking is not None or bool(scripting.conditions.monitors.sessions)

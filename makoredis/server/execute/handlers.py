@@ -1,0 +1,111 @@
+"""Calls the handler of a command that needs more than the loop's plain call, or that runs outside a request."""
+
+import traceback
+from typing import Any, Final
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal, SubcommandError
+from makoredis.commands.arguments import wrong_arity
+from makoredis.data.access import Access
+from makoredis.server.execute.limits import ARGUMENTS_MANY
+from makoredis.server.lookup.routes import Route, Routes
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.stats.counters import Stats
+from resp.replies import Error
+
+INTERNAL_ERROR: Final = Error(b"ERR internal error, see the server's log")
+"""To a request that ran into a fault of ours."""
+
+
+class Handlers:
+    """All that a call needs beside the keyspace."""
+
+    def __init__(self, routes: Routes, stats: Stats, conditions: Conditions, scripting: Scripting) -> None:
+        self.routes = routes
+        self.stats = stats
+        self.conditions = conditions
+        self.scripting = scripting
+
+    def call_here(self, session: Session, route: Route, argv: list[bytes]) -> Any:
+        """The reply to a command on the connection, the server, or this node's replica of the definitions."""
+        if _is_from_subscriber(session, route):
+            return _pong_to_subscriber(argv)
+        try:
+            return self.run_here(session, route, argv)
+        except ClientError as error:
+            route.failed += 1
+            return self.stats.error_reply(as_sent(error, argv))
+
+    def run_here(self, session: Session, route: Route, argv: list[bytes]) -> Any:
+        """The same, but an error is raised and not counted."""
+        if not route.is_data:
+            return route.run(session, argv)
+        self.scripting.session = session
+        access = self.scripting.definitions_access()
+        access.protocol = session.protocol
+        return self.run(access, route, argv)
+
+    def call_own(self, session: Session, route: Route, argv: list[bytes]) -> Any:
+        """`call_here` for a part of a transaction: what one command runs into must not end the rest."""
+        try:
+            return self.call_here(session, route, argv)
+        except Fatal:
+            raise
+        except Exception:  # noqa: BLE001 - see above
+            console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
+            return INTERNAL_ERROR
+
+    def run(self, access: Access, route: Route, argv: list[bytes], refusal: str | None = None) -> Any:
+        """Runs one command within a transaction. Raises: ClientError, which does not undo what was done.
+
+        Args:
+            refusal: the error for writes; only the shards' leaders know whether they have disk and replicas.
+        """
+        if refusal is not None:
+            return self._run_refusing(access, route, argv, refusal)
+        access.notes_misses = self.conditions.notes_misses and route.reads
+        if route.runs_scripts:
+            self.scripting.command = argv
+        if len(argv) > ARGUMENTS_MANY:
+            access.space.begins_long(len(argv))
+        if access.leaves_no_trace and route.name != "TOUCH":
+            return self._run_without_trace(access, route, argv)
+        return route.run(access, argv)
+
+    def _run_refusing(self, access: Access, route: Route, argv: list[bytes], refusal: str) -> Any:
+        if route.is_write:
+            raise ClientError(refusal)
+        self.scripting.disk_refusal = refusal
+        try:
+            return self.run(access, route, argv)
+        finally:
+            self.scripting.disk_refusal = None
+
+    def _run_without_trace(self, access: Access, route: Route, argv: list[bytes]) -> Any:
+        database = access.database
+        touched, database.touched = database.touched, {}
+        access.leaves_no_trace = False
+        try:
+            return self.run(access, route, argv)
+        finally:
+            database.touched = touched
+            access.leaves_no_trace = True
+
+
+def as_sent(error: ClientError, argv: list[bytes]) -> ClientError:
+    """An error, with the subcommand in it as the client has spelled it."""
+    return error.as_sent(argv[1]) if isinstance(error, SubcommandError) else error
+
+
+def _is_from_subscriber(session: Session, route: Route) -> bool:
+    """Whether it is a PING that is answered like a message."""
+    return route.name == "PING" and session.protocol == 2 and session.subscription_count() > 0
+
+
+def _pong_to_subscriber(argv: list[bytes]) -> Any:
+    """In RESP2 a subscriber could not tell PONG from a message otherwise."""
+    if len(argv) > 2:
+        return Error(wrong_arity("PING").text)
+    return [b"pong", argv[1] if len(argv) == 2 else b""]

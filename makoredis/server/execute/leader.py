@@ -1,0 +1,463 @@
+"""A shard's leader runs a turn's requests, of its own node's clients and of others', and answers when they are final.
+
+The requests fall into transactions so that none waits on another's account:
+
+* Reads of keys on which nothing is pending are answered at once.
+* The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
+* Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
+* A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the participant's
+  queue. The same loop runs it from there (`performing`).
+"""
+
+from functools import partial
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
+from makoredis.cluster.node import Node
+from makoredis.cluster.shards import Ticket
+from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.loop import Execution
+from makoredis.server.execute.performing import Performer
+from makoredis.server.execute.replayable import is_independent, is_whole, record_of
+from makoredis.server.execute.waiters import Waiter, Waiters, queue_of
+from makoredis.server.execute.wire import requests_in
+from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.sessions.request import NO_NANOS, NO_STOP, SIGNED, WHOLE, Request
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.turn.clock import TurnClock
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.dedup.records import JointAnswers, RequestRecord
+from makoredis.txn.gate import Gate, JointGate
+from makoredis.txn.gate import Waiter as AtGate
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.shard.pending import NO_SHARDS
+
+
+class Batch(AtGate):
+    """Requests of one node's clients for one shard. Once they have run, it holds their results at their gate."""
+
+    def __init__(self, leader: "Leader", node: int, incarnation: int, shard: ShardId, requests: list[Request]) -> None:
+        self.leader = leader
+        self.node = node
+        self.incarnation = incarnation
+        self.shard = shard
+        self.requests = requests
+        self.ts = 0
+        """Before the run, the highest timestamp that the clients have seen; then that of the results."""
+        self.now_ms = 0
+        """See `Submit`."""
+
+    def of(self, requests: list[Request]) -> "Batch":
+        """Some of its requests; this very batch if they are all."""
+        if len(requests) == len(self.requests):
+            return self
+        part = Batch(self.leader, self.node, self.incarnation, self.shard, requests)
+        part.ts, part.now_ms = self.ts, self.now_ms
+        return part
+
+    def ticket(self, request: Request) -> Ticket:
+        return Ticket(self.node, self.incarnation, request.id, request.sequence, request.attempt)
+
+    def wait_at(self, gate: Gate | None, ts: int) -> None:
+        self.ts = ts
+        if self.node == self.leader.shards.node:
+            for request in self.requests:
+                request.batch = self
+        if gate is None or gate.is_open:
+            self.release()
+        else:
+            gate.waiters.append(self)
+
+    def release(self) -> None:
+        """The results are final."""
+        shards, requests = self.leader.shards, self.requests
+        if self.node == shards.node:
+            self.leader.final.append(self)
+            return
+        sessions, sequences = [each.id for each in requests], [each.sequence for each in requests]
+        attempts, results = [each.attempt for each in requests], [each.result() for each in requests]
+        shards.send(NodeId(self.node), BatchAnswered(self.incarnation, self.ts, sessions, sequences, attempts, results))
+
+    def turn_away(self) -> None:
+        """The gate never opens. The retries find out whether the requests were executed."""
+        for request in self.requests:
+            if self.node != self.leader.shards.node or request.batch is self:
+                self.leader.shards.turn_away(self.ticket(request))
+
+
+class Leader:
+    """The shards that this node leads."""
+
+    def __init__(
+        self,
+        node: Node,
+        clock: TurnClock,
+        conditions: Conditions,
+        handlers: Handlers,
+        performer: Performer,
+        pubsub: PubSub,
+    ) -> None:
+        self.node = node
+        self.clock = clock
+        self.conditions = conditions
+        self.handlers = handlers
+        self.performer = performer
+        self.shards = node.shards
+        self.final: list[Batch] = []
+        """Batches of this node's clients whose results may leave. The router takes them."""
+        self.woken: list[WakeWaiter] = []
+        """Blocked clients of this node whose commands are worth another try; likewise."""
+        self.waiters: dict[int, Waiters] = {}
+        """By shard. The leadership of each may be over (`tick`)."""
+        self._count_receivers = pubsub.count_receivers
+
+    def serving(self, shard: int) -> Participant | None:
+        """The shard's leader if it is on this node and has its lease."""
+        node = self.node
+        if node.now() >= self.shards.tick_due:
+            node.account_time()
+        return self.shards.serving(ShardId(shard))
+
+    # -- batches
+
+    def take(self, sender: NodeId, message: Submit) -> None:
+        """Runs another node's requests."""
+        shard = ShardId(message.shard)
+        batch = Batch(self, sender, message.incarnation, shard, requests_in(self.handlers.scripting, message))
+        batch.ts, batch.now_ms = message.after_ts, message.now_ms
+        replica = self.shards.groups.get(shard)
+        if replica is not None and replica.term == message.term:
+            self.run(batch)
+        else:
+            batch.turn_away()
+
+    def run(self, batch: Batch) -> None:
+        """Runs a batch. Each request gets a result, or is turned away."""
+        participant = self.serving(batch.shard)
+        if participant is None or self._needs_checks(participant) or (batch.now_ms and participant.is_synchronous):
+            self._submit(batch, batch.requests)
+            return
+        if len(participant.awaited.ready) > 0:
+            self._serve_waiters(participant)
+        in_place, pending = participant.in_place, participant.pending
+        is_clear, is_settled = in_place.is_clear(), pending.is_settled()
+        settled: list[Request] = []
+        writes: list[Request] = []
+        others: list[Request] = []
+        for request in self._run_fast(participant, batch) if batch.now_ms else batch.requests:
+            is_rare = request.way != 0 or request.attempt > 1 or request.part is not None
+            if is_rare or not (is_clear or in_place.is_plain(request.names(), is_exclusive=request.is_write)):
+                others.append(request)
+            elif request.is_write:
+                writes.append(request)
+            elif is_settled or not pending.shows_on(request.names()):
+                settled.append(request)
+            else:
+                others.append(request)
+        if settled:
+            self._run_group(participant, batch.of(settled), is_write=False)
+        if others:
+            self._run_others(participant, batch, others, writes)
+        elif writes:
+            self._run_group(participant, batch.of(writes), is_write=True)
+
+    def _run_others(self, participant: Participant, batch: Batch, others: list[Request], writes: list[Request]) -> None:
+        """Groups the requests that may have to wait for something, and runs them with the plain writes."""
+        in_place = participant.in_place
+        groups: dict[tuple[bool, frozenset[int], int], list[Request]] = {(True, NO_SHARDS, 0): writes} if writes else {}
+        alone: list[Request] = []
+        for request in others:
+            is_known = request.attempt > 1 and (
+                request.is_recorded or in_place.has_answered(batch.incarnation, request.id, request.sequence)
+            )
+            is_apart = request.way > SIGNED or request.part is not None or is_known
+            if is_apart or not in_place.is_free(request.names(), is_exclusive=request.is_write):
+                alone.append(request)
+            else:
+                shards = NO_SHARDS.union(*in_place.awaited_shards(request.names()).values())
+                author = request.id if request.way == SIGNED and request.is_write else 0
+                groups.setdefault((request.is_write, shards, author), []).append(request)
+        for key in sorted(groups, key=_order):
+            self._run_group(participant, batch.of(groups[key]), is_write=key[0])
+        self._submit(batch, alone)
+
+    def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
+        """Runs the recorded requests that a successor would repeat exactly, and votes for them. Returns the others."""
+        if participant.proposals.has_uncommitted_facts() or participant.space.config.notify_events:
+            return batch.requests
+        execution = self._begin(participant, is_write=True)
+        execution.access.now_ms, after_ts = batch.now_ms, batch.ts
+        requests: list[Request] = []
+        others: list[Request] = []
+        touched: set[Name] = set()
+        for request in batch.requests:
+            is_full, names = bool(requests) and execution.is_full(), request.names()
+            if is_full or not touched.isdisjoint(names) or not is_independent(participant, names):
+                others.append(request)
+            elif participant.in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
+                touched.update(names)
+                requests.append(request)
+                execution.run(request)
+        if requests:
+            self._commit(execution, batch.of(requests), None)
+            replica = self.shards.replicas[batch.shard]
+            assert replica.fast is not None
+            votes = [
+                (record_of(request, batch.incarnation, participant.epoch, after_ts, batch.now_ms), request.result())
+                for request in requests
+                if is_whole(request)
+            ]
+            replica.fast.executed.append((NodeId(batch.node), participant.clock.last, votes))
+            replica.gathering.end()  # the votes wait for the entry
+        return others
+
+    def _needs_checks(self, participant: Participant) -> bool:
+        """Whether each command needs a look of its own: for refused writes, its size, or notifications of misses."""
+        return (
+            self.conditions.leader_refusal(participant.space) is not None
+            or self.conditions.notes_misses
+            or self.conditions.oversize.is_measured()
+        )
+
+    def _submit(self, batch: Batch, requests: list[Request]) -> None:
+        """Hands each request to the participant, which runs it when it has its locks."""
+        for each in requests:
+            ticket, part, program = batch.ticket(each), each.part, None
+            if part is None:
+                request, is_write = each.copy(), each.is_write
+                locks = lock_on_all(is_exclusive=is_write) if each.way == WHOLE else []
+                locks = locks or locks_on(each.names(), is_exclusive=is_write)
+                part = Part(b"", locks, after_ts=batch.ts, is_logged=each.is_recorded)
+                program = partial(self.performer.run_request, request, batch.shard, batch.node == self.shards.node)
+            if not self.shards.submit(batch.shard, ticket, part, program):
+                self.shards.turn_away(ticket)
+
+    def _run_group(self, participant: Participant, batch: Batch, *, is_write: bool) -> None:
+        """Runs requests in as few transactions as their size allows."""
+        # Only the network makes a copy late. But a parked request is served only while it is its session's last one.
+        if batch.node != self.shards.node or participant.is_synchronous or len(participant.awaited.names) > 0:
+            batch = batch.of(self._admit(participant, batch))
+        while batch.requests:
+            requests = batch.requests
+            execution = self._begin(participant, is_write=is_write)
+            tries: dict[Request, list[Gate]] | None = None
+            count = 0
+            for request in requests:
+                execution.run(request)
+                if request.blocked_on is not None:
+                    self._park(participant, batch, request)
+                    execution.waiters = self._waiters_of(participant)
+                if execution.tries is not None:
+                    tries = {**(tries or {}), request: execution.tries}
+                count += 1
+                if execution.is_full():
+                    break
+            if count == len(requests):
+                self._commit(execution, batch, tries)
+                return
+            self._commit(execution, batch.of(requests[:count]), tries)
+            batch = batch.of(requests[count:])
+            if is_write and participant.is_synchronous:  # their keys may be locked now
+                for request in batch.requests:
+                    request.set_result(b"", 0, NO_NANOS, NO_STOP)
+                batch.wait_at(None, 0)
+                return
+
+    def _admit(self, participant: Participant, batch: Batch) -> list[Request]:
+        """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""
+        in_place, admitted = participant.in_place, list[Request]()
+        for request in batch.requests:
+            if participant.is_synchronous and in_place.locked(request.names(), is_exclusive=request.is_write):
+                self._submit(batch, [request])
+            elif in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
+                admitted.append(request)
+        return admitted
+
+    def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
+        access = participant.in_place.access
+        self.clock.advance()
+        access.now_ms = self.clock.now_ms
+        access.notes_new, access.notes_misses = self.conditions.notes_new, False
+        access.count_receivers = self._count_receivers
+        # A read deletes what has expired only if no other transaction can be reading it.
+        access.is_replica = not is_write and not (participant.locks.is_empty() and self.conditions.may_delete())
+        execution = Execution(self.handlers, access, participant, is_write=is_write, is_shared=True)
+        if len(participant.awaited.names) > 0:
+            execution.waiters = self._waiters_of(participant)
+        return execution
+
+    def _commit(self, execution: Execution, batch: Batch, tries: dict[Request, list[Gate]] | None) -> None:
+        """Logs a transaction with its results, and has them wait until they are final.
+
+        Args:
+            tries: what else some results wait for (`Execution.tries`).
+        """
+        participant, access = execution.leader(), execution.access
+        in_place, pending = participant.in_place, participant.pending
+        if execution.watching is not None:
+            execution.watching.end()
+        gate: Gate | None = None
+        if len(access.effects) > 0 or len(access.notices) > 0 or batch.now_ms:
+            participant.clock.observe(batch.ts)
+            gate, ts = self._log(execution, batch), participant.clock.last
+        elif pending.is_settled():
+            ts = participant.settled_ts()
+        else:
+            names = _names(execution, batch)
+            gate, ts = in_place.gate_of(names), in_place.ts_of(names)
+        if tries is None:
+            batch.wait_at(gate, ts)
+        else:
+            rest = batch.of([request for request in batch.requests if request not in tries])
+            for request, gates in tries.items():
+                closed = [each for each in (gate, *gates) if each is not None and not each.is_open]
+                batch.of([request]).wait_at(JointGate(closed) if closed else None, ts)
+            if rest.requests:
+                rest.wait_at(gate, ts)
+        for waiter in execution.served or ():
+            served = waiter.request
+            assert served is not None
+            if served.is_write and gate is not None:
+                in_place.add_answer(RequestRecord(*waiter.origin, waiter.sequence, waiter.sequence - 1, served.replies))
+            Batch(self, waiter.node, waiter.origin[0], batch.shard, [served]).wait_at(gate, ts)
+
+    def _log(self, execution: Execution, batch: Batch) -> Gate:
+        participant, requests = execution.leader(), batch.requests
+        in_place, has_bound = participant.in_place, participant.pending.has_bound
+        names = _names(execution, batch) if has_bound or participant.is_synchronous else []
+        if len(requests) == 1 and requests[0].way == SIGNED and requests[0].count and execution.is_write:
+            one = requests[0]
+            return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
+        # On a standalone node a transaction that depends on no other shard is committed or not, and never retried.
+        may_retry = execution.is_write and (self.node.is_replicated or has_bound)
+        return in_place.commit(names, None, _logged(batch) if may_retry else None, len(requests))
+
+    def turn_away(self, gates: list[Gate]) -> None:
+        """These gates never open."""
+        for gate in gates:
+            for waiter in gate.waiters:
+                if isinstance(waiter, Batch):
+                    waiter.turn_away()
+
+    # -- clients that wait for keys
+
+    def _wake(self, node: NodeId, message: WakeWaiter) -> None:
+        if node == self.shards.node:
+            self.woken.append(message)
+        else:
+            self.shards.send(node, message)
+
+    def _waiters_of(self, participant: Participant) -> Waiters:
+        waiters = self.waiters.get(participant.shard)
+        if waiters is None or waiters.participant is not participant:
+            if waiters is not None:
+                waiters.dismiss(list(waiters.by_origin.values()))
+            waiters = self.waiters[participant.shard] = Waiters(participant, self._wake)
+        return waiters
+
+    def _park(self, participant: Participant, batch: Batch, request: Request) -> None:
+        """A client with tracking is not parked: its node has to note what it reads before each try."""
+        blocked = request.blocked_on
+        if blocked is None or request.way == SIGNED:
+            return
+        argv, parked = blocked.words or request.commands[0], request.copy()
+        parked.set_commands(request.routes[:1], [argv])
+        names = [(request.database, key) for key in dict.fromkeys(blocked.keys)]
+        origin, queue = (batch.incarnation, request.id), queue_of(request.routes[0].row, argv)
+        participant.asked.note(*origin, request.sequence, request.attempt)
+        self._waiters_of(participant).add(Waiter(NodeId(batch.node), origin, request.sequence, names, queue, parked))
+        request.stop = Stop.PARKED
+
+    def register(self, sender: NodeId, message: AwaitKeys) -> None:
+        """A node wants to be woken."""
+        replica = self.shards.replicas.get(ShardId(message.shard))
+        participant = None if replica is None or replica.term != message.term else replica.participant
+        if participant is None:
+            self._wake(sender, WakeWaiter(message.shard, message.incarnation, message.session))
+            return
+        origin, names = (message.incarnation, message.session), [(message.database, key) for key in message.keys]
+        self._waiters_of(participant).add(Waiter(sender, origin, message.sequence, names, message.queue, None))
+
+    def forget(self, sender: NodeId, message: ForgetWaiter) -> None:
+        waiters = self.waiters.get(message.shard)
+        if waiters is not None:
+            waiters.forget((message.incarnation, message.session), message.sequence)
+
+    def peer_gone(self, node: NodeId) -> None:
+        """A node's clients may be gone, and must not get elements."""
+        for waiters in self.waiters.values():
+            waiters.dismiss([waiter for waiter in waiters.by_origin.values() if waiter.node == node])
+
+    def remote_waiter_count(self) -> int:
+        """How many clients of other nodes wait here."""
+        everybody = (waiter for waiters in self.waiters.values() for waiter in waiters.by_origin.values())
+        return sum(waiter.node != self.shards.node for waiter in everybody)
+
+    def has_ready(self) -> bool:
+        """Whether `serve_waiters` has something to do."""
+        return len(self.waiters) > 0 and any(waiters.participant.awaited.ready for waiters in self.waiters.values())
+
+    def serve_waiters(self) -> None:
+        """Serves the clients whose keys were changed outside a batch."""
+        for shard, waiters in list(self.waiters.items()):
+            participant = waiters.participant
+            if not participant.awaited.ready:
+                continue
+            if self.serving(shard) is participant and not self._needs_checks(participant):
+                self._serve_waiters(participant)
+                continue
+            while participant.awaited.ready:
+                ready, participant.awaited.ready = participant.awaited.ready, {}
+                for name in ready:
+                    waiters.serve(name, _decline)
+
+    def _serve_waiters(self, participant: Participant) -> None:
+        execution = self._begin(participant, is_write=True)
+        execution.waiters = self._waiters_of(participant)
+        execution.serve_waiters()
+        self._commit(execution, Batch(self, self.shards.node, 0, ShardId(participant.shard), []), None)
+
+    def tick(self) -> None:
+        """Ends the queues of leaderships that are over or empty, and the tries that take too long."""
+        for shard, waiters in list(self.waiters.items()):
+            replica = self.shards.replicas.get(ShardId(shard))
+            if replica is None or replica.participant is not waiters.participant or not waiters.by_origin:
+                waiters.dismiss(list(waiters.by_origin.values()))
+                waiters.participant.awaited.ready.clear()
+                del self.waiters[shard]
+            else:
+                waiters.tick()
+
+
+def _order(group: tuple[bool, frozenset[int], int]) -> tuple[bool, int]:
+    """Reads go before writes, and what waits for fewer shards goes first: later groups see what earlier ones do."""
+    return group[0], len(group[1])
+
+
+def _decline(waiter: Waiter, request: Request) -> Stop:
+    return Stop.DECLINED
+
+
+def _names(execution: Execution, batch: Batch) -> list[Name]:
+    """All keys that a transaction has touched."""
+    names = list(execution.unnamed or ())
+    for request in batch.requests:
+        names += request.names()
+    for waiter in execution.served or ():
+        assert waiter.request is not None
+        names += waiter.request.names()
+    return names
+
+
+def _logged(batch: Batch) -> JointAnswers | None:
+    """What the deduplication table keeps. A request of which nothing has run may run on a retry."""
+    sessions: list[int] = []
+    sequences: list[int] = []
+    replies: list[bytes] = []
+    for request in batch.requests:
+        if request.count or request.is_recorded:
+            sessions.append(request.id)
+            sequences.append(request.sequence)
+            replies.append(request.logged())
+    return JointAnswers(batch.incarnation, sessions, sequences, replies) if sessions else None

@@ -1,0 +1,403 @@
+"""The loop that executes commands: on a leader's keyspace, in a workspace, or on the snapshot.
+
+Invariants:
+* A step that cannot finish is rolled back alone, and its request stops there. Other requests are not affected.
+* A step that raises is rolled back alone, and is answered with an error.
+* Clients that wait for a key are served right behind the step that changes it, in the same transaction.
+* Nothing is counted or sent here: a request counts on its client's node, when its result is final.
+"""
+
+import traceback
+from time import perf_counter_ns
+from typing import Any, Final
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal
+from makoredis.cluster.full_disk import refusal_for
+from makoredis.cluster.net.batch_messages import Blocked, Stop
+from makoredis.commands.registry import WouldBlock
+from makoredis.data.access import Access
+from makoredis.server.execute import limits
+from makoredis.server.execute.bounds import BY_SHA1, Bounds
+from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
+from makoredis.server.execute.limits import ARGUMENTS_MANY, LOGGED_BYTES_MAX
+from makoredis.server.execute.waiters import Waiter, Waiters
+from makoredis.server.execute.watching import Watching
+from makoredis.server.lookup.keys import Name
+from makoredis.server.lookup.reach import BETWEEN, BLOCKING, MULTI, SCRIPT, SELECT, TIED, UNWATCH, WATCH
+from makoredis.server.lookup.routes import Route
+from makoredis.server.scripts.scripting import ServerStops
+from makoredis.server.sessions.request import NO_STOP, Request
+from makoredis.server.stats.counters import reply_of
+from makoredis.txn.gate import Gate
+from makoredis.txn.shard.awaited import AwaitedKeys
+from makoredis.txn.shard.participant import Participant
+from resp.encode import encode
+from resp.replies import NULL_ARRAY, OK, QUEUED, Error
+
+_OK: Final = OK.encoded
+_QUEUED: Final = QUEUED.encoded
+_NOBODY: Final = AwaitedKeys()
+_NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH
+"""The kinds for which it is not enough to call the handler on the keyspace."""
+
+
+class Undeclared(Exception):
+    """A run in a workspace has touched something that was not fetched, and counts for nothing."""
+
+
+class Execution:
+    """One transaction. At a leader the caller has checked that the requests' keys are the shard's and not locked."""
+
+    def __init__(
+        self, handlers: Handlers, access: Access, participant: Participant | None, *, is_write: bool, is_shared: bool
+    ) -> None:
+        """
+        Args:
+            participant: the leader that checks watches and knows the waiting clients; None if that is the caller's job.
+            is_shared: whether it is a batch, in which a script must not keep the other clients waiting.
+        """
+        self.handlers = handlers
+        self.access = access
+        self.participant = participant
+        self.is_write = is_write
+        self.is_shared = is_shared
+        self.is_bounded = participant is not None
+        """Whether a step is declined if it touches a key that is locked, or in another shard."""
+        self.refusal: str | None = None
+        """The error for writes, as a leader with a full disk or too few replicas says. Not for a batch."""
+        self.awaited = _NOBODY if participant is None else participant.awaited
+        self.waiters: Waiters | None = None
+        """The clients to serve; None if this transaction cannot answer others."""
+        self.unnamed: list[Name] | None = None
+        """Keys that were touched beside those that the requests name."""
+        self.served: list[Waiter] | None = None
+        """Their requests have the results."""
+        self.tries: list[Gate] | None = None
+        """Open when the clients that the last request has woken have tried their commands."""
+        self.watching: Watching | None = None
+        self._reply_bytes = 0
+        self._total_bytes_max: int = limits.REPLY_BYTES_MAX
+        self._bytes_max = LOGGED_BYTES_MAX if is_write else self._total_bytes_max
+        """Of one request's replies."""
+        self._is_rare = False
+        """Whether every command of the present request needs `Handlers.run`."""
+        self._bounds: Bounds | None = None
+        self._noted_count = 0
+        """How many effects the waiters were told of."""
+        self._block: WouldBlock | None = None
+        self._clock = perf_counter_ns()
+        self._deadline = self._clock + int(limits.SECONDS_MAX * 1e9)
+
+    def limit(self, seconds: float, reply_bytes: int = -1) -> None:
+        """Has requests stop between two steps after another time, or length of their replies."""
+        self._deadline = self._clock + int(seconds * 1e9)
+        self._bytes_max = self._bytes_max if reply_bytes < 0 else reply_bytes
+
+    def is_full(self) -> bool:
+        """Whether further requests belong in another transaction."""
+        return self._reply_bytes > self._total_bytes_max or self._clock > self._deadline
+
+    def leader(self) -> Participant:
+        """`participant`, where it is known to have one."""
+        assert self.participant is not None
+        return self.participant
+
+    def run(self, request: Request) -> None:
+        """Runs a request as far as it goes, and leaves the result in it."""
+        nanos, refusal = self._begin(request), self.refusal
+        replies, others = b"", None
+        at = size = 0
+        end = len(request.routes)
+        while at < end:
+            if refusal is not None and self.is_write:  # a step that only deletes may be exempt
+                self.refusal = refusal_for(refusal, [each.row for each in request.routes[at : request.step_end(at)]])
+            reply = self._step(request, at, nanos, may_wait=not at)
+            if reply is None:
+                self._stop(request, at, nanos)
+                break
+            if not at:
+                replies = reply
+            elif others is None:
+                others = [replies, reply]
+            else:
+                others.append(reply)
+            size += len(reply)
+            at = len(nanos)
+            if len(self.awaited.names) > 0 and not self._serve_behind(request, at):
+                break
+            if size > self._bytes_max or self._clock > self._deadline:
+                break
+        if not end:
+            request.stop = Stop.DECLINED
+        self.refusal = refusal
+        self._reply_bytes += size
+        request.replies, request.count = replies if others is None else b"".join(others), at
+
+    def run_all(self, request: Request, least: int) -> list[bytes]:
+        """Runs commands that are all one step, and returns their replies. A defect is raised.
+
+        Args:
+            least: behind so many commands it stops when the replies are long.
+        """
+        nanos, replies, size = self._begin(request), list[bytes](), 0
+        for at in range(len(request.routes)):
+            if at >= least and size > self._total_bytes_max:
+                break
+            reply = self._call(request, at, nanos) or b""
+            replies.append(reply)
+            size += len(reply)
+        return replies
+
+    def _begin(self, request: Request) -> list[int]:
+        """Returns the list for the times of the request's commands."""
+        access, nanos = self.access, list[int]()
+        access.select(request.database)
+        access.protocol = request.protocol
+        self._is_rare = (
+            request.no_touch
+            or request.switches is not None
+            or request.before is not None
+            or (not self.is_shared and (self.refusal is not None or self.handlers.conditions.notes_misses))
+        )  # fmt: skip
+        self.tries = None
+        request.set_result(b"", 0, nanos, NO_STOP)
+        return nanos
+
+    def _stop(self, request: Request, at: int, nanos: list[int]) -> None:
+        """A step has not run. A command that would block waits only at the front of a request."""
+        block, self._block = self._block, None
+        if block is None:
+            request.stop = Stop.DECLINED
+        elif not at:
+            on_timeout = encode(block.on_timeout, request.protocol)
+            started, self._clock = self._clock, perf_counter_ns()
+            nanos.append(self._clock - started)
+            request.stop = Stop.BLOCKED
+            request.blocked_on = Blocked(list(block.keys), block.timeout_ms, on_timeout, block.argv, block.again_ms)
+
+    def _step(self, request: Request, at: int, nanos: list[int], *, may_wait: bool) -> bytes | None:
+        """The replies of the step that begins at a command; None if it blocks or cannot run here.
+
+        Args:
+            may_wait: whether a command that blocks keeps its effects: XREADGROUP creates the consumer.
+        """
+        access, kind, error = self.access, request.routes[at].kind, None
+        effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
+        notes = request.notes
+        error_count = 0 if notes is None else len(notes.errors)
+        try:
+            access.may_block = kind == BLOCKING
+            if kind == MULTI:
+                reply = self._multi(request, at, nanos)
+            elif kind & (TIED | SCRIPT) and self.is_bounded:
+                found = self._bounded(request, at, at + 1, nanos)
+                reply = None if found is None else found[0]
+            else:
+                reply = self._call(request, at, nanos)
+            access.may_block = False
+            if reply is not None or (may_wait and self._block is not None):
+                return reply
+        except (Fatal, ServerStops, Undeclared):
+            raise
+        except ClientError as refusal:
+            error = refusal
+        except Exception:  # noqa: BLE001 - a step ends here: what it ran into must not end the node
+            console.log("error", f"{request.routes[at].name} failed:\n{traceback.format_exc()}")
+            error = ClientError(INTERNAL_ERROR.text.decode())
+        access.may_block = False
+        access.rollback_to(effect_count, undo_count)
+        del access.notices[notice_count:], nanos[at:]
+        return self._fail_step(request, at, nanos, error, error_count)
+
+    def _fail_step(
+        self, request: Request, at: int, nanos: list[int], error: ClientError | None, error_count: int
+    ) -> bytes | None:
+        """A step was rolled back. Returns its replies if it has an error."""
+        notes = request.notes
+        if notes is not None:
+            del notes.errors[error_count:]
+            notes.failed[:] = [each for each in notes.failed if each < at]
+        self._select(request, at)
+        if error is None:
+            return None
+        nanos += [0] * (request.step_end(at) - at)
+        return request.replies_of_step(at, encode(reply_of(error, request.own_notes().errors), request.protocol))
+
+    def _select(self, request: Request, at: int) -> None:
+        number, self.access.protocol = request.context_at(at)
+        self.access.select(number)
+
+    def _call(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
+        """Calls a handler and encodes its reply. None: it would block."""
+        route, argv = request.routes[at], request.commands[at]
+        reply: Any
+        try:
+            if self._is_rare or route.kind & _NEEDS_MORE or len(argv) > ARGUMENTS_MANY:
+                reply = self._call_rare(request, at, route, argv)
+            else:
+                reply = route.run(self.access, argv)
+        except ClientError as error:
+            notes = request.own_notes()
+            notes.failed.append(at)
+            reply = reply_of(as_sent(error, argv), notes.errors)
+        if route.kind == BLOCKING and type(reply) is WouldBlock:
+            self._block = reply
+            return None
+        data = encode(reply, self.access.protocol)
+        started, self._clock = self._clock, perf_counter_ns()
+        nanos.append(self._clock - started if reply is not None else ~(self._clock - started))
+        return data
+
+    def _call_rare(self, request: Request, at: int, route: Route, argv: list[bytes]) -> Any:
+        access, handlers, switches = self.access, self.handlers, request.switches
+        if switches is not None and at in switches:
+            number, access.protocol = switches[at]
+            access.select(number)
+        self._call_before(request, at)
+        if route.kind & (WATCH | UNWATCH):
+            if self.participant is not None:
+                self._watching().follow(request, route, argv)
+            return OK
+        if route.kind == SELECT:
+            return OK  # the next command has the switch
+        if route.kind == BETWEEN:
+            caller = handlers.scripting.session
+            try:
+                return handlers.run_here(handlers.scripting.nobody, route, argv)
+            finally:
+                handlers.scripting.session = caller
+        access.leaves_no_trace = request.no_touch
+        if route.kind != SCRIPT:
+            return handlers.run(access, route, argv, self.refusal)
+        if request.scripts is not None and route.name in BY_SHA1 and argv[1] in request.scripts:
+            route = handlers.routes.by_name[BY_SHA1[route.name]]
+            argv = [route.name.encode(), request.scripts[argv[1]], *argv[2:]]
+        handlers.scripting.request = request
+        try:
+            return handlers.run(access, route, argv, self.refusal)
+        finally:
+            handlers.scripting.request = None
+
+    def _call_before(self, request: Request, at: int) -> None:
+        """Has the block's commands on the connection and the server run up to a position, unless it may be refused."""
+        before = request.before
+        if before is not None and self.refusal is None:
+            before(at, 0 if self.participant is None else self.participant.clock.last)
+            self.access.notes_new = self.access.notes_new or self.handlers.conditions.notes_new
+            self._clock = perf_counter_ns()
+
+    def _watching(self) -> Watching:
+        watching = self.watching
+        if watching is None:
+            watching = self.watching = Watching(self.leader(), self.access)
+        return watching
+
+    # -- steps of several commands, and steps that may leave their keys
+
+    def _multi(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
+        """Raises: ClientError if a write is refused. All writes are refused then, so nothing is done in part."""
+        end = request.step_end(at) - 1
+        count = end - at - 1
+        if self._is_rare:
+            self._select(request, at)
+        is_watched = len(request.watches) > 0 or self.watching is not None
+        if is_watched and self.participant is not None and not self._watching().allows_exec(request, at):
+            nanos += [0] * (count + 2)
+            return request.replies_of_step(at, encode(NULL_ARRAY, request.protocol))
+        nanos.append(0)
+        is_bounded = self.is_bounded and request.kinds & (TIED | SCRIPT) != 0
+        found = self._bounded(request, at + 1, end, nanos) if is_bounded else self._calls(request, at + 1, end, nanos)
+        nanos.append(0)
+        if found is None:
+            return None
+        if self.refusal is not None and encode(Error(self.refusal.encode()), request.protocol) in found:
+            raise ClientError(f"EXECABORT Transaction discarded because of: {self.refusal}")
+        if not self.is_shared:
+            self._call_before(request, end)
+            request.sizes = [len(each) for each in found]
+        return exec_replies(found)
+
+    def _bounded(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes] | None:
+        """Runs commands that may touch keys which they do not name. None: they went beyond this shard's free keys."""
+        access, bounds = self.access, self._bounds
+        if bounds is None:
+            bounds = self._bounds = Bounds(self.handlers.scripting, self.leader(), access, is_shared=self.is_shared)
+            self.unnamed = bounds.added
+        was_replica, access.is_replica = access.is_replica, not self.is_write
+        found: list[bytes] | None = None
+        bounds.begin(request)
+        try:
+            found = self._calls(request, first, end, nanos)
+        finally:
+            counts = bounds.end(is_void=found is None)
+            access.is_replica = was_replica
+            self._select(request, end - 1)
+        return found if counts else None
+
+    def _calls(self, request: Request, first: int, end: int, nanos: list[int]) -> list[bytes]:
+        found: list[bytes] = []
+        for at in range(first, end):
+            found.append(self._call(request, at, nanos) or b"")
+        return found
+
+    # -- clients that wait
+
+    def _serve_behind(self, request: Request, at: int) -> bool:
+        """Serves the clients that wait for what was just changed. Returns whether the request may go on.
+
+        It must not get ahead of a client that could only be woken.
+        """
+        effects, awaited = self.access.effects, self.awaited
+        awaited.note(effects[self._noted_count :])
+        self._noted_count = len(effects)
+        if not awaited.ready or not self.is_write:
+            return True
+        if self.waiters is None:
+            return False
+        is_rare, woken = self._is_rare, self.serve_waiters()
+        self._is_rare = is_rare
+        self._select(request, at)
+        keys = {key for _, key in woken}
+        rest = zip(request.routes[at:], request.commands[at:])
+        return not (keys and any(key in keys for each, argv in rest for key in each.keys(argv)))
+
+    def serve_waiters(self) -> set[Name]:
+        """Serves the clients whose keys have changed. Returns the keys for which one was woken instead."""
+        waiters, awaited, tries = self.waiters, self.awaited, self.tries or []
+        assert waiters is not None
+        woken: set[Name] = set()
+        while awaited.ready:
+            ready, awaited.ready = awaited.ready, {}
+            for name in ready:
+                gates = waiters.serve(name, self._try_parked)
+                if gates:
+                    tries += gates
+                    woken.add(name)
+            awaited.note(self.access.effects[self._noted_count :])
+            self._noted_count = len(self.access.effects)
+        self.tries = tries or None
+        return woken
+
+    def _try_parked(self, waiter: Waiter, request: Request) -> Stop:
+        """Runs a parked request. DECLINED: its node has to try it."""
+        in_place, names = self.leader().in_place, request.names()
+        if not in_place.is_free(names, is_exclusive=True):
+            return Stop.DECLINED
+        touched = {(effect.db, effect.key) for effect in self.access.effects} if in_place.has_bound() else set()
+        if touched and any(name not in touched for name in in_place.awaited_shards(names)):
+            return Stop.DECLINED  # the others in this transaction would wait for those shards
+        reply = self._step(request, 0, self._begin(request), may_wait=False)
+        if reply is None:
+            block, self._block = self._block, None
+            return Stop.DECLINED if block is None or block.again_ms else Stop.BLOCKED
+        request.replies, request.count = reply, 1
+        if self.served is None:
+            self.served = []
+        self.served.append(waiter)
+        return Stop.NONE
+
+
+def exec_replies(elements: list[bytes]) -> bytes:
+    """The replies of MULTI, of the queued commands, and of EXEC."""
+    return b"%b%b*%d\r\n%b" % (_OK, _QUEUED * len(elements), len(elements), b"".join(elements))

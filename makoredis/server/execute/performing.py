@@ -1,0 +1,278 @@
+"""What a leader runs when a transaction has its locks: a request, or an operation (`operations`).
+
+Either sees the keyspace of its shard alone, so its sender has made sure that its keys are there.
+"""
+
+import traceback
+from collections.abc import Callable
+from functools import partial
+from time import perf_counter
+from typing import Any, Final
+
+from makoredis.base import console
+from makoredis.base.errors import ClientError, Fatal
+from makoredis.base.record import changed, wire_encode
+from makoredis.cluster.net.batch_messages import Result, Stop
+from makoredis.cluster.node import Node
+from makoredis.commands.search.questions import QUESTIONS
+from makoredis.commands.time_series.selections import SELECTIONS, find, parse
+from makoredis.data.access import Access
+from makoredis.data.slot_table import POSITION_MAX
+from makoredis.server.execute import limits
+from makoredis.server.execute.bounds import needs_caller
+from makoredis.server.execute.definitions import apply_changes, lent
+from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
+from makoredis.server.execute.loop import Execution
+from makoredis.server.execute.operations import (
+    Administer,
+    Expire,
+    Fetch,
+    Log,
+    Look,
+    Looked,
+    RunOnDefinitions,
+    RunPart,
+    Surveyed,
+    Voted,
+    decode_operation,
+)
+from makoredis.server.execute.values import delta_of, fetch, survey
+from makoredis.server.execute.wire import requests_in
+from makoredis.server.notify.pubsub import PubSub
+from makoredis.server.scripts.libraries import SameLibraries
+from makoredis.server.scripts.scripting import ServerStops
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.request import NO_NANOS, WHOLE, Request
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.turn.clock import TurnClock
+from makoredis.txn.shard.slot_migration import moved
+from resp.encode import encode
+from resp.replies import Error
+
+LAG_MS_MAX: Final = 100
+"""A coordinator's time that is further from this node's is not used: the transaction has waited, and its deadlines must
+not count from before that."""
+
+
+class Performer:
+    """Runs them on the shards that this node leads."""
+
+    def __init__(
+        self,
+        node: Node,
+        clock: TurnClock,
+        clients: ClientTable,
+        conditions: Conditions,
+        handlers: Handlers,
+        pubsub: PubSub,
+    ) -> None:
+        self.node = node
+        self.clock = clock
+        self.clients = clients
+        self.conditions = conditions
+        self.handlers = handlers
+        self.routes = handlers.routes
+        self.scripting = handlers.scripting
+        self.libraries = SameLibraries(node, handlers.routes)
+        self._count_receivers = pubsub.count_receivers
+
+    def run_request(self, request: Request, shard: int, is_local: bool, access: Access) -> bytes:
+        """Runs a request as a transaction of its own. Returns its encoded `Result`."""
+        return self._guarded(access, partial(self._run_request, access, request, shard, is_local), None)
+
+    def run_part(self, access: Access, encoded: bytes) -> bytes:
+        """Does a shard's part of a transaction."""
+        operation = decode_operation(encoded)
+        return self._guarded(access, partial(self._perform, access, operation), operation)
+
+    def _guarded(self, access: Access, run: Callable[[], bytes], operation: object) -> bytes:
+        self.clock.advance()
+        access.now_ms, access.count_receivers = self.clock.now_ms, self._count_receivers
+        error = INTERNAL_ERROR
+        try:
+            results = run()
+            self.conditions.oversize.check(access, results)
+            return results
+        except Fatal:
+            raise
+        except ServerStops:
+            pass
+        except ClientError as refusal:  # too large; or a command that only a newer version knows
+            error = self.handlers.stats.error_reply(refusal)
+        except Exception:  # noqa: BLE001 - a request ends here: what it ran into must not end the node
+            if type(operation) is not RunPart or operation.is_on_all_keys:  # else it recurs at the coordinator
+                console.log("error", f"a command failed:\n{traceback.format_exc()}")
+        access.rollback()
+        return _failed(operation, error)
+
+    def _perform(self, access: Access, operation: object) -> bytes:
+        """Does what an operation says, on the keyspace of its shard."""
+        if type(operation) is RunPart:
+            return wire_encode(self._run_part(access, operation))
+        if type(operation) is Fetch:
+            return wire_encode(self._fetch(access, operation))
+        if type(operation) is RunOnDefinitions:
+            return wire_encode(self._run_on_definitions(access, operation))
+        if type(operation) is Administer:
+            return self._administer(access, operation)
+        if type(operation) is Log:
+            apply_changes(access, operation.changes)
+            access.notices += operation.notices
+        if type(operation) is Look:
+            redirection = _elsewhere(access, operation.owner, operation.first, operation.last)
+            return redirection or wire_encode(look(self.handlers, access, operation))
+        if type(operation) is Expire:
+            for number, key in operation.keys:
+                access.select(number)
+                if not access.database.is_expired(key, access.now_ms):
+                    # Perhaps it is in another database by now (SWAPDB), which is to hand it out once more.
+                    for database in access.space.databases:
+                        database.put_back_due(key)
+                access.peek(key)
+        return b""
+
+    def _administer(self, access: Access, operation: Administer) -> bytes:
+        route, members = self.routes.find(operation.words), self.node.metadata.core
+        last_index = members.status().last_index
+        reply = self.handlers.call_own(self.scripting.nobody, route, operation.words)
+        if members.status().configuration_index > last_index:
+            access.force_record()  # so the reply waits until the new configuration is committed
+        return encode(reply, operation.protocol)
+
+    def _begin(self, access: Access, request: Request, *, is_leader: bool = False) -> Execution:
+        """For `is_leader` see the participant of an `Execution`."""
+        access.is_replica = not request.is_write
+        participant = self.node.shards.leader_on(access.space) if is_leader else None
+        execution = Execution(self.handlers, access, participant, is_write=request.is_write, is_shared=False)
+        execution.refusal = self.conditions.leader_refusal(access.space)
+        # A transaction that is too large fails its first step, so it has no other while sizes are measured.
+        execution.limit(-1 if self.conditions.oversize.is_measured() else limits.PIPELINE_SECONDS_MAX)
+        return execution
+
+    def _run_request(self, access: Access, request: Request, shard: int, is_local: bool) -> bytes:
+        redirection = _elsewhere(access, shard, 0, POSITION_MAX) if request.way == WHOLE else b""
+        if redirection:
+            return redirection
+        execution = self._begin(access, request, is_leader=True)
+        if request.way == WHOLE:
+            self._run_on_all(execution, request, is_local)
+        else:
+            execution.run(request)
+            access.unnamed = set(execution.unnamed or ())
+        if execution.watching is not None:
+            execution.watching.end()
+        return wire_encode(request.result())
+
+    def _run_on_all(self, execution: Execution, request: Request, is_local: bool) -> None:
+        """Runs a request with no bounds to keep to."""
+        access, scripting = execution.access, self.scripting
+        session = self.clients.by_id.get(request.id) if is_local else None
+        if is_local and session is None:  # its client has left, and with it the permissions of its scripts
+            request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
+            return
+        execution.is_bounded, access.space.scripting = False, scripting.engine
+        scripting.session = session if session is not None and needs_caller(scripting, session) else scripting.nobody
+        with lent(self.node.definitions(), access) as changes:
+            execution.run(request)
+        if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
+            access.rollback()
+            request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
+        elif changes:
+            request.own_notes().definitions.extend(changes)
+
+    def _run_part(self, access: Access, operation: RunPart) -> Voted:
+        [request] = requests_in(self.scripting, operation.batch)
+        _check_known(request)
+        execution = self._begin(access, request)
+        if operation.is_on_all_keys:
+            execution.refusal = None
+        elif execution.refusal is not None and request.is_write:
+            return Voted([], [], is_refused=True)
+        if abs(access.now_ms - operation.now_ms) <= LAG_MS_MAX:
+            access.now_ms = operation.now_ms
+        replies = execution.run_all(request, operation.least)
+        names = self.node.shards.leader_on(access.space).awaited.names
+        awaited = [name for name in request.names() if name in names] if names and access.effects else []
+        return Voted(replies, request.nanos, awaited)
+
+    def _run_on_definitions(self, access: Access, operation: RunOnDefinitions) -> Result:
+        [request] = requests_in(self.scripting, operation.batch)
+        _check_known(request)
+        execution = self._begin(access, request)
+        access.space.scripting, execution.refusal = self.scripting.engine, self.node.full_disk.refusal
+        self.scripting.session, self.libraries.asking_node = self.scripting.nobody, operation.node
+        try:
+            execution.run(request)
+        finally:
+            self.libraries.asking_node = self.node.settings.id
+        return request.result()
+
+    def _fetch(self, access: Access, operation: Fetch) -> Surveyed:
+        shards, keys = self.node.shards, operation.keys
+        if not operation.no_touch:
+            access.note_uses(keys)
+        refusal = self.conditions.leader_refusal(access.space) if operation.to_write else None
+        names = shards.leader_on(access.space).awaited.names
+        awaited = [name for name in keys if name in names] if names else []
+        if operation.walks is None:
+            return Surveyed(fetch(shards, access, keys, operation.known_ts), refusal, awaited)
+        delta = delta_of(shards, access, operation.known_ts) if operation.wants_delta else None
+        found = survey(access, operation.walks, operation.ranges)
+        return changed(found, values=fetch(shards, access, keys), refusal=refusal, awaited=awaited, delta=delta)
+
+
+def _elsewhere(access: Access, shard: int, first: int, last: int) -> bytes:
+    """Where the keys are if the shard, unless it is 0, does not have all from `first` to `last`; else nothing."""
+    table = access.space.slot_table
+    return b"" if not shard or table is None or table.owns(shard, first, last) else moved(table.runs())
+
+
+def _check_known(request: Request) -> None:
+    """Raises: ClientError for a request that this node declines, and that can run nowhere else."""
+    if request.commands and not request.routes:
+        raise ClientError("ERR unknown command at a shard's leader; run the same version on all nodes")
+
+
+def _failed(operation: object, error: Error) -> bytes:
+    """The results of an operation, or with None of a request, that cannot be run or ran into a fault of ours."""
+    if type(operation) is Administer:
+        return encode(error, operation.protocol)
+    if type(operation) is RunPart:
+        return wire_encode(Voted([encode(error, 2)], [], is_refused=True))
+    if operation is None or type(operation) is RunOnDefinitions:
+        return wire_encode(Result(encode(error, 2), 0, [], Stop.FAILED))
+    return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
+
+
+def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
+    """Runs DBSIZE, KEYS, RANDOMKEY, SCAN, a selection of time series or a question to an index on one shard."""
+    access.is_replica = True
+    access.select(operation.database)
+    started = perf_counter()
+    try:
+        looked = _look(handlers, access, operation)
+    except ClientError as error:
+        looked = Looked([], 0, as_sent(error, operation.words).text)
+    return changed(looked, micros=int((perf_counter() - started) * 1e6))
+
+
+def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
+    words = operation.words
+    route = handlers.routes.find(words)
+    if operation.definition is not None:
+        return Looked([], 0, found=wire_encode(QUESTIONS[route.name].find(access, operation.definition, words[2:])))
+    if route.name in SELECTIONS:
+        access.unnamed = set()
+        series = find(access, parse(route.name, words[1:]))
+        is_partial = any(access.peek(key) is None for _, key in access.unnamed)
+        return Looked([], len(series), series=series, is_partial=is_partial)
+    reply: Any = handlers.run(access, route, words)
+    if isinstance(reply, list):
+        if route.name == "SCAN":
+            return Looked(reply[1], int(reply[0]))
+        return Looked(reply, len(reply))
+    if isinstance(reply, int):
+        return Looked([], reply)
+    if reply is None or isinstance(reply, bytes):
+        return Looked([] if reply is None else [reply], access.database.size)
+    return Looked([], 0, reply.text.decode())

@@ -1,0 +1,111 @@
+"""READONLY sessions: what they read is one snapshot over all shards, the state at the global watermark.
+
+A node applies what is final on all shards that it holds in one step (`makoredis.txn.state.follower`). So whatever is
+read between two steps belongs together. The leaders answer a request that needs another shard. They also answer a
+session that has seen something newer, by a write or by a read at a leader, until the watermark has passed that.
+"""
+
+from collections.abc import Iterable
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
+from makoredis.data.access import Access
+from makoredis.server.execute.handlers import Handlers
+from makoredis.server.execute.loop import Execution
+from makoredis.server.execute.operations import Look, Looked
+from makoredis.server.execute.performing import look
+from makoredis.server.execute.values import Stored, stored_in
+from makoredis.server.lookup.keys import Name
+from makoredis.server.lookup.routes import Route
+from makoredis.server.sessions.request import Request
+from makoredis.server.sessions.session import Session
+from makoredis.server.turn.clock import TurnClock
+
+
+class SnapshotReads:
+    """Reads of this node's snapshot."""
+
+    def __init__(self, node: Node, clock: TurnClock, handlers: Handlers) -> None:
+        self.node = node
+        self.clock = clock
+        self.handlers = handlers
+        self.shards = node.shards
+
+    def may_read(self, session: Session) -> bool:
+        """Whether a session's read may be answered from the snapshot, as far as its keys can be read here."""
+        if not session.reads_here:
+            return False
+        self.shards.freshness.read_at = self.node.now()
+        return self.shards.snapshot.may_read(session.seen_ts) and not self.is_stale()
+
+    def read(self, shard: int, request: Request) -> None:
+        """Runs plain reads of one shard's keys."""
+        access = self.view(shard)
+        Execution(self.handlers, access, None, is_write=False, is_shared=False).run(request)
+        assert not access.effects, "a read has changed a snapshot"
+
+    def has(self, names: Iterable[Name]) -> bool:
+        """Whether these keys can be read here: a shard that this node leads may be ahead of the snapshot, and where a
+        key is may be known here before the snapshot shows it there."""
+        slots = self.shards.slots
+        for number, key in names:
+            shard = slots.shard_of(key)
+            if not self.shards.holds(shard) or not slots.claims(shard, self.shards.snapshot.local[shard].space, key):
+                return False
+            id = self.shards.snapshot.local[shard].space.databases[number].id
+            if not self.shards.snapshot.may_read_key(shard, id, key):
+                return False
+        return True
+
+    def has_all(self, shard: int = 0) -> bool:
+        """Whether every key can be read here, of all shards or of one."""
+        is_held = self.shards.holds(shard) if shard else self._holds_all()
+        return is_held and self.shards.snapshot.may_read_all(shard)
+
+    def _holds_all(self) -> bool:
+        return all(map(self.shards.holds, self.shards.slots.set.replicated()))
+
+    def has_run(self, operation: Look) -> bool:
+        """Whether a look at a run of keys can be answered here, as far as it matters whose they are."""
+        table = self.shards.snapshot.local[operation.owner].space.slot_table or self.shards.slots.first_table
+        return table.owns(operation.owner, operation.first, operation.last)
+
+    def is_stale(self) -> bool:
+        """Whether what is here may be older than `max_staleness_ms`."""
+        node = self.node
+        return node.now() - self.shards.freshness.at() > node.settings.max_staleness_seconds
+
+    def refusal(self, route: Route, argv: list[bytes]) -> ClientError | None:
+        """Why a READONLY session gets no answer to a read that this node's replicas are responsible for."""
+        self.shards.freshness.read_at = self.node.now()
+        if not self.is_stale() or not self.node.is_member():
+            return None
+        shards = [self.shards.slots.shard_of(key) for key in route.row.keys(argv)]
+        if not (all(map(self.shards.holds, shards)) if shards else self._holds_all()):
+            return None
+        limit_ms = int(self.node.settings.max_staleness_seconds * 1000)
+        return ClientError(
+            f"STALE this replica lags, or has not heard from a shard's leader, for more than {limit_ms} ms"
+        )
+
+    def guess(self, name: Name) -> Stored | None:
+        """The value that a key had here of late, and its deadline. It has to be left as it is."""
+        local = self.shards.snapshot.local.get(self.shards.slots.shard_of(name[1]))
+        return None if local is None else stored_in(local.space, name)
+
+    def read_any(self, name: Name) -> Stored | None:
+        """The same in whichever shard of the snapshot has the key, which need not be its present one."""
+        for local in self.shards.snapshot.local.values():
+            if (stored := stored_in(local.space, name)) is not None:
+                return stored
+        return None
+
+    def view(self, shard: int) -> Access:
+        """An access that reads one shard."""
+        access = Access(self.shards.snapshot.local[shard].space, self.node.rng, now_ms=self.clock.now_ms)
+        access.is_replica = True
+        return access
+
+    def look(self, operation: Look, shard: int) -> Looked:
+        """What a command on all keys finds in one shard."""
+        return look(self.handlers, self.view(shard), operation)

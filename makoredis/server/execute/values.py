@@ -1,0 +1,103 @@
+"""What a leader sends a coordinator that runs commands itself: values, their recent changes, or all keys' names."""
+
+from collections.abc import Iterable
+
+from makoredis.base.record import is_encoded_within
+from makoredis.cluster.shards import Shards
+from makoredis.data.access import Access
+from makoredis.data.encoding import encode_moved, weight
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
+from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
+from makoredis.server.execute.ranges import read_ranges
+from makoredis.server.lookup.keys import Name, Wanted
+from makoredis.txn.shard.participant import Participant
+
+NAMED_VALUES: tuple[Value, ...] = (
+    *(b"", List(), Hash(), Set(), SortedSet(), Stream()),
+    *(kind() for kind in MODULE_TYPES.values()),
+)
+"""A value of each type, in the place of those that were not fetched."""
+_KINDS = {type(value): kind for kind, value in enumerate(NAMED_VALUES)} | {bytearray: 0}
+
+WEIGHT_MIN = 129
+"""Elements of a value that is borrowed. A smaller one is copied in no time, and Redis has another encoding for it,
+which a change that is taken back would not restore."""
+ELEMENTS_PER_CHANGE = 8
+"""So many are copied in the time that it takes to send, apply and take back one effect."""
+CHANGES_BYTES_MAX = 4 * 1024 * 1024
+"""Few effects may be much more than the value, if they replace a large element again and again."""
+Stored = tuple[Value, int]
+"""A key's value and deadline (0: none)."""
+
+
+def stored_in(space: Keyspace, name: Name) -> Stored | None:
+    """What a keyspace has under a name, past its deadline or not. The value is not a copy."""
+    database = space.databases[name[0]]
+    value = database.get(name[1])
+    return None if value is None else (value, database.expires.get(name[1], 0))
+
+
+def difference(participant: Participant, number: int, key: bytes, value: Value, known_ts: int) -> Difference | None:
+    """What a leader answers in place of a value to who has its shard up to `known_ts`; None: the value."""
+    elements = weight(value)
+    known = participant.changes_since(number, key, known_ts) if elements >= WEIGHT_MIN else None
+    if known is None:
+        return None
+    base_ts, changes = known
+    if len(changes) * ELEMENTS_PER_CHANGE > elements or not is_encoded_within(CHANGES_BYTES_MAX, changes):
+        return None
+    return Difference(participant.epoch, base_ts, changes)
+
+
+def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_ts: int = 0) -> list[Fetched]:
+    """The values of the keys that exist, past their deadline or not. For `known_ts` see `Fetch`."""
+    participant = shards.leader_on(access.space) if known_ts else None
+    found: list[Fetched] = []
+    for number, key in keys:
+        database = access.space.databases[number]
+        value = database.get(key)
+        if value is None:
+            continue
+        since = None if participant is None else difference(participant, number, key, value, known_ts)
+        if since is None:
+            found.append(Fetched(number, key, encode_moved(value), database.expires.get(key, 0)))
+        else:
+            found.append(Fetched(number, key, b"", 0, since))
+    return found
+
+
+def delta_of(shards: Shards, access: Access, known_ts: int) -> Delta:
+    """What a replica at a timestamp lacks of this leader's shard."""
+    space = access.space
+    participant = shards.leader_on(space)
+    written = participant.written.written_after(known_ts) if known_ts else None
+    if written is None:
+        space.begins_long(sum([database.size for database in space.databases]))
+        keys = [database.keys() for database in space.databases]
+        names = [(number, key) for number, each in enumerate(keys) for key in each]
+        return Delta(participant.epoch, 0, [], fetch(shards, access, names))
+    space.begins_long(len(written))
+    numbers = space.numbers()
+    names = [(numbers[id], key) for id, key in written]
+    return Delta(participant.epoch, known_ts, names, fetch(shards, access, names))
+
+
+def survey(access: Access, walks: Iterable[int], ranges: list[Wanted]) -> Surveyed:
+    """How many keys a shard has by database, their names in some, and its rows of ranges. No values."""
+    space = access.space
+    sizes, names = [each.size for each in space.databases], [_names(space, number) for number in walks]
+    table = b"" if space.slot_table is None else space.slot_table.encode()
+    return Surveyed([], None, [], sizes, names, table, None, read_ranges(access, ranges))
+
+
+def _names(space: Keyspace, number: int) -> Names:
+    database = space.databases[number]
+    space.begins_long(database.size)
+    keys: list[bytes] = []
+    kinds = bytearray()
+    for slot in database.slots:
+        for key, value in slot.items():
+            keys.append(key)
+            kinds.append(_KINDS[type(value)])
+    return Names(number, keys, bytes(kinds), list(database.expires.items()))

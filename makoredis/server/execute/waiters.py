@@ -1,0 +1,194 @@
+"""The clients of all nodes that wait for keys of a shard, at its leader (docs/adr/0086).
+
+A waiter is one of two kinds:
+
+* *Parked*: all its keys are in this shard. The leader has its request and runs it right behind the change.
+* *Registered*: its command needs other shards, or its client's node. The leader wakes that node, keeps an element back
+  for it, and holds the pusher's reply until the node has tried the command.
+
+Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds
+nothing, so a wake-up costs the same however many wait. The queues end with the leadership; the clients' nodes notice
+that, and come again.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from makoredis.base.ids import NodeId
+from makoredis.cluster.net.batch_messages import Stop, WakeWaiter
+from makoredis.commands.table import CommandRow
+from makoredis.data.values import List, SortedSet, Stream
+from makoredis.server.lookup.keys import Name
+from makoredis.server.sessions.request import Request
+from makoredis.txn.dedup.records import Origin
+from makoredis.txn.gate import Gate
+from makoredis.txn.shard.participant import Participant
+
+LIST: Final = "list"
+SORTED_SET: Final = "sorted_set"
+READERS: Final = "stream"
+"""The queue of XREAD. Every reader gets a new entry, so serving never stops early."""
+
+
+def queue_of(row: CommandRow, argv: Sequence[bytes]) -> str:
+    """Names the queue of a blocking command. Within a queue, what the first waiter cannot get, no other can."""
+    if row.name != "XREADGROUP":
+        return row.group
+    words = [word.upper() for word in argv]
+    at = words.index(b"GROUP")
+    claim = argv[words.index(b"CLAIM") + 1] if b"CLAIM" in words[:-1] else b""
+    return f"group {argv[at + 1].hex()} {claim.hex()}"
+
+
+def is_exact(queue: str) -> bool:
+    """Whether a leader can tell from a key's value alone if a waiter can be served."""
+    return queue in (LIST, SORTED_SET)
+
+
+class Waiter:
+    """A client that waits."""
+
+    def __init__(
+        self, node: NodeId, origin: Origin, sequence: int, names: list[Name], queue: str, request: Request | None
+    ) -> None:
+        self.node = node
+        self.origin = origin
+        self.sequence = sequence
+        self.names = names
+        self.queue = queue
+        self.request = request
+        """None: it is only registered."""
+        self.tried: Gate | None = None
+        """While it is woken: opens when its node has tried the command."""
+        self.woken_us = 0
+
+
+TryParked = Callable[[Waiter, Request], Stop]
+
+
+class Waiters:
+    """The queues of one leadership."""
+
+    def __init__(self, participant: Participant, send: Callable[[NodeId, WakeWaiter], None]) -> None:
+        self.participant = participant
+        self.send = send
+        self.by_origin: dict[Origin, Waiter] = {}
+        self._queues: dict[Name, dict[str, OrderedDict[Origin, Waiter]]] = {}
+        self._woken: dict[Origin, Waiter] = {}
+        """Those whose `tried` is closed."""
+
+    def add(self, waiter: Waiter) -> None:
+        """Queues a waiter. A client that is there already for the same keys keeps its place."""
+        old = self.by_origin.get(waiter.origin)
+        if old is not None and old.sequence > waiter.sequence:
+            return
+        is_new = old is None or old.names != waiter.names or old.queue != waiter.queue
+        if old is not None:
+            self._end_try(old)
+            if is_new:
+                self.remove(old)
+        awaited = self.participant.awaited
+        self.by_origin[waiter.origin] = waiter
+        for name in waiter.names:
+            self._queues.setdefault(name, {}).setdefault(waiter.queue, OrderedDict())[waiter.origin] = waiter
+            awaited.names[name] = None
+        if waiter.request is None and is_exact(waiter.queue):
+            awaited.ready.update(dict.fromkeys(waiter.names))  # something may have come since its last try
+        elif waiter.request is None and (is_new or (old is not None and old.request is not None)):
+            self._wake(waiter)
+
+    def forget(self, origin: Origin, sequence: int) -> None:
+        """A client waits no longer. What was kept back for it is the next one's."""
+        waiter = self.by_origin.get(origin)
+        if waiter is not None and waiter.sequence <= sequence:
+            if waiter.tried is not None:
+                self._pass_on(waiter)
+            self.remove(waiter)
+
+    def remove(self, waiter: Waiter) -> None:
+        self._end_try(waiter)
+        del self.by_origin[waiter.origin]
+        for name in waiter.names:
+            queues = self._queues[name]
+            del queues[waiter.queue][waiter.origin]
+            if not queues[waiter.queue]:
+                del queues[waiter.queue]
+            if not queues:
+                del self._queues[name], self.participant.awaited.names[name]
+
+    def dismiss(self, waiters: list[Waiter]) -> None:
+        """Hands waiters back to their nodes, which try their commands again."""
+        for waiter in waiters:
+            self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))
+            self.forget(waiter.origin, waiter.sequence)
+
+    def tick(self) -> None:
+        """A node that does not try a woken command holds up nobody for long."""
+        latest = self.participant.now_us - self.participant.resolve_after_us
+        for waiter in [waiter for waiter in self._woken.values() if waiter.woken_us < latest]:
+            self.dismiss([waiter])
+
+    def serve(self, name: Name, try_parked: TryParked) -> list[Gate]:
+        """Serves or wakes the waiters of a key that has changed. Returns the `tried` gates of those it has woken."""
+        participant, tries = self.participant, list[Gate]()
+        table = participant.space.slot_table
+        for kind, queue in list(self._queues.get(name, {}).items()):
+            if table is not None and table.shard_of(name[1]) != participant.shard:
+                self.dismiss(list(queue.values()))
+            else:
+                self._serve_queue(name, kind, queue, try_parked, tries)
+        return tries
+
+    def _serve_queue(
+        self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter], try_parked: TryParked, tries: list[Gate]
+    ) -> None:
+        served: list[Waiter] = []
+        dismissed: list[Waiter] = []
+        kept_back = 0
+        for waiter in queue.values():
+            if not self._has_something(name, kind, kept_back):
+                break
+            request, stop = waiter.request, Stop.BLOCKED
+            if request is None:
+                if waiter.tried is None or not is_exact(kind):
+                    tries.append(self._wake(waiter))
+                kept_back += 1
+            elif not self.participant.asked.is_last(*waiter.origin, waiter.sequence, request.attempt):
+                served.append(waiter)  # its node has sent a later attempt, or its client is gone
+                continue
+            else:
+                stop = try_parked(waiter, request)
+                if stop is not Stop.BLOCKED:
+                    (served if stop is Stop.NONE else dismissed).append(waiter)
+            if stop is Stop.BLOCKED and kind != READERS and not is_exact(kind):
+                break
+        for waiter in served:
+            self.remove(waiter)
+        self.dismiss(dismissed)
+
+    def _has_something(self, name: Name, kind: str, kept_back: int) -> bool:
+        """Whether a key may serve a queue. A consumer group also has to hear that its stream is gone."""
+        value = self.participant.space.databases[name[0]].get(name[1])
+        if kind == LIST:
+            return isinstance(value, List) and len(value) > kept_back
+        if kind == SORTED_SET:
+            return isinstance(value, SortedSet) and len(value) > kept_back
+        return kind != READERS or isinstance(value, Stream)
+
+    def _wake(self, waiter: Waiter) -> Gate:
+        self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))
+        if waiter.tried is None:
+            waiter.tried, waiter.woken_us = Gate(), self.participant.now_us
+            self._woken[waiter.origin] = waiter
+        return waiter.tried
+
+    def _pass_on(self, waiter: Waiter) -> None:
+        if waiter.queue != READERS:
+            self.participant.awaited.ready.update(dict.fromkeys(waiter.names))
+
+    def _end_try(self, waiter: Waiter) -> None:
+        tried, waiter.tried = waiter.tried, None
+        if tried is not None:
+            del self._woken[waiter.origin]
+            tried.open()

@@ -1,0 +1,94 @@
+"""Requests as they travel to a leader. Only a request that leaves its node gets this form."""
+
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import sha1
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
+from makoredis.server.execute.bounds import BY_SHA1
+from makoredis.server.lookup.reach import BETWEEN, SCRIPT
+from makoredis.server.lookup.routes import Route
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.request import NO_COMMANDS, SHARED, Request
+
+
+def message_of(
+    scripting: Scripting, requests: list[Request], shard: int = 0, term: int = 0, after_ts: int = 0, now_ms: int = 0
+) -> Submit:
+    """The arguments behind `requests` are fields of the message; a request inside an operation needs none."""
+    node, scripts, has_functions = scripting.node, dict[bytes, bytes](), False
+    sent: list[BatchedRequest] = []
+    for each in requests:
+        commands, options = each.commands if each.part is None else NO_COMMANDS, None
+        if each.kinds & (SCRIPT | BETWEEN) and each.part is None:
+            commands = [_with_script(scripting, scripts, route, argv) for route, argv in zip(each.routes, commands)]
+            has_functions = has_functions or _calls_functions(each)
+        has_options = each.way != SHARED or len(each.watches) > 0 or each.no_touch or each.is_recorded
+        if has_options or each.switches is not None or each.part is not None:
+            options = RequestOptions(each.watches, each.switches, each.way, each.no_touch, each.is_recorded, each.part)
+        sent.append(
+            BatchedRequest(each.id, each.sequence, each.attempt, each.database, each.protocol, commands, options)
+        )
+    # A node without libraries may rely on the leader's only if no call can fall back to running here.
+    is_compared = has_functions and (node.is_member() or not node.shards.slots.sole_shard())
+    libraries = _library_digests(scripting) if is_compared else None
+    return Submit(shard, term, node.incarnation, after_ts, sent, scripts or None, libraries, now_ms)
+
+
+def requests_in(scripting: Scripting, message: Submit) -> list[Request]:
+    """The inverse of `message_of`. A request has no routes, and is declined, if this node does not know all of its
+    commands, or if it calls functions and the libraries differ."""
+    table, scripts = scripting.routes, message.scripts
+    is_outdated = message.libraries is not None and message.libraries != _library_digests(scripting)
+    requests: list[Request] = []
+    for sent in message.requests:
+        request, options, commands = Request(sent.session, sent.database, sent.protocol), sent.options, sent.commands
+        request.sequence, request.attempt, request.scripts = sent.sequence, sent.attempt, scripts
+        try:
+            routes = [table.direct.get(argv[0]) or table.find_admitted(argv) for argv in commands]
+        except ClientError:
+            routes = []
+        request.set_commands(routes, commands)
+        if is_outdated and _calls_functions(request):
+            request.set_commands([], commands)
+        if options is not None:
+            request.watches, request.switches, request.way = options.watches, options.switches, options.way
+            request.no_touch, request.is_recorded, request.part = options.no_touch, options.is_recorded, options.part
+            request.is_write = request.is_write or request.is_recorded
+        requests.append(request)
+    return requests
+
+
+def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, argv: list[bytes]) -> list[bytes]:
+    """A command for a leader, whose script cache is not this node's. The text that it names is added to `texts`.
+
+    A script that it brings is known here from now on, as if it had run here.
+    """
+    scripts = scripting.engine.scripts
+    if route.name in BY_SHA1:
+        script = scripts.find(argv[1])
+        if script is None:  # the leader may still have it, after SCRIPT FLUSH here
+            return [argv[0], b"-" * len(argv[1]), *argv[2:]]
+        texts[argv[1]] = script.body
+        return argv
+    with suppress(ClientError):  # the leader says what is wrong with it
+        if route.name.startswith("EVAL"):
+            scripts.evaluated(argv[1])
+        elif route.name == "SCRIPT|LOAD":
+            scripts.load(argv[2])
+    return argv
+
+
+def _calls_functions(request: Request) -> bool:
+    return request.kinds & SCRIPT != 0 and any(route.name.startswith("FCALL") for route in request.routes)
+
+
+def _library_digests(scripting: Scripting) -> list[bytes]:
+    """Equal on nodes that have the same libraries of functions."""
+    return sorted([_digest(source) for source in scripting.node.definitions().libraries.values()])
+
+
+@lru_cache(maxsize=256)
+def _digest(source: bytes) -> bytes:
+    return sha1(source, usedforsecurity=False).digest()

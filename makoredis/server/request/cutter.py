@@ -1,0 +1,134 @@
+"""Makes a session's next request of the commands that it has sent.
+
+A request takes as many whole steps as its limits allow, whichever shards they are for, so a pipeline waits for the disk
+once. It begins and ends with a step on keys: this node answers the others at once.
+"""
+
+from typing import Final
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.node import Node
+from makoredis.commands.arguments import database_number
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.execute.limits import COMMANDS_MAX, REQUEST_BYTES_MAX
+from makoredis.server.lookup.reach import (
+    BETWEEN,
+    BLOCKING,
+    CENSUS,
+    EXEC,
+    KEYLESS,
+    MULTI,
+    OTHER,
+    SCRIPT,
+    SELECT,
+    UNWATCH,
+    WATCH,
+)
+from makoredis.server.lookup.routes import Route, Routes
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from makoredis.txn.commit.messages import WatchedKey
+
+_WITHOUT_KEYS: Final = KEYLESS | SELECT | BETWEEN | UNWATCH | MULTI | EXEC
+_NOT_IN_BLOCKS: Final = MULTI | WATCH | UNWATCH | SELECT | BETWEEN
+
+
+class Cutter:
+    """Cuts the input of this node's clients."""
+
+    def __init__(self, node: Node, routes: Routes, acl: AccessControl, conditions: Conditions) -> None:
+        self.slots = node.shards.slots
+        self.routes = routes
+        self.acl = acl
+        self.conditions = conditions
+
+    def cut(self, session: Session, commands: list[list[bytes]], first: int) -> int:
+        """Gives a session the commands from a position on that nothing refuses. Returns how many.
+
+        0: the first one is for the dispatcher.
+        """
+        direct, routes = self.routes.direct, list[Route]()
+        end = min(len(commands), first + COMMANDS_MAX)
+        count = size = 0
+        is_in_block = has_keys = False
+        for at in range(first, end):
+            argv = commands[at]
+            route = direct.get(argv[0]) or self.routes.find_valid(argv)
+            if route is None or not route.accepts(len(argv)):
+                break
+            kind = route.kind
+            if kind and not self._may_join(session, route, argv, is_first=at == first, is_in_block=is_in_block):
+                break
+            if session.is_special and not self._is_permitted(session, route, argv):
+                break
+            if end - first > 1:
+                for word in argv:
+                    size += len(word)
+                if count and size > REQUEST_BYTES_MAX:
+                    break
+            routes.append(route)
+            is_in_block = kind == MULTI or (is_in_block and kind != EXEC)
+            has_keys = has_keys or not kind & _WITHOUT_KEYS
+            if not is_in_block and has_keys:
+                count, has_keys = len(routes), False
+                if count >= session.cut_max:
+                    break
+            elif not is_in_block and not count:
+                break
+        if count:
+            taken = commands if count == len(commands) else commands[first : first + count]
+            session.set_commands(routes if count == len(routes) else routes[:count], taken)
+            if session.kinds & (SELECT | EXEC):
+                _note_context(session)
+        return count
+
+    def _may_join(
+        self, session: Session, route: Route, argv: list[bytes], *, is_first: bool, is_in_block: bool
+    ) -> bool:
+        """Whether a command that is not plain may be the next one of a request."""
+        kind = route.kind
+        if kind == OTHER or (is_in_block and kind & _NOT_IN_BLOCKS):
+            return False
+        if kind == EXEC:
+            return is_in_block
+        if kind == SCRIPT:  # MONITOR shows it ahead of the commands that it calls
+            return not self.conditions.monitors.sessions
+        if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
+            return not is_first
+        if kind == WATCH:
+            return self.slots.table.shard_of_all(argv[1:]) != 0
+        if kind == CENSUS:
+            return self.slots.table.sole_shard != 0 and not (session.reads_here or self.conditions.redirects(session))
+        return kind != SELECT or _database_of(route, argv) >= 0
+
+    def _is_permitted(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        """CLIENT CACHING is about one command, which the dispatcher takes by itself."""
+        if session.tracking is not None and (session.tracking.is_caching or route.kind == BLOCKING):
+            return False
+        return not session.is_restricted() or self.acl.permits(session, route.row, argv)
+
+
+def watches_of(session: Session) -> list[WatchedKey]:
+    return [WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()]
+
+
+def _note_context(session: Session) -> None:
+    """Tells a request what its SELECTs select, and what its first EXEC depends on."""
+    if session.kinds & SELECT:
+        session.switches = {
+            at + 1: (_database_of(route, session.commands[at]), session.protocol)
+            for at, route in enumerate(session.routes)
+            if route.kind == SELECT
+        }
+    if session.kinds & EXEC and len(session.watch_marks) > 0:
+        first = next(route for route in session.routes if route.kind & (EXEC | UNWATCH))
+        if first.kind == EXEC:
+            session.watches = watches_of(session)
+
+
+def _database_of(route: Route, argv: list[bytes]) -> int:
+    """What a SELECT selects; -1 if it fails."""
+    try:
+        return database_number(argv[1], route.databases)
+    except ClientError:
+        return -1

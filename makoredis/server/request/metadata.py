@@ -1,0 +1,101 @@
+"""Requests for the leader of the metadata group: function libraries, index definitions, and MAKO's subcommands."""
+
+from collections.abc import Callable
+from functools import partial
+
+from makoredis.base.ids import ShardId
+from makoredis.base.record import wire_encode
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.group.log_owner import nothing
+from makoredis.data.effects import Effect
+from makoredis.server.execute.operations import Administer, Log, RunOnDefinitions
+from makoredis.server.execute.wire import message_of
+from makoredis.server.lookup.keys import MESSAGE_KEY, lock_on_all, locks_on
+from makoredis.server.request.in_flight import Requests
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.session import Session
+from makoredis.server.settings.propagation import Propagation
+from makoredis.txn.commit.messages import Part
+from makoredis.txn.shard.output import Reply
+
+
+class Metadata:
+    """Those of this node's clients."""
+
+    def __init__(self, scripting: Scripting, requests: Requests, propagation: Propagation) -> None:
+        self.scripting = scripting
+        self.requests = requests
+        self.propagation = propagation
+        self.node = scripting.node
+
+    def run(self, session: Session) -> None:
+        """Runs a request that is about nothing but definitions. It ends when all nodes have its changes."""
+
+        def answered(reply: Reply) -> None:
+            session.take_encoded(reply.results)
+            self._await_propagation(session, partial(self.requests.end, session), reply)
+
+        operation = RunOnDefinitions(message_of(self.scripting, [session]), self.node.shards.node)
+        part = Part(wire_encode(operation), lock_on_all(is_exclusive=True))
+        self.requests.ask(session, METADATA, part, answered, nothing)
+
+    def follows_up(self, session: Session) -> bool:
+        """Logs what a request's own transaction could not. Returns whether there is anything; it ends again then."""
+        notes, end = session.own_notes(), partial(self.requests.end, session)
+        if notes.notices:
+            locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=True)
+            part = Part(wire_encode(Log([], notes.notices)), locks, after_ts=session.seen_ts)
+
+            def logged(reply: Reply) -> None:
+                notes.notices.clear()
+                end()
+
+            self.requests.ask(session, self.node.shards.slots.shard_of(MESSAGE_KEY), part, logged, end)
+            return True
+        changes = notes.definitions[:]
+        notes.definitions.clear()
+        if changes:
+            self.define(session, changes, end)
+        return bool(changes)
+
+    def define(self, session: Session, changes: list[Effect], then: Callable[[], None]) -> None:
+        """Commits changes of definitions that a transaction on keys has made, if there are any, and goes on."""
+        if not changes:
+            then()
+            return
+        part = Part(wire_encode(Log(changes, [])), lock_on_all(is_exclusive=True))
+        logged = partial(self._await_propagation, session, then)
+        self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=True)
+
+    def _await_propagation(self, session: Session, then: Callable[[], None], reply: Reply) -> None:
+        self.propagation.wait(reply.ts, lambda: then() if session.closed_reason is None else None)
+
+    def administer(
+        self,
+        session: Session,
+        group: ShardId,
+        argv: list[bytes],
+        *,
+        is_change: bool,
+        then: Callable[[], None] | None = None,
+        again: Callable[[], None] | None = None,
+        is_final: Callable[[bytes], bool] | None = None,
+    ) -> None:
+        """Has the leader of a group run a MAKO subcommand. Its reply follows, or `then` unless it is an error.
+
+        Args:
+            again: called if the group is removed first; by default the metadata group's leader is asked.
+            is_final: whether a reply goes to the client in spite of `then`.
+        """
+
+        def answered(reply: Reply) -> None:
+            results = reply.results
+            if then is None or results.startswith(b"-") or (is_final is not None and is_final(results)):
+                self.requests.clients.reply(session, results)
+            else:
+                then()
+
+        locks = locks_on([(0, MESSAGE_KEY)], is_exclusive=is_change) if group == METADATA else []
+        part = Part(wire_encode(Administer(session.protocol, argv)), locks)
+        fall_back = partial(self.administer, session, METADATA, argv, is_change=is_change, then=then)
+        self.requests.ask(session, group, part, answered, fall_back if again is None else again)

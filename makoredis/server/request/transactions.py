@@ -1,0 +1,232 @@
+"""The EXEC of a block that was queued command by command, and a WATCH of keys in several shards.
+
+The block's commands on keys, messages and definitions are one request. Its *own* commands, those on the connection and
+the server, run on the client's node in their place among the others: the loop calls back before each command. So a
+block with such a command before its last one on keys, or with a subscription, runs on this node: at the leader if that
+is here, else in a workspace. An own command cannot be rolled back, so it runs once, however often the request does.
+"""
+
+from contextlib import suppress
+from functools import partial
+from time import perf_counter_ns
+from typing import Final
+
+from makoredis.base.errors import ClientError
+from makoredis.cluster.net.batch_messages import Stop
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.execute.handlers import Handlers
+from makoredis.server.lookup.keys import divide, is_routed
+from makoredis.server.lookup.reach import Reach
+from makoredis.server.lookup.routes import FLUSHES, NO_REPLY, Route
+from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.request.cutter import watches_of
+from makoredis.server.request.router import Router
+from makoredis.server.sessions.request import ALONE, NO_NANOS, NO_STOP
+from makoredis.server.sessions.session import Session
+from makoredis.server.settings.replication import SharedSettings
+from resp.encode import encode
+from resp.replies import OK, Error
+
+Queued = list[tuple[Route, list[bytes]]]
+
+_CHANGES_SESSION: Final = frozenset(("SELECT", "HELLO", "AUTH"))
+"""They decide where the commands behind them run, how those are answered, and who may run them."""
+_NEEDS_NO_PLACE: Final = frozenset(("SELECT", "PING", "ECHO", "UNWATCH", "TIME"))
+"""Own commands whose order among the commands on keys nobody can tell."""
+_SUBSCRIBES: Final = frozenset(("SUBSCRIBE", "PSUBSCRIBE"))
+
+
+def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
+    """What a connection will be like behind one of `_CHANGES_SESSION`: a copy with its user, database and protocol."""
+    copy = Session(session.id, None, session.address, session.laddress, session.connected_at)
+    copy.user, copy.authenticated = session.user, session.authenticated
+    copy.database, copy.protocol = session.database, session.protocol
+    copy.name, copy.last_command = session.name, session.last_command
+    with suppress(ClientError):
+        route.handler(copy, *argv[route.skip :])
+    return copy
+
+
+class Transactions:
+    """Those of this node's clients."""
+
+    def __init__(self, acl: AccessControl, handlers: Handlers, settings: SharedSettings, router: Router) -> None:
+        self.acl = acl
+        self.handlers = handlers
+        self.settings = settings
+        self.router = router
+        self.node = router.node
+        self.shards = router.shards
+
+    def watch(self, session: Session, keys: list[bytes]) -> None:
+        """Remembers when the keys were last written, as far as their leaders know. One shard is asked at a time."""
+        names = [(session.database, key) for key in keys if (session.database, key) not in session.watch_marks]
+        if not names:
+            self.router.clients.reply(session, OK.encoded)
+            return
+        own = next(iter(divide(self.shards.slots, names).values()))
+
+        def answered() -> None:
+            if session.stop == Stop.FAILED:
+                self.router.clients.reply(session, session.replies)
+                return
+            if session.count:  # else the keys have moved apart
+                session.watch_marks.update(dict.fromkeys(own, session.result_ts))
+            self.watch(session, keys)
+
+        session.clear()
+        session.set_commands([self.handlers.routes.by_name["WATCH"]], [[b"WATCH", *[key for _, key in own]]])
+        session.then = answered
+        self.router.start(session)
+
+    def has_dirty_watch(self, session: Session) -> bool:
+        """Whether a watched key is known to have been written, in a shard that is led here."""
+        for watch in watches_of(session):
+            replica = self.shards.replicas.get(self.shards.slots.shard_of(watch.key))
+            participant = None if replica is None else replica.participant
+            if participant is not None and not participant.watches_hold([watch]):
+                return True
+        return False
+
+    def execute(self, session: Session, queued: Queued) -> None:
+        """EXEC; the reply follows."""
+        watches, monitors = watches_of(session), self.handlers.conditions.monitors
+        session.leave_transaction()
+        for route, argv in queued if monitors.sessions else ():
+            monitors.feed(session, route.row, argv)
+        block = _Block(self, session, queued)
+        if session.tracking is not None:
+            self.router.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
+        if not block.places and not watches:
+            session.set_result(b"+OK\r\n*0\r\n", 2, NO_NANOS, NO_STOP)
+            block.finish()
+            return
+        session.watches, session.then = watches, block.finish
+        self.router.start(session)
+
+
+class _Block:
+    """One EXEC, from its request to the array of its replies."""
+
+    def __init__(self, owner: Transactions, session: Session, queued: Queued) -> None:
+        self.owner = owner
+        self.session = session
+        self.queued = queued
+        self.places: list[int] = []
+        """For each of the request's commands on keys, its position in the block."""
+        self._own: dict[int, Error | None] = {}
+        """By position, the other commands: the reply of one that must not run, or None."""
+        self._user = session.user
+        self._replies: dict[int, bytes] = {}
+        self._is_over = False
+        self._done = 0
+        """The own commands before this position have run."""
+        self._caching = LateCaching(owner.router.tracking, session)
+        self._make_request()
+
+    def _make_request(self) -> None:
+        owner, session, by_name = self.owner, self.session, self.owner.handlers.routes.by_name
+        has_definitions = any(is_routed(each, owner.node) for each, _ in self.queued if each.reach is Reach.DEFINITIONS)
+        routes, commands, seen = [by_name["MULTI"]], [[b"MULTI"]], session
+        switches = {0: (session.database, session.protocol)}
+        has_own = needs_place = subscribes = False
+        for at, (route, argv) in enumerate(self.queued):
+            refusal = owner.acl.queued_refusal(seen, route.row, argv)
+            if refusal is not None:
+                self._own[at] = owner.handlers.stats.error_reply(refusal)
+            elif is_routed(route, owner.node) or (has_definitions and route.reach is Reach.DEFINITIONS):
+                routes.append(route)
+                commands.append(argv)
+                self.places.append(at)
+                needs_place = has_own
+            else:
+                self._own[at] = None
+                has_own = has_own or route.name not in _NEEDS_NO_PLACE
+                subscribes = subscribes or route.name in _SUBSCRIBES
+                if route.name in _CHANGES_SESSION:
+                    seen = _behind(seen, route, argv)
+                    switches[len(routes)] = (seen.database, seen.protocol)
+        session.set_commands([*routes, by_name["EXEC"]], [*commands, [b"EXEC"]])
+        if self._own:
+            session.way, session.switches = ALONE, switches
+        if has_own:
+            session.before, session.needs_caller = self._before, needs_place or subscribes
+            session.is_write = session.is_write or session.needs_caller  # so it runs under its locks
+
+    def _before(self, at: int, ts: int) -> None:
+        """See `Request.before`."""
+        session, scripting = self.session, self.owner.handlers.scripting
+        if self._is_over or session.closed_reason is not None:
+            return  # the client has given up
+        if session.late_pushes is None:
+            session.late_pushes = []
+        caller, listens = scripting.session, session.subscription_count() > 0
+        self._run_own(self.places[at - 1] if at <= len(self.places) else len(self.queued))
+        if not listens and session.subscription_count():
+            session.hears_after_ts = ts
+        scripting.session = caller if session.user is self._user else session
+
+    def _run_own(self, end: int) -> None:
+        """Runs the own commands before a position that have not run yet."""
+        session, owner = self.session, self.owner
+        session.in_exec = len(self.queued)
+        for at in range(self._done, end):
+            route, argv = self.queued[at]
+            if at in self._own:
+                started, refusal = perf_counter_ns(), self._own[at]
+                reply = owner.handlers.call_own(session, route, argv) if refusal is None else refusal
+                data = self._replies[at] = b"" if reply is NO_REPLY else encode(reply, session.protocol)
+                owner.router.accounts.answered(session, route, argv, data, perf_counter_ns() - started)
+            self._caching.follow(route, argv)
+        self._done, session.in_exec = max(self._done, end), 0
+
+    def finish(self) -> None:
+        """The request has its result: puts the replies together, in order."""
+        session, router, self._is_over = self.session, self.owner.router, True
+        data = session.replies[len(session.replies_of_step(0, b"")) :]
+        has_run = data.startswith(b"*%d\r\n" % len(self.places))  # else it is an error, or the null of a WATCH
+        if has_run:
+            router.accounts.count_request(session, 1, len(self.places) + 1)
+        else:
+            router.accounts.count_errors(session)
+        if has_run and self._own:
+            self._run_own(len(self.queued))
+            sizes, end = session.sizes or [], len(data)
+            for at, size in zip(reversed(self.places), reversed(sizes)):
+                self._replies[at], end = data[end - size : end], end - size
+            replies = [reply for _, reply in sorted(self._replies.items()) if reply]
+            data = b"*%d\r\n%b" % (len(replies), b"".join(replies))
+        if session.hears_after_ts and not self.owner.shards.slots.sole_shard():
+            router.clients.defer(partial(setattr, session, "hears_after_ts", 0))  # other shards have other clocks
+        self.owner.settings.reply_to_exec(session, data)
+        self._caching.end()
+        if has_run and any(route.name in FLUSHES for route, _ in self.queued):
+            router.tracking.emptied(session.seen_ts)
+
+
+class LateCaching:
+    """CLIENT TRACKING and CACHING within a transaction of which others have read the keys before.
+
+    What has changed since then is not known, so the client is told at once to forget what it has read behind them.
+    """
+
+    def __init__(self, tracking: TrackingTable, session: Session) -> None:
+        self.tracking = tracking
+        self.session = session
+        self._has_begun = False
+        self._keys: dict[bytes, None] = {}
+
+    def follow(self, route: Route, argv: list[bytes]) -> None:
+        """Takes note of the transaction's next command, when it has run."""
+        if route.name in ("CLIENT|TRACKING", "CLIENT|CACHING"):
+            self._has_begun = True
+        if not self._has_begun or self.session.tracking is None or not self.session.tracking.caches():
+            return
+        if route.row.group == "scripting" or "readonly" in route.row.flags:
+            self._keys.update(dict.fromkeys(route.row.keys(argv)))
+
+    def end(self) -> None:
+        """The transaction is over, and with it what CLIENT CACHING was about."""
+        if self._has_begun and self.session.tracking is not None:
+            self.session.tracking.is_caching = False
+            self.tracking.tell(self.session, self._keys)

@@ -1,0 +1,352 @@
+"""Blocking commands (BLPOP and its kin) on their client's node. The leader's side is `execute.waiters`.
+
+A command is tried like any other. If all its keys are in one shard, the leader parks it and answers when it has served
+it. Otherwise this node registers with the leaders of its keys, and tries again when one of them wakes it. Nothing is
+polled.
+
+This node keeps the timeout. To end a parked request it retries it with an operation that does nothing: the leader
+answers from its deduplication table if it has served the request, and never serves it afterwards.
+"""
+
+from dataclasses import dataclass, field
+from functools import partial
+from heapq import heappop, heappush
+from itertools import count
+
+from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed
+from makoredis.cluster.net.batch_messages import AwaitKeys, Blocked, ForgetWaiter, Stop, WakeWaiter
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.execute.operations import WAS_IT_EXECUTED
+from makoredis.server.execute.waiters import is_exact, queue_of
+from makoredis.server.lookup.keys import Name, divide, lacks_leader
+from makoredis.server.lookup.routes import Route
+from makoredis.server.request.router import Router
+from makoredis.server.request.waits import UNBLOCKED
+from makoredis.server.sessions.session import Session, State, Wait
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.outage import blocking_seconds, failover_seconds
+from makoredis.server.turn.clock import TurnClock
+from makoredis.server.turn.timer import Timer
+from makoredis.server.users.user import User
+from resp.encode import encode
+
+_PAUSED_MS = 100
+"""A try that is due during CLIENT PAUSE is put off by so much."""
+_AS_TIMEOUT = b"timeout"
+"""For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
+
+
+@dataclass(slots=True, eq=False)
+class BlockedClient:
+    """A blocking command from its first try to its reply."""
+
+    session: Session
+    route: Route
+    asked: list[bytes]
+    """As the client sent it."""
+    argv: list[bytes]
+    """For the next try."""
+    began: float
+    is_silent: bool
+    is_caching: bool
+    """Whether CLIENT CACHING was said of it."""
+    blocked: Blocked | None = None
+    """What the last try that found nothing has said."""
+    deadline_ms: int = 0
+    """0: never, or not known yet."""
+    is_trying: bool = False
+    tried_at: float = 0.0
+    is_woken: bool = False
+    parked_attempt: int = 0
+    """The attempt that its leader has parked; 0: none."""
+    known_by: dict[int, tuple[int, int] | None] = field(default_factory=dict)
+    """By shard, the leader and term that may have it in a queue; None: the leader still has to be told."""
+    nanos: int = 0
+    """Of all tries."""
+    ends_with: bytes | None = None
+    """The reply if the present try finds nothing."""
+
+    def names(self) -> list[Name]:
+        """The keys that it waits for."""
+        keys = self.route.row.keys(self.argv) if self.blocked is None else self.blocked.keys
+        return [(self.session.database, key) for key in keys]
+
+
+class Waiting:
+    """All clients of this node that are in a blocking command."""
+
+    def __init__(self, clock: TurnClock, timer: Timer, conditions: Conditions, router: Router) -> None:
+        self.node = node = router.node
+        self.clock = clock
+        self.timer = timer
+        self.conditions = conditions
+        self.router = router
+        self.stats = router.accounts.stats
+        self.clients = router.clients
+        self.tracking = router.tracking
+        self.requests = router.requests
+        self.shards = node.shards
+        self.waiters: dict[int, BlockedClient] = {}
+        """By session."""
+        self.woken: list[BlockedClient] = []
+        self._trying: dict[int, BlockedClient] = {}
+        self._times: list[tuple[int, int, int]] = []
+        """A heap of Unix milliseconds, a serial number and a session: when a client may have something due."""
+        self._serials = count()
+        self._leaders_version = -1
+        """`Leaders.version` when all registrations were made; -1: some have to be repeated."""
+
+    def start(self, session: Session, route: Route, argv: list[bytes]) -> None:
+        """Tries a command; it waits if it has to."""
+        refusal = self.router.refusal(session, route, argv)
+        if refusal is not None:
+            session.answer(self.stats.error_reply(refusal))
+            return
+        is_silent = session.reply_mode in ("off", "skip")
+        is_caching = session.tracking is not None and session.tracking.is_caching
+        waiter = BlockedClient(session, route, argv, argv, self.node.now(), is_silent, is_caching)
+        self.waiters[session.id] = waiter
+        self._try(waiter)
+
+    # -- tries
+
+    def _try(self, waiter: BlockedClient) -> None:
+        session = waiter.session
+        self._begin_try(waiter)
+        waiter.is_woken = False
+        if session.tracking is not None:
+            # The client was told of the changes since the last try, and would be told of no more.
+            session.tracking.is_caching = waiter.is_caching
+            self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=waiter.blocked is not None)
+            session.tracking.is_caching = False
+        session.clear()
+        session.set_commands([waiter.route], [waiter.argv])
+        session.then = partial(self._on_result, waiter)
+        self.router.start(session)
+
+    def _begin_try(self, waiter: BlockedClient) -> None:
+        waiter.is_trying, waiter.tried_at = True, self.node.now()
+        self._trying[waiter.session.id] = waiter
+
+    def _on_result(self, waiter: BlockedClient) -> None:
+        """A try is over, or the leader has served the parked request."""
+        session, blocked = waiter.session, waiter.session.blocked_on
+        is_from_queue, waiter.parked_attempt = session.attempt == waiter.parked_attempt, 0
+        waiter.is_trying = False
+        waiter.nanos += sum([max(each, ~each) for each in session.nanos])
+        self._trying.pop(session.id, None)
+        if session.count:
+            if is_from_queue:
+                waiter.known_by.pop(session.shard, None)
+            self.router.accounts.count_errors(session)
+            self._end(waiter, session.replies)
+        elif blocked is not None:
+            if session.stop == Stop.PARKED:
+                waiter.parked_attempt = session.attempt
+                waiter.known_by[session.shard] = (session.leader, session.term)
+                session.part, session.then = WAS_IT_EXECUTED, partial(self._on_result, waiter)
+            self._on_blocked(waiter, blocked)
+        elif waiter.ends_with is not None and waiter.blocked is not None:
+            self._give_up(waiter)
+        else:
+            self._try(waiter)
+
+    def _on_blocked(self, waiter: BlockedClient, blocked: Blocked) -> None:
+        session = waiter.session
+        if waiter.blocked is None and blocked.timeout_ms:
+            waiter.deadline_ms = self.clock.now_ms + blocked.timeout_ms
+            self._look_at(waiter, waiter.deadline_ms)
+        if blocked.again_ms:
+            self._look_at(waiter, blocked.again_ms)
+        waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
+        session.block(Wait.KEYS)
+        if waiter.ends_with is not None:
+            self.finish(session, waiter.ends_with)
+            return
+        if not waiter.parked_attempt:
+            self._register(waiter, is_renewal=False)
+            waiter.is_woken = waiter.is_woken and not is_exact(waiter.route.row.group)
+        if waiter.is_woken:
+            self.woken.append(waiter)
+        session.flush_late()
+        if session.has_ended or session.is_ahead:
+            self.clients.resume(session)  # to be closed if it is gone: it may never see what it waits for
+
+    def _register(self, waiter: BlockedClient, *, is_renewal: bool) -> None:
+        """Has the leaders of a client's keys wake it. A renewal leaves out those that know of it."""
+        session = waiter.session
+        queue = queue_of(waiter.route.row, waiter.argv)
+        for shard, names in divide(self.shards.slots, waiter.names()).items():
+            leader, term = self.shards.leaders.reachable(ShardId(shard))
+            asked = (leader, term) if leader else None
+            if asked is None:
+                self._leaders_version = -1
+            elif not is_renewal or waiter.known_by.get(shard) != asked:
+                who, keys = (self.shards.incarnation, session.id, session.sequence), [key for _, key in names]
+                self.shards.tell(NodeId(asked[0]), AwaitKeys(shard, asked[1], *who, session.database, keys, queue))
+            waiter.known_by[shard] = asked
+
+    # -- waking
+
+    def wake(self, sender: NodeId, message: WakeWaiter) -> None:
+        """A leader wakes a client."""
+        incarnation, waiter = self.shards.incarnation, self.waiters.get(message.session)
+        if message.incarnation != incarnation or waiter is None:
+            session = self.clients.by_id.get(message.session) if message.incarnation == incarnation else None
+            sequence = 1 << 62 if session is None else session.sequence
+            self.shards.tell(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
+        else:
+            self._wake(waiter)
+
+    def _wake(self, waiter: BlockedClient) -> None:
+        if not waiter.is_woken and not waiter.is_trying:
+            self.woken.append(waiter)
+        waiter.is_woken = True
+
+    def has_work(self) -> bool:
+        return len(self.woken) > 0 or len(self.router.leader.woken) > 0
+
+    def serve(self) -> None:
+        """Tries the commands of the woken clients."""
+        messages, self.router.leader.woken = self.router.leader.woken, []
+        for message in messages:
+            self.wake(self.shards.node, message)
+        woken, self.woken = self.woken, []
+        for waiter in woken:
+            if self.waiters.get(waiter.session.id) is not waiter or waiter.is_trying:
+                continue
+            if not waiter.parked_attempt:
+                self._try(waiter)
+            else:
+                self._recall(waiter)
+
+    def _recall(self, waiter: BlockedClient) -> None:
+        """Ends the wait of a parked request: its next attempt takes it out of the leader's queue."""
+        self._begin_try(waiter)
+        self.requests.queue(waiter.session, waiter.session.shard)
+
+    def peer_connected(self, node: int) -> None:
+        """Messages to and from a node may have been lost."""
+        for waiter in self.waiters.values():
+            if any(asked is not None and asked[0] == node for asked in waiter.known_by.values()):
+                self._wake(waiter)
+
+    def _look_at(self, waiter: BlockedClient, when_ms: int) -> None:
+        if len(self._times) > 2 * len(self.waiters) + 1000:
+            self._times = sorted(each for each in self._times if self._is_awaited(each[0], each[2]))
+        heappush(self._times, (when_ms, next(self._serials), waiter.session.id))
+        self.timer.wake_at(when_ms)
+
+    def _is_awaited(self, when_ms: int, session_id: int) -> bool:
+        waiter = self.waiters.get(session_id)
+        if waiter is None:
+            return False
+        return when_ms == waiter.deadline_ms or (waiter.blocked is not None and when_ms == waiter.blocked.again_ms)
+
+    def next_deadline_ms(self) -> int | None:
+        """When `tick` may have something to do."""
+        return self._times[0][0] if self._times else None
+
+    def tick(self) -> None:
+        """Ends what has waited long enough, and registers with new leaders."""
+        while self._times and self._times[0][0] <= self.clock.now_ms:
+            when_ms, _, session_id = heappop(self._times)
+            if self._is_awaited(when_ms, session_id):
+                waiter = self.waiters[session_id]
+                if when_ms == waiter.deadline_ms:
+                    self.finish(waiter.session, _AS_TIMEOUT)
+                elif self.conditions.is_paused():  # the try would write
+                    assert waiter.blocked is not None
+                    waiter.blocked = changed(waiter.blocked, again_ms=self.clock.now_ms + _PAUSED_MS)
+                    self._look_at(waiter, waiter.blocked.again_ms)
+                else:
+                    self._wake(waiter)
+        for waiter in [waiter for waiter in self._trying.values() if self._has_timed_out(waiter)]:
+            self.requests.give_up(waiter.session)
+        version = self.shards.leaders.version() + self.shards.slots.set.version
+        if version != self._leaders_version:
+            self._leaders_version = version
+            for waiter in list(self.waiters.values()):
+                if not waiter.parked_attempt and not waiter.is_trying:
+                    self._register(waiter, is_renewal=True)
+
+    def _has_timed_out(self, waiter: BlockedClient) -> bool:
+        """Whether a try outlasts the command's own timeout because a leader is missing."""
+        now = self.node.now()
+        if now - waiter.tried_at < failover_seconds(self.node.settings):
+            return False
+        own = blocking_seconds(waiter.route.row, waiter.asked)
+        is_due = waiter.ends_with is not None or (own is not None and 0 < own <= now - waiter.began)
+        return is_due and lacks_leader(self.shards, waiter.names())
+
+    # -- ends
+
+    def finish(self, session: Session, reply: bytes) -> None:
+        """Ends a client's wait with a reply, unless the present try, or the leader, still serves it."""
+        waiter = self.waiters[session.id]
+        waiter.ends_with = waiter.ends_with or reply
+        if waiter.is_trying:
+            return
+        if not waiter.parked_attempt:
+            self._give_up(waiter)
+            return
+        if session.leader == self.shards.node:  # what follows in this turn is not for it any more
+            self.router.leader.forget(self.shards.node, self._farewell(session, session.shard))
+        self._recall(waiter)
+
+    def _farewell(self, session: Session, shard: int) -> ForgetWaiter:
+        return ForgetWaiter(shard, self.shards.incarnation, session.id, session.sequence)
+
+    def unblock(self, session: Session, *, with_error: bool) -> bool:
+        """CLIENT UNBLOCK. False: the session does not wait."""
+        waiter = self.waiters.get(session.id)
+        if waiter is None or waiter.ends_with is not None or blocking_seconds(waiter.route.row, waiter.asked) is None:
+            return False
+        error = encode(self.stats.error_reply(UNBLOCKED), session.protocol) if with_error else None
+        self.finish(session, error or _AS_TIMEOUT)
+        return True
+
+    def refuse_forbidden(self, user: User, acl: AccessControl) -> None:
+        """Ends the waits of a user's clients for keys that the user has lost.
+
+        Redis lets them wait, and refuses when there is something for them. Here the leader serves them, and it does
+        not know the user.
+        """
+        for waiter in [waiter for waiter in self.waiters.values() if waiter.session.user is user]:
+            refusal = acl.refusal(waiter.session, waiter.route.row, waiter.asked)
+            if refusal is not None:
+                self.finish(waiter.session, encode(self.stats.error_reply(refusal), waiter.session.protocol))
+
+    def _give_up(self, waiter: BlockedClient) -> None:
+        assert waiter.ends_with is not None and waiter.blocked is not None
+        self._end(waiter, waiter.blocked.on_timeout if waiter.ends_with is _AS_TIMEOUT else waiter.ends_with)
+
+    def _end(self, waiter: BlockedClient, reply: bytes) -> None:
+        self.forget(waiter.session)
+        self.router.accounts.answered(waiter.session, waiter.route, waiter.asked, reply, waiter.nanos)
+        self.clients.reply(waiter.session, b"" if waiter.is_silent else reply)
+
+    def forget(self, session: Session) -> None:
+        """A client waits no longer, or is gone."""
+        waiter = self.waiters.pop(session.id, None)
+        if waiter is None:
+            return
+        self._trying.pop(session.id, None)
+        if session.state is State.SENT:
+            waiter.known_by[session.shard] = (session.leader, session.term)  # it may be parked by now
+        for shard, asked in waiter.known_by.items():
+            if asked is not None:
+                self.shards.tell(NodeId(asked[0]), self._farewell(session, shard))
+
+    # -- INFO
+
+    def blocked_count(self) -> int:
+        """How many clients have found nothing."""
+        return sum(waiter.blocked is not None for waiter in self.waiters.values())
+
+    def key_counts(self) -> tuple[int, int]:
+        """How many keys are waited for, and how many by XREADGROUP, which also wants to hear that a key is gone."""
+        blocked = [waiter for waiter in self.waiters.values() if waiter.blocked is not None]
+        of_groups = {name for waiter in blocked if waiter.route.name == "XREADGROUP" for name in waiter.names()}
+        return len({name for waiter in blocked for name in waiter.names()}), len(of_groups)

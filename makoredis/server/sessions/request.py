@@ -1,0 +1,226 @@
+"""A request: consecutive commands of one client that take effect together, and their result.
+
+A request is a sequence of *steps*: a command, or MULTI … EXEC. A step runs whole or not at all. A request may stop
+between two steps; the rest then becomes the client's next request.
+
+A session has at most one request in flight and is itself that request, so nothing is allocated for it. Other instances
+are the requests of other nodes' clients, and copies for a stage that may keep one after its client has given up.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from makoredis.base.record import wire_decoder, wire_encode
+from makoredis.cluster.net.batch_messages import Blocked, Notes, Result, Stop
+from makoredis.data.slot_table import SlotTable
+from makoredis.server.lookup.keys import MESSAGE_KEY, Name, names_of
+from makoredis.server.lookup.reach import EXEC, MESSAGE, MULTI, SELECT
+from makoredis.server.lookup.routes import Route
+from makoredis.txn.commit.messages import Part, WatchedKey
+from resp.replies import OK, QUEUED
+
+SHARED: Final = 0
+"""Ways in which a request runs, in the order in which they are tried. This one: in its leader's batch."""
+SIGNED: Final = 1
+"""In the batch too, but as a transaction whose record names the client. Tracking has to know who changed a key."""
+ALONE: Final = 2
+"""At its leader, as a transaction that locks its keys. A script may take long there."""
+WHOLE: Final = 3
+"""The same under a lock on a shard that has all slots, so it may touch any key."""
+FETCHED: Final = 4
+"""On its client's node, with the values of its keys."""
+
+NO_STOP: Final = 0
+"""`Stop.NONE`, which is looked up for every request."""
+NO_COMMANDS: Final[list[list[bytes]]] = []
+NO_ROUTES: Final[list[Route]] = []
+NO_WATCHES: Final[list[WatchedKey]] = []
+NO_NANOS: Final[list[int]] = []
+"""These are shared, and never changed."""
+
+
+class Request:
+    """The same on the client's node and at the leader."""
+
+    def __init__(self, id: int, database: int, protocol: int) -> None:
+        self.id = id
+        """The session's."""
+        self.sequence = 0
+        """Numbers the session's requests."""
+        self.attempt = 0
+        """Only the result of the latest attempt counts: that one may still run, and must not do so behind the client's
+        next request."""
+        self.database = database
+        self.protocol = protocol
+        self.no_touch = False
+        self.commands = NO_COMMANDS
+        self.routes = NO_ROUTES
+        """By command. Empty at a leader that does not know all of them."""
+        self.kinds = 0
+        """The kinds of all its commands."""
+        self.is_write = False
+        self.way = SHARED
+        self.watches = NO_WATCHES
+        """Keys that must be unchanged for its first EXEC to run."""
+        self.switches: dict[int, tuple[int, int]] | None = None
+        """By position, the database and protocol from there on."""
+        self.scripts: dict[bytes, bytes] | None = None
+        """See `Submit.scripts`."""
+        self.is_recorded = False
+        """Whether it may be in the fast path's pools. Then every result is logged, so that no recovery repeats it."""
+        self.part: Part | None = None
+        """An operation that the leader runs in place of the commands."""
+        self.before: Callable[[int, int], None] | None = None
+        """Only on the client's node, for a MULTI block with commands on the connection or the server. It is called
+        before each command of the block and before EXEC, with the position and the shard's last timestamp."""
+        self._names: list[Name] | None = None
+        self.batch: object = None
+        """The batch on this node that holds the result of the present attempt."""
+        self.replies = b""
+        """This and the rest are the fields of `Result`."""
+        self.count = 0
+        self.nanos = NO_NANOS
+        self.stop = NO_STOP
+        self.blocked_on: Blocked | None = None
+        self.sizes: list[int] | None = None
+        self.notes: Notes | None = None
+
+    # -- commands
+
+    def set_commands(self, routes: list[Route], commands: list[list[bytes]]) -> None:
+        kinds, is_write = 0, False
+        for route in routes:
+            kinds |= route.kind
+            is_write = is_write or route.may_change
+        self.routes, self.commands, self.kinds, self.is_write, self._names = routes, commands, kinds, is_write, None
+
+    def clear(self) -> None:
+        """Forgets the commands and their result."""
+        self.commands, self.routes, self.kinds, self.is_write, self._names = NO_COMMANDS, NO_ROUTES, 0, False, None
+        self.way, self.watches, self.switches, self.is_recorded = SHARED, NO_WATCHES, None, False
+        self.part = self.before = None
+        self.set_result(b"", 0, NO_NANOS, NO_STOP)
+
+    def copy(self) -> "Request":
+        """The same request without its result."""
+        other = Request(self.id, self.database, self.protocol)
+        other.sequence, other.attempt, other.no_touch = self.sequence, self.attempt, self.no_touch
+        other.commands, other.routes, other.kinds, other._names = self.commands, self.routes, self.kinds, self._names
+        other.is_write, other.way, other.watches, other.switches = self.is_write, self.way, self.watches, self.switches
+        other.scripts, other.is_recorded, other.part = self.scripts, self.is_recorded, self.part
+        other.before = self.before
+        return other
+
+    def names(self) -> list[Name]:
+        """All keys that the commands name, and the watched ones. The list must not be changed."""
+        names = self._names
+        if names is not None:
+            return names
+        names, database, switches, commands = [], self.database, self.switches, self.commands
+        for at, route in enumerate(self.routes):
+            if switches is not None and at in switches:
+                database = switches[at][0]
+            if route.only_key:
+                names.append((database, commands[at][route.only_key]))
+            elif not route.kind & (MULTI | EXEC):
+                names += names_of(route, commands[at], database)
+        for watch in self.watches:
+            names.append((watch.db, watch.key))
+        if not names and self.kinds & MESSAGE:
+            names.append((self.database, MESSAGE_KEY))
+        self._names = names
+        return names
+
+    def shard_in(self, table: SlotTable) -> int:
+        """The shard of all its keys; 0 if they are in several, or there are none."""
+        shard = 0
+        for _, key in self.names():
+            own = table.shard_of(key)
+            if shard and own != shard:
+                return 0
+            shard = own
+        return shard
+
+    def context_at(self, position: int) -> tuple[int, int]:
+        """The database and the protocol of a command."""
+        context = (self.database, self.protocol)
+        for at, switched in (self.switches or {}).items():
+            if at <= position:
+                context = switched
+        return context
+
+    def step_end(self, at: int) -> int:
+        """The position behind the step that begins at a command."""
+        if self.routes[at].kind == MULTI:
+            while self.routes[at].kind != EXEC:
+                at += 1
+        return at + 1
+
+    def size(self) -> int:
+        """Bytes of all arguments, or of the operation."""
+        if self.part is not None:
+            return len(self.part.operation)
+        size = 0
+        for argv in self.commands:
+            for word in argv:
+                size += len(word)
+        return size
+
+    # -- the result
+
+    def set_result(self, replies: bytes, count: int, nanos: list[int], stop: int) -> None:
+        self.replies, self.count, self.nanos, self.stop = replies, count, nanos, stop
+        self.blocked_on = self.sizes = self.notes = None
+
+    def own_notes(self) -> Notes:
+        """`notes`, which are made if there are none."""
+        notes = self.notes
+        if notes is None:
+            notes = self.notes = Notes()
+        return notes
+
+    def result(self) -> Result:
+        return Result(self.replies, self.count, self.nanos, self.stop, self.blocked_on, self.sizes, self.notes)
+
+    def take(self, result: Result) -> None:
+        """Takes over a result. One that says `Stop.FAILED` has the error of the first step."""
+        self.replies, self.count, self.nanos, self.stop = result.replies, result.count, result.nanos, result.stop
+        self.blocked_on, self.sizes, self.notes = result.blocked, result.sizes, result.notes
+        if self.stop == Stop.FAILED and not self.count:
+            self.replies, self.count = self.replies_of_step(0, self.replies), self.step_end(0)
+
+    def take_from(self, other: "Request") -> None:
+        """Takes over the result of a copy."""
+        self.replies, self.count, self.nanos, self.stop = other.replies, other.count, other.nanos, other.stop
+        self.blocked_on, self.sizes, self.notes = other.blocked_on, other.sizes, other.notes
+
+    def replies_of_step(self, at: int, last: bytes) -> bytes:
+        """The replies of a step, given that of its last command."""
+        queued = self.step_end(at) - at - 2
+        return last if queued < 0 else b"".join([OK.encoded, QUEUED.encoded * queued, last])
+
+    def fail(self, error: bytes) -> None:
+        """Answers every step with an error, but SELECT: the commands behind the request must not run in another
+        database than their client thinks."""
+        replies: list[bytes] = []
+        at = 0
+        while at < len(self.routes):
+            replies.append(OK.encoded if self.routes[at].kind == SELECT else self.replies_of_step(at, error))
+            at = self.step_end(at)
+        self.set_result(b"".join(replies) if at else error, at, NO_NANOS, Stop.FAILED)
+
+    def logged(self) -> bytes:
+        """The result as the deduplication table keeps it: an ordinary, complete one is just its replies."""
+        if self.count == len(self.commands) and self.notes is None:
+            return self.replies
+        return wire_encode(self.result())
+
+    def take_encoded(self, encoded: bytes) -> None:
+        """The inverse of `logged` and of `wire_encode`; no reply begins like a record. Empty: nothing has run."""
+        if encoded[:1] >= b"\x80":
+            self.take(decode_result(encoded))
+        else:
+            self.set_result(encoded, len(self.commands) if encoded else 0, NO_NANOS, NO_STOP)
+
+
+decode_result: Final[Callable[[bytes], Result]] = wire_decoder(Result)

@@ -1,0 +1,65 @@
+"""Below `disk_free_bytes_min` deleting works, and gives the space back."""
+
+import os
+
+import pytest
+import redis
+
+from tests.cluster.processes import Cluster, wait_for
+from tests.crash.test_full_disk import MIB, accepts, fill, pytestmark, small_disk  # noqa: F401 - a fixture and a mark
+from tools.ports import free_ports
+
+KEYS = [f"k{number}" for number in range(300)]
+
+
+def load(client) -> None:
+    for key in KEYS:
+        client.set(key, os.urandom(100_000))
+
+
+@pytest.mark.parametrize(("shards", "how"), [(1, "DEL"), (1, "FLUSHALL"), (3, "UNLINK")])
+def test_deleting_is_the_way_out(small_disk, new_server, shards, how) -> None:  # noqa: F811
+    """Less is free than the compaction may need, so it takes the ballast."""
+    settings = {"disk_ballast_bytes": 72 * MIB, "disk_free_bytes_min": 16 * MIB}
+    arguments = []
+    if shards > 1:
+        settings |= {"shards": shards, "nodes": {"n1": {"id": 1, "peer_port": free_ports(1)[0]}}}
+        arguments = ["--node", "n1"]
+    server = new_server(data=small_disk / "data", settings=settings, arguments=arguments).start()
+    client = server.client()
+    load(client)
+    client.hset("hash", mapping={"f": 1, "g": 2})
+    fill(small_disk, 8 * MIB)
+    wait_for(lambda: not accepts(client, "k0"), "writes are refused")
+
+    with pytest.raises(redis.ResponseError, match="MISCONF"):
+        client.pipeline().delete(*KEYS[:9]).set("new", 1).execute()
+    with pytest.raises(redis.ResponseError, match="MISCONF"):
+        client.pipeline().delete("k1").eval("return redis.call('SET', KEYS[1], 1)", 1, "k1").execute()
+    mixed = client.pipeline(transaction=False).set("a", 1).delete(*KEYS[:9]).set("b", 1).execute(raise_on_error=False)
+    deleted = 0 if isinstance(mixed[1], Exception) else mixed[1]
+    assert client.dbsize() == len(KEYS) + 1 - deleted, "a reply says what was done"
+    assert client.pipeline().hdel("hash", "f").exists("k20").delete("k20", "k21", "k22").execute() == [1, 1, 3]
+    assert client.execute_command(how, *([] if how == "FLUSHALL" else KEYS[30:]))
+    left = sorted(client.keys())
+    assert len(left) == (0 if how == "FLUSHALL" else 28 - deleted)
+
+    wait_for(lambda: accepts(client, "z"), "the space is given back")
+    assert (server.data / "ballast").stat().st_size == 72 * MIB
+    server.kill()
+    assert sorted(server.start().client().keys()) == [*left, b"z"]
+
+
+def test_deleting_when_all_nodes_are_short_of_space(small_disk) -> None:  # noqa: F811
+    limits = {"disk_ballast_bytes": 0, "disk_free_bytes_min": 64 * MIB}
+    with Cluster(small_disk, shards=3, **limits).start().wait_spread() as cluster:
+        client = cluster[1].client()
+        for key in KEYS[:100]:
+            client.set(key, os.urandom(100_000))
+        fill(small_disk, 56 * MIB)
+        for node in cluster.nodes:
+            wait_for(lambda node=node: "refuses writes" in node.output(), f"{node} refuses writes")
+        assert [cluster[2].client().delete(key) for key in KEYS[:6]] == [1] * 6
+        assert cluster[3].client().delete(*KEYS) == 94
+        wait_for(lambda: client.mset({"a": 1, "b": 2, "c": 3}), "the space is given back")
+        assert cluster.wait_equal() == {b"a": b"1", b"b": b"2", b"c": b"3"}

@@ -1,0 +1,176 @@
+"""MULTI is one step, in order, also for its commands on the connection and the server; and a pipeline is one step of
+the log, whatever stands between its writes."""
+
+import pytest
+
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import World, replies
+
+ANY_LEADER = "return redis.call('GET', 'secret')"
+
+
+def deploy(name: str):
+    """A world, and the node that clients use."""
+    if name == "shards":
+        return SpreadWorld(), 1
+    world = World(size=1 if name == "alone" else 3)
+    world.run(1000)
+    return world, (world.follower() if name == "follower" else world.leader()).id
+
+
+@pytest.fixture(params=["alone", "leader", "follower", "shards"])
+def anywhere(request):
+    return deploy(request.param)
+
+
+@pytest.fixture(params=["alone", "leader"])
+def at_leader(request):
+    return deploy(request.param)
+
+
+def say(client, *lines: str) -> None:
+    client.say(*[line.encode().split() for line in lines])
+
+
+def test_a_reader_that_subscribes_misses_no_update(anywhere) -> None:
+    world, node = anywhere
+    readers, total = [], 0
+    for step in range(40):
+        for other in world.processes:
+            world.send(other, "MULTI", "INCR a", "PUBLISH ch x", "EXEC")
+            total += 1
+        readers.append(world.send(node, "MULTI", "GET a", "SUBSCRIBE ch", "EXEC"))
+        world.run(1 + step % 3)
+    world.run(3000)
+    for reader in readers:
+        _, _, _, (value, confirmed), *messages = replies(reader)
+        assert confirmed == ["subscribe", "ch", 1]
+        assert int(value or 0) + len(messages) >= total
+        if world.node(node).node.shards.slots.sole_shard() and world.node(node).group().is_leader:
+            assert int(value or 0) + len(messages) == total, "and it hears nothing that it has read"
+
+
+@pytest.mark.parametrize("how", ["KILL ID", "UNBLOCK"])
+def test_a_worker_that_is_stopped_first_gets_no_job(at_leader, how: str) -> None:
+    world, node = at_leader
+    worker = world.send(node, "BLPOP jobs 0")
+    world.run(50)
+    assert world.ask(node, "MULTI", f"CLIENT {how} {worker.session.id}", "RPUSH jobs one", "EXEC") == [1, 1]
+    world.run(100)
+    assert world.ask(node, "LRANGE jobs 0 -1") == ["one"]
+
+
+def test_a_worker_that_is_killed_first_gets_no_job_anywhere(anywhere) -> None:
+    world, node = anywhere
+    worker = world.send(node, "BLPOP a 0")
+    world.run(50)
+    assert world.ask(node, "MULTI", f"CLIENT KILL ID {worker.session.id}", "RPUSH a one", "EXEC") == [1, 1]
+    world.run(500)
+    assert world.ask(node, "LRANGE a 0 -1") == ["one"]
+
+
+def test_a_script_behind_auth_has_the_new_users_rights(anywhere) -> None:
+    world, node = anywhere
+    world.ask(node, "SET secret 1", "ACL SETUSER tenant on >pw ~tenant:* +@all")
+    ok, denied = world.ask(node, "MULTI", "AUTH tenant pw", ["EVAL", ANY_LEADER, "0"], "EXEC")
+    assert ok == "OK" and "No permissions to access a key" in str(denied)
+    world.ask(node, "ACL SETUSER admin on >pw ~* +@all")
+    assert world.ask(node, "AUTH tenant pw", "MULTI", "AUTH admin pw", ["EVAL", ANY_LEADER, "0"], "EXEC") == ["OK", "1"]
+
+
+def test_info_sees_the_keys_of_its_place(at_leader) -> None:
+    world, node = at_leader
+    world.ask(node, "SET a 1")
+    before, _, behind, _ = world.ask(node, "MULTI", "INFO keyspace", "FLUSHDB", "INFO keyspace", "SET b 1", "EXEC")
+    assert "db0:keys=1" in before and "db0" not in behind
+
+
+def test_a_write_behind_config_set_is_notified(at_leader) -> None:
+    world, node = at_leader
+    listener = world.send(node, "SUBSCRIBE __keyevent@0__:set")
+    world.run(100)
+    world.ask(node, "MULTI", "SET early 1", "CONFIG SET notify-keyspace-events EA", "SET late 1", "EXEC")
+    world.run(200)
+    assert [message[2] for message in replies(listener)[1:]] == ["late"]
+
+
+def test_a_script_behind_script_flush_stays(anywhere) -> None:
+    world, node = anywhere
+    sha = world.ask(node, ["SCRIPT", "LOAD", "return 1"])
+    block = ["SCRIPT FLUSH", f"EVALSHA {sha} 1 a", ["EVAL", "return 1", "1", "a"]]
+    flushed, missing, one = world.ask(node, "MULTI", *block, "EXEC")
+    assert (flushed, one) == ("OK", 1) and str(missing).startswith("NOSCRIPT")
+    assert world.ask(node, f"SCRIPT EXISTS {sha}") == [1]
+
+
+def test_own_commands_do_not_run_when_a_watched_key_has_changed(anywhere) -> None:
+    world, node = anywhere
+    client = world.send(node, "WATCH a")
+    world.run(100)
+    world.ask(node, "SET a 1")
+    say(client, "MULTI", "CLIENT SETNAME changed", "SET a 2", "EXEC", "CLIENT GETNAME")
+    world.run(300)
+    assert replies(client)[-2:] == [None, None]
+
+
+@pytest.mark.parametrize("length", [1, 513, 100_000])
+def test_a_watch_of_any_key_outlasts_the_flush_of_another_database(anywhere, length: int) -> None:
+    world, node = anywhere
+    key = "k" * length
+    client = world.send(node, f"WATCH {key}")
+    world.run(100)
+    world.ask(node, "SELECT 1", "SET other 1", "FLUSHDB")
+    say(client, "MULTI", f"SET {key} 1", "EXEC")
+    world.run(300)
+    assert replies(client)[-1] == ["OK"]
+
+
+@pytest.mark.parametrize(
+    ("lines", "reply"),
+    [
+        (["SET a 1", "WATCH a"], ["OK"]),
+        (["WATCH a", "SET a 1"], None),
+        (["WATCH a", "SET a 1", "UNWATCH", "SET {a}b 1"], ["OK"]),
+        (["WATCH a", "SELECT 1", "SET a 1"], ["OK"]),
+        (["WATCH a", "MULTI", "SET a 1", "EXEC", "WATCH a", "GET a"], ["OK"]),
+    ],
+)
+@pytest.mark.parametrize("is_one_pipeline", [False, True])
+def test_a_watch_has_its_place_in_a_pipeline(anywhere, lines, reply, is_one_pipeline: bool) -> None:
+    world, node = anywhere
+    block = ["MULTI", "SET {a}c 1", "EXEC"]
+    client = world.send(node, *lines, *(block if is_one_pipeline else []))
+    world.run(200)
+    if not is_one_pipeline:
+        say(client, *block)
+        world.run(200)
+    assert replies(client)[-1] == reply
+
+
+@pytest.mark.parametrize("between", ["SELECT 1", "DBSIZE", "TIME", "SCAN 0", "WATCH k", "SCRIPT LOAD return(1)"])
+@pytest.mark.parametrize("where", ["alone", "leader", "follower"])
+def test_a_pipeline_waits_for_the_disk_once(where: str, between: str) -> None:
+    world, node = deploy(where)
+    log = world.leader().group().core.state.log
+    start = log.last_index
+    world.send(node, *[f"SET plain{number} v" for number in range(400)])
+    world.run(500)
+    plain = log.last_index - start
+    world.ask(node, "FLUSHALL")
+    before = log.last_index
+    client = world.send(node, *[line for number in range(200) for line in (between, f"SET k{number} v")])
+    world.run(500)
+    assert replies(client)[1::2] == ["OK"] * 200
+    assert log.last_index - before <= plain + 1 <= 7, "no more entries than 400 SETs, and one for the script"
+    if between == "DBSIZE":
+        assert replies(client)[::2] == list(range(200))
+    assert world.ask(node, "SELECT 1" if between == "SELECT 1" else "PING", "DBSIZE") == 200
+
+
+def test_select_takes_effect_in_a_pipeline_that_times_out() -> None:
+    world, node = deploy("follower")
+    world.ask(node, "CONFIG SET request-timeout-ms 500")
+    world.isolate(world.node(node))
+    client = world.send(node, "SET a 1", "SELECT 2", "SET b 1")
+    world.run(5000)
+    assert replies(client)[1] == "OK" and client.session.database == 2
