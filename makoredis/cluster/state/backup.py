@@ -76,6 +76,8 @@ class BackupHead(Wire):
     catalog: dict[bytes, bytes] = field(default_factory=dict)
     settings: dict[bytes, list[bytes] | None] = field(default_factory=dict)
     """The users and parameters that were set at run time (`server.settings.model.Entries`)."""
+    level: int = 1
+    """The feature level whose forms the rows and entries may have."""
 
 
 class Frozen(Wire, tag=1):

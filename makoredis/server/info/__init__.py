@@ -1,4 +1,4 @@
 """What the server reports.
 
-INFO: `sections`, `cluster`, `shards`. MAKO STATUS: `placement`. CLIENT LIST: `client_info`.
+INFO: `sections`, `cluster`, `shards`. MAKO STATUS: `placement`, `versions`. CLIENT LIST: `client_info`.
 """
