@@ -98,6 +98,7 @@ from makoredis.server.stats.counters import Stats
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.stats.rates import Rates
 from makoredis.server.stats.slowlog import SlowLog
+from makoredis.server.transfer.archives import Archives
 from makoredis.server.transfer.backups import Backups
 from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
@@ -211,6 +212,7 @@ class Server(Stages):
         self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, clients)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
+        self.archives = Archives(node, self.reclaimer.request)
 
     def _add_receivers(self, node: Node) -> None:
         """Enters the stages in the node's table of peer messages."""
@@ -410,6 +412,7 @@ class Server(Stages):
         self.expiry.run()
         self.eviction.tick()
         self.backups.tick()
+        self.archives.tick()
         self.polls.tick()
         self.answer_saves()
         self.reclaimer.tick()

@@ -156,7 +156,7 @@ class GroupLoader:
     ) -> tuple[Raft, ShardLog, Sequence[Entry]]:
         """A shard's core as of its log, the log, and what it holds."""
         reader = self.store.engine
-        loaded = load_log(reader, shard)
+        loaded = load_log(reader, shard, table.checkpoint.index)
         if loaded.sweep_ops:
             self.store.write_ops(loaded.sweep_ops, sync=False)
         hard_state = load_hard_states(reader).get(shard, HardState())
