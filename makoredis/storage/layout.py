@@ -27,7 +27,7 @@ unsigned, so byte order is number order:
 Every value starts with a CRC-32 over its key and the rest of it: a row that was changed, or that turns up at another
 key, is noticed here even if the store below did not.
 
-Values are a file format: a change that an older version would misread needs a new FORMAT_VERSION (see
+Values are a file format: a change that an older version would misread needs a new feature level (see
 `tests/golden/formats`).
 """
 
@@ -37,7 +37,7 @@ from zlib import crc32
 from makoredis.base.ids import Index, ShardId
 from makoredis.storage.errors import Damaged
 
-FORMAT_VERSION = 3
+FORMAT_VERSION = 4
 """The only one that is written. A start migrates a directory of an earlier one (`makoredis.upgrade`)."""
 
 BATCH_NUMBER_KEY = b"b"
