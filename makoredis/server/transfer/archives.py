@@ -15,6 +15,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import Index, ShardId
+from makoredis.base.levels import ARCHIVE
 from makoredis.base.record import Wire, changed, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.messages import Advance
@@ -129,7 +130,8 @@ class Archives:
     # -- the archiver's requests
 
     def command(self, action: bytes, argument: bytes) -> bytes | int:
-        """MAKO ARCHIVE. Raises: ClientError."""
+        """MAKO ARCHIVE. Without it a node has no holds, so it writes nothing new. Raises: ClientError."""
+        self._node.levels.require(ARCHIVE, "MAKO ARCHIVE")
         try:
             if action == b"HOLD":
                 return wire_encode(self._hold(_decode_hold(argument)))
@@ -199,7 +201,7 @@ class Archives:
         shards = self._node.shards
         for shard in led:
             shards.wake(ShardId(shard))
-        shards.peer_message(shards.node, Advance(dict.fromkeys(led, shards.wall_us)), shards.turn_began)
+        shards.announcer.asked(shards.node, Advance(dict.fromkeys(led, shards.wall_us)))
 
     def _log(self, shard: int) -> KeptLog | None:
         if not self._node.store.is_open:
