@@ -1,4 +1,6 @@
-"""`python -m tests.sim.run [--seed N | --seeds N] [--minutes N] [--kind KIND] [--shards N] [--jobs N]`: many runs.
+"""`python -m tests.sim.run [--minutes N] [--runs N] [--seed N | --seeds N] [--kind KIND] [--shards N] [--jobs N]`.
+
+By default it runs fresh seeds for 30 minutes, and each kind gets the same share of the time.
 
 Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole servers (`tests.sim.cluster`): those whose
 every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
@@ -12,12 +14,14 @@ Consensus alone has `tests.sim.consensus.run`.
 
 import argparse
 import os
+import random
 import sys
 import time
 import traceback
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_completed, wait
-from itertools import takewhile
+from itertools import count, islice, takewhile
+from math import inf
 from typing import NamedTuple
 
 from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, placed, resizing
@@ -43,6 +47,7 @@ SERVERS = {
     "lost-majority": disasters.LostMajority,
 }
 KINDS = ("model", "cluster", *SERVERS)
+MINUTES = 30
 
 
 class Outcome(NamedTuple):
@@ -102,6 +107,18 @@ def run_all(runs: Iterable[tuple[int, str]], shards: int | None, jobs: int) -> I
         yield from (future.result() for future in as_completed(running))
 
 
+def by_time(kinds: Sequence[str], first: int, outcomes: list[Outcome]) -> Iterator[tuple[int, str]]:
+    """Endless seeds, each for the kind that has had the least CPU time in `outcomes`, which grows meanwhile."""
+    started, spent, counted = dict.fromkeys(kinds, 0), dict.fromkeys(kinds, 0.0), 0
+    for seed in count(first):
+        for outcome in outcomes[counted:]:
+            spent[outcome.kind] += outcome.cpu_seconds
+        counted = len(outcomes)
+        kind = min(kinds, key=lambda each: (spent[each], started[each]))
+        started[kind] += 1
+        yield seed, kind
+
+
 def summary(name: str, outcomes: list[Outcome]) -> str:
     failed = sum(bool(each.problems) for each in outcomes)
     hours = sum(each.simulated_seconds for each in outcomes) / 3600
@@ -112,9 +129,10 @@ def summary(name: str, outcomes: list[Outcome]) -> str:
 def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, help="one run, told in more detail")
-    parser.add_argument("--seeds", type=int, default=1000, help="how many runs of each kind")
-    parser.add_argument("--first", type=int, default=0)
-    parser.add_argument("--minutes", type=float, default=1e9, help="start no run after this")
+    parser.add_argument("--seeds", type=int, help="so many runs of each kind, on the same seeds")
+    parser.add_argument("--first", type=int, help="the first seed; by default a random one, or 0 with --seeds")
+    parser.add_argument("--runs", type=int, help="so many runs in all")
+    parser.add_argument("--minutes", type=float, help=f"start no run after this; {MINUTES} unless a count is given")
     parser.add_argument("--kind", choices=KINDS, action="append", help="only this kind; may be repeated")
     parser.add_argument("--shards", type=int, help="so many, instead of one to four as the seed says")
     parser.add_argument("--jobs", type=int, help="how many processes; by default one per core, or one with --seed")
@@ -123,16 +141,28 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
         arguments.jobs = len(os.sched_getaffinity(0)) if arguments.seed is None else 1
     if arguments.jobs < 1:
         parser.error("--jobs must be at least 1")
+    if arguments.seed is not None:
+        arguments.first, arguments.seeds = arguments.seed, 1
+    if arguments.first is None:
+        arguments.first = random.SystemRandom().randrange(10**9) if arguments.seeds is None else 0
+    if arguments.minutes is None:
+        arguments.minutes = MINUTES if arguments.seeds is None and arguments.runs is None else inf
+    if arguments.runs is not None and arguments.runs < 1:
+        parser.error("--runs must be at least 1")
     return arguments
 
 
 def main(words: list[str]) -> int:
     arguments = parse_arguments(words)
     kinds = arguments.kind or KINDS
-    first, count = (arguments.first, arguments.seeds) if arguments.seed is None else (arguments.seed, 1)
-    ends_at = time.monotonic() + 60 * arguments.minutes
-    runs = ((seed, kind) for seed in range(first, first + count) for kind in kinds)
+    first, ends_at = arguments.first, time.monotonic() + 60 * arguments.minutes
     outcomes: list[Outcome] = []
+    if arguments.seeds is None:
+        print(f"seeds from {first} on", flush=True)
+        runs = by_time(kinds, first, outcomes)
+    else:
+        runs = ((seed, kind) for seed in range(first, first + arguments.seeds) for kind in kinds)
+    runs = islice(runs, arguments.runs)
     for outcome in run_all(takewhile(lambda _: time.monotonic() < ends_at, runs), arguments.shards, arguments.jobs):
         seed, kind, problems, story, *_ = outcome
         outcomes.append(outcome)
