@@ -71,6 +71,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses a peer whose clock is ahead"
           description: "`makoctl status` shows the offset."
+      - alert: MakoredisFinalizePending
+        expr: max by (job) (makoredis_finalize_pending) == 1
+        # Time to watch the new version while there is a way back.
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} was upgraded more than a day ago, and is not finalized"
+          description: Run `makoctl finalize` to enable the new features. No node can return to the old version afterwards.
       - alert: MakoredisBackupOld
         # Only the node that served a backup knows of it, and that node may be down at present.
         expr: time() - max by (job) (max_over_time(makoredis_last_backup_timestamp_seconds[26h])) > 26 * 3600

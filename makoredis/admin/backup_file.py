@@ -9,6 +9,7 @@ from zlib import crc32
 
 import msgspec
 
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_decoder
 from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead, ShardPart
 from makoredis.cluster.state.frames import FrameKind, read_frames
@@ -101,6 +102,11 @@ class BackupFile:
             raise NotABackup(
                 f"a backup of format {head.version}, made by makoredis {head.software}; "
                 f"this one reads formats 1 to {FORMAT_VERSION}"
+            )
+        if head.level > LEVEL_MAX:
+            raise NotABackup(
+                f"a backup at feature level {head.level}, made by makoredis {head.software}; "
+                f"this one supports up to level {LEVEL_MAX}"
             )
         return head
 

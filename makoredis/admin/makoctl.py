@@ -211,6 +211,8 @@ def run(client: Client, options: argparse.Namespace) -> Any:
         return _with_health(client, with_leaders_view(client, _status(client)))
     if command == "each":
         return _each(client, options)
+    if command == "finalize":
+        return _finalize(client, options)
     if command == "recover":
         return recovery.run(client, options)
     if command in resharding.COMMANDS:
@@ -241,6 +243,25 @@ def run(client: Client, options: argparse.Namespace) -> Any:
         status = client.call("MAKO", "STATUS")
     status = with_leaders_view(client, status)
     return {**status, "warnings": [*status.get("warnings", ()), *warnings]} if options.json else status
+
+
+def _finalize(client: Client, options: argparse.Namespace) -> Any:
+    """Raises the feature level, and waits until it is active on every node that is up."""
+
+    def is_active(status: Status) -> bool:
+        levels = [node["feature_level"] for node in status["nodes"] if node["live"] != 0]
+        return {status["feature_level"], *levels} - {None} == {status["feature_level_max"]}
+
+    before = client.call("MAKO", "STATUS")
+    answer = client.call("MAKO", "FINALIZE")
+    if options.no_wait:
+        return answer
+    after = client.wait(is_active, "not all nodes use the new level yet")
+    level, previous = after["feature_level"], before["feature_level"]
+    text = f"raised the feature level from {previous} to {level}"
+    if level == previous:
+        text = f"feature level {level} is active, and no node supports a higher one"
+    return {"feature_level": level, "previous_feature_level": previous, "text": text}
 
 
 def _with_health(client: Client, status: Status) -> Status:
@@ -453,6 +474,8 @@ def table(status: Status) -> str:
     extras = [name for name in ("region", "zone", "machine") if any(node.get(name) for node in status["nodes"])]
     leaders = [shard["leader"] for shard in status["shards"]]
     rows: list[tuple[str, ...]] = [(*titles, *map(str.upper, extras), *("REPLICAS", "LEADS") * has_factor)]
+    has_versions = "feature_level" in status  # an earlier release has none
+    rows[0] += ("VERSION",) * has_versions
     for node in status["nodes"]:
         role = node["role"] + "".join(f" ({state})" for state in ("drained", "leaving") if node.get(state))
         live = "dead" if node.get("health") == "dead" else {None: "?", 0: "no", 1: "yes"}[node["live"]]
@@ -462,6 +485,7 @@ def table(status: Status) -> str:
         cells = (str(node["id"]), role, *("?" if value is None else str(value) for value in shown))
         counts = (str(node["replicas"]), str(leaders.count(node["id"]))) if has_factor else ()
         rows.append((*cells, *(node.get(name) or "-" for name in extras), *counts))
+        rows[-1] += (node.get("version") or "?",) * has_versions
     lines = _aligned(rows)
     if status["shards"]:
         lines += ["", *_shard_lines(status)]
@@ -476,7 +500,8 @@ def table(status: Status) -> str:
     if status["leader"] is not None:
         leader = f"leader {status['leader']}"
     title = f"cluster {status['cluster']}: {leader}, term {status['term']}, commit index {status['commit_index']}{goal}"
-    return "\n".join([title, "", *lines])
+    level = f", feature level {status['feature_level']}" if has_versions else ""
+    return "\n".join([title + level, "", *lines])
 
 
 def _shard_lines(status: Status) -> list[str]:

@@ -76,7 +76,7 @@ def evaluate(folder: Path, samples, expression, expected, hours=2):
 def test_every_query_names_metrics_that_exist(scrapes) -> None:
     names = {name for name, _, _ in scrapes["healthy"]}
     for query in (*RULES.values(), *QUERIES, DASHBOARD["templating"]["list"][1]["query"]):
-        named = {*re.findall(r"\b(?:up\b|(?:mako)?redis_\w+)", query)}
+        named = {*re.findall(r"\b(?:up\b|(?:mako)?redis_\w+)", re.sub(r"by \(.*?\)", "", query))}
         assert named and named <= names, query
 
 
@@ -86,6 +86,8 @@ CASES = {
     "one node is down": ("degraded", {}, 2, {"Degraded", *SHORT}),
     "two nodes are down": ("unavailable", {}, 2, {"Unavailable", *SHORT}),
     "no further backup": ("healthy", {}, 28, {"BackupOld"}),
+    "a fresh upgrade": ("healthy", {"makoredis_finalize_pending": 1}, 2, set()),
+    "no finalize": ("healthy", {"makoredis_finalize_pending": 1}, 28, {"FinalizePending", "BackupOld"}),
     "a full disk": ("healthy", {"makoredis_disk_free_bytes": 1000}, 2, {"DiskFilling", "DiskFull"}),
     "a slow follower": ("healthy", {"makoredis_shard_lag_entries": 5000}, 2, {"ReplicaLag"}),
     "stalled writes": ("healthy", {"makoredis_shard_watermark_lag_seconds": 9}, 2, {"WritesStalled"}),

@@ -13,6 +13,7 @@ from makoredis.admin.web.overview import Facts
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import keyspace, section
 from makoredis.server.info.shards import Lines, watermark_lags_us
+from makoredis.server.info.versions import Versions
 from makoredis.server.stats.latencies import Latencies, upper_us
 
 if TYPE_CHECKING:
@@ -95,6 +96,10 @@ class NodeMetrics:
         yield _one("makoredis_disk_free_bytes_min", server.node.settings.disk_free_bytes_min, "Below it writes fail")
         text = "When a backup was last read to its end through this node; 0: never"
         yield _one("makoredis_last_backup_timestamp_seconds", server.backups.last_ms() / 1000, text)
+        versions = Versions(server.node)
+        yield _one("makoredis_feature_level", versions.active, "The active feature level")
+        yield _one("makoredis_feature_level_max", server.node.levels.highest, "The highest that this node supports")
+        yield _one("makoredis_finalize_pending", versions.is_finalize_pending, "1 if all nodes support a higher level")
         yield _instance(sections)
         yield from self._commands()
         yield from self._databases()

@@ -69,6 +69,8 @@ class Layout:
     problem: str = ""
     """Why this node does not vote, or takes no writes."""
     refuses_writes: bool = False
+    feature_level: int = 1
+    upgrade_reminder: str = ""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -91,6 +93,8 @@ def overview(layout: Layout, states: States) -> Facts:
         "node": layout.node,
         "replication_factor": layout.replication_factor,
         "is_balancing": layout.is_balancing,
+        "feature_level": layout.feature_level,
+        "upgrade_reminder": layout.upgrade_reminder,
         "verdict": verdict,
         "reasons": reasons or ["all nodes are up, and every shard has a leader and all its replicas"],
         "nodes": nodes,

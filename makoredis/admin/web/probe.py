@@ -16,6 +16,7 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import HASH_BITS
 from makoredis.placement.model import Labels
 from makoredis.server.info.shards import member_status, watermark_lags_us
+from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import FLUSHES
 from makoredis.server.server import Server
 from makoredis.server.stats.latencies import Latencies
@@ -109,6 +110,8 @@ def layout(server: Server) -> Layout:
         is_standalone=not node.is_replicated or (len(machines) == 1 and "" not in machines),
         problem=node.identity.problem(),
         refuses_writes=node.identity.refusal is not None,
+        feature_level=node.levels.active,
+        upgrade_reminder=Versions(node).reminder(),
     )
 
 

@@ -154,6 +154,8 @@ _TEXTS = {
         "REMOVE <id> [NOWAIT]",
         "    Remove a node, after its replicas have moved to other nodes. The reply waits until it is removed, or with",
         "    NOWAIT until the removal has begun. ADD cancels the removal.",
+        "FINALIZE",
+        "    End a rolling upgrade: raise the feature level. No node can return to the old version afterwards.",
         "PROMOTE <id>",
         "    Make an observer a voter.",
         "PLAN [NEXT]",

@@ -41,6 +41,7 @@ from makoredis.placement.planner import check_removal, even_leaders, healing, ou
 from makoredis.server.info.cluster import reaches, warnings
 from makoredis.server.info.placement import PlacementView, leavers
 from makoredis.server.info.shards import member_status, shards_status
+from makoredis.server.info.versions import Versions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
@@ -73,11 +74,12 @@ def local_status(server: "Server") -> Map:
     addresses = server.node.membership.addresses(status.configuration)
     clients, with_tls = _own_addresses(server, has_tls=False), _own_addresses(server, has_tls=True)
     notes, view = notes_of(status.configuration), PlacementView(server)
+    versions = Versions(server.node)
     nodes: list[Reply] = []
     for node in sorted(status.configuration.members()):
         seen = shown if node in main.peers or node not in status.peers else replace(status, leader=main.leader)
         places = (addresses.get(node), clients.get(node), with_tls.get(node))
-        nodes.append(_node_status(server, seen, view, node, places))
+        nodes.append(_node_status(server, seen, view, versions, node, places))
     return Map(
         [
             (b"cluster", server.node.settings.cluster.encode()),
@@ -91,9 +93,10 @@ def local_status(server: "Server") -> Map:
             (b"goal", notes.goal),
             (b"nodes", nodes),
             (b"shards", shards_status(server)),
-            (b"warnings", [text.encode() for text in warnings(server)]),
+            (b"warnings", [text.encode() for text in (*warnings(server), versions.reminder()) if text]),
             (b"shard_set", None if notes.shard_set is None else _set_status(notes.shard_set)),
             (b"placement", view.status()),
+            *versions.cluster_status(),
         ]
     )
 
@@ -131,7 +134,12 @@ def _set_status(known: ShardSet) -> Map:
 
 
 def _node_status(
-    server: "Server", status: Status, view: PlacementView, node: NodeId, addresses: tuple[Address | None, ...]
+    server: "Server",
+    status: Status,
+    view: PlacementView,
+    versions: Versions,
+    node: NodeId,
+    addresses: tuple[Address | None, ...],
 ) -> Map:
     """
     Args:
@@ -155,6 +163,7 @@ def _node_status(
             (b"clock_refused", int(node in clocks.ahead)),
             (b"zone", server.node.zone_of(node).encode() or None),
             *view.node(node),
+            *versions.node_status(node),
         ]
     )
 
@@ -514,6 +523,11 @@ def mako_undrain(server: "Server", session: Session, *ids: bytes) -> Reply:
     node = _this_or(server, ids)
     argv = [b"MAKO", b"UNDRAIN", b"%d" % node]
     return _change(server, session, argv, lambda current: drained(current, node, is_drained=False))
+
+
+@session_command("MAKO|FINALIZE", "Ends a rolling upgrade by raising the cluster's feature level.")
+def mako_finalize(server: "Server", session: Session) -> Reply:
+    return _propose(server, session, [b"MAKO", b"FINALIZE"], server.node.levels.finalized)
 
 
 @session_command("MAKO|SNAPSHOT", "Writes a checkpoint of this node now, and replies when it is on disk.")

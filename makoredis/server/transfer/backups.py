@@ -250,6 +250,7 @@ class Backups:
             libraries=dict(space.libraries),
             catalog=dict(space.catalog),
             settings=self._settings.for_backup(),
+            level=node.levels.active,
         )
         backup.is_begun, backup.unread = True, beginning(head)
         backup.crc = crc32(backup.unread)

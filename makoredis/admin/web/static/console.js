@@ -27,13 +27,14 @@ function showVerdict(tone, verdict, reasons) {
   byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
 }
 
-function showTotals({ nodes, shards, replication_factor, is_balancing }) {
+function showTotals({ nodes, shards, replication_factor, is_balancing, feature_level }) {
   const data = shards.filter(shard => shard.id);
   const facts = {
     "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
     "Shards available": `${data.filter(shard => !shard.outage).length} of ${data.length}`,
     "Under-replicated": format.count(data.filter(shard => shard.voters_up < shard.voters_wanted).length),
     ...(replication_factor && { "Replicas per shard": `${replication_factor}, balancer ${is_balancing ? "on" : "off"}` }),
+    "Feature level": `${feature_level}`,
     "Keys": format.count(sum(data.map(shard => shard.keys))),
     "Commands": format.rate(charts.latest("commands")),
     "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
@@ -148,6 +149,7 @@ function show(state) {
   byId("cluster").textContent = state.cluster;
   byId("viewpoint").textContent = `as seen from node ${state.node} at ${format.clock(state.time)}`;
   showVerdict(state.verdict, state.verdict, state.reasons);
+  byId("upgrade").textContent = state.upgrade_reminder;
   charts.add(state.charts);
   showTotals(state);
   showNodes(zones);
