@@ -87,3 +87,11 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has had no complete backup for more than a day"
           description: Run `makoctl backup FILE`.
+      - alert: MakoredisArchiveStalled
+        # The lowest age counts: a node that the archiver cannot reach has an old one. It is 0 without an archive.
+        expr: min by (job) (makoredis_archive_age_seconds > 0) > 300
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no recent restorable moment"
+          description: See the log of `makoctl archive`, and `makoctl archive-status`.

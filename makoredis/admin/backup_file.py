@@ -3,7 +3,7 @@
 Nothing of a file is used before its checksum is verified.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import BinaryIO
 from zlib import crc32
 
@@ -88,26 +88,9 @@ class BackupFile:
         head: BackupHead | None = None
         for kind, body in self._bodies():
             if head is None:
-                head = self._decoded_head(kind, body)
+                head = decoded_head(kind, body, self._damaged)
         if head is None:
             raise self._damaged("the header is missing")
-        return head
-
-    def _decoded_head(self, kind: int, body: bytes) -> BackupHead:
-        try:
-            head: BackupHead = _decode_head(body)
-        except msgspec.DecodeError as error:
-            raise self._damaged(f"the header cannot be read: {error}") from None
-        if kind != FrameKind.HEAD or not 1 <= head.version <= FORMAT_VERSION:
-            raise NotABackup(
-                f"a backup of format {head.version}, made by makoredis {head.software}; "
-                f"this one reads formats 1 to {FORMAT_VERSION}"
-            )
-        if head.level > LEVEL_MAX:
-            raise NotABackup(
-                f"a backup at feature level {head.level}, made by makoredis {head.software}; "
-                f"this one supports up to level {LEVEL_MAX}"
-            )
         return head
 
     def _bodies(self) -> Iterator[tuple[int, bytes]]:
@@ -120,6 +103,25 @@ class BackupFile:
 
     def _damaged(self, what: str) -> NotABackup:
         return NotABackup(f"the backup is damaged: {what} (at byte {self._file.tell():,})")
+
+
+def decoded_head(kind: int, body: bytes, damaged: Callable[[str], NotABackup]) -> BackupHead:
+    """Of a backup's first frame. Raises: NotABackup."""
+    try:
+        head: BackupHead = _decode_head(body)
+    except msgspec.DecodeError as error:
+        raise damaged(f"the header cannot be read: {error}") from None
+    if kind != FrameKind.HEAD or not 1 <= head.version <= FORMAT_VERSION:
+        raise NotABackup(
+            f"a backup of format {head.version}, made by makoredis {head.software}; "
+            f"this one reads formats 1 to {FORMAT_VERSION}"
+        )
+    if head.level > LEVEL_MAX:
+        raise NotABackup(
+            f"a backup at feature level {head.level}, made by makoredis {head.software}; "
+            f"this one supports up to level {LEVEL_MAX}"
+        )
+    return head
 
 
 def _copy_keys(source: Keyspace, target: Keyspace) -> None:

@@ -9,6 +9,7 @@ they would see a part of the data meanwhile.
 import os
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -30,10 +31,12 @@ from makoredis.admin.wire import (
     database_sizes,
     error_text,
 )
+from makoredis.base.record import record
 from makoredis.cluster.state.backup import BackupHead
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.payload import dump
+from makoredis.data.values import Hash
 from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
 from resp.replies import Error
 
@@ -47,6 +50,22 @@ PIECE_SECONDS_MIN = 10.0
 
 Outcome = dict[str, Any]
 """What was done, for `--json`; `text` says it to people."""
+MINUTE_MS = 60_000
+Deadlines = Counter[tuple[int, int]]
+"""The numbers of keys, by database and by the minute in which they expire; 0 for those that do not."""
+
+
+@record
+class Restored:
+    """What a restore writes."""
+
+    definitions: Keyspace
+    """Has the function libraries and the catalog."""
+    settings: Entries
+    requests: Iterator[tuple[int, Words]]
+    total: int
+    deadlines: Deadlines
+    """Complete when `requests` is exhausted."""
 
 
 # -- backup
@@ -65,7 +84,7 @@ def save(address: Address, path: Path, seconds: float) -> Outcome:
     wire = Wire(address, _left(deadline))
     try:
         with written_beside(path) as temporary, temporary.open("w+b") as file:
-            _begin(wire, deadline)
+            begin_backup(wire, deadline)
             wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
             _download(wire, file)
             checked = BackupFile(file)
@@ -80,7 +99,7 @@ def save(address: Address, path: Path, seconds: float) -> Outcome:
     return {"file": str(path), "bytes": size, **_facts(head), "text": f"{path}: {_described(head)}, {size:,} bytes"}
 
 
-def _begin(wire: Wire, deadline: float) -> None:
+def begin_backup(wire: Wire, deadline: float) -> None:
     """Begins a backup of everything that is acknowledged by now, on a short log."""
     # Answered by the leaders: from then on this connection sees nothing older.
     _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
@@ -153,34 +172,40 @@ def restore(address: Address, path: Path, *, replaces: bool) -> Outcome:
     """
     with path.open("rb") as file:
         head, space = _load(path, file, "; nothing was restored")
-    wire = Wire(address)
-    try:
-        _make_room(wire, replaces=replaces)
-        limits = {key: value for key, value in head.settings.items() if key.decode("latin-1") in ENCODING_LIMITS}
-        _write_settings(wire, limits, "no keys were restored")
-        keys = _write_all(wire, space)
-        _check_kept(wire, space)
-        # These may refuse writes, or end this connection.
-        others = {key: value for key, value in head.settings.items() if key not in limits}
-        _write_settings(wire, others, "all keys were restored")
-    finally:
-        wire.close()
-    text = f"{keys:,} keys and {len(space.libraries):,} function libraries restored: {_described(head)}"
-    users = sum(key.startswith(USER) and value is not None for key, value in head.settings.items())
-    parameters = sum(not key.startswith(USER) for key in head.settings)
-    text += f", with {users:,} users and {parameters:,} parameters" if head.settings else ""
-    counts = {"keys": keys, "libraries": len(space.libraries), "users": users, "parameters": parameters}
+    deadlines, total = Deadlines(), sum(database.size for database in space.by_id)
+    restored = Restored(space, head.settings, restore_requests(space, deadlines), total, deadlines)
+    counts = write_restored(address, restored, replaces=replaces)
+    text = f"{counts['keys']:,} keys and {counts['libraries']:,} function libraries restored: {_described(head)}"
+    text += f", with {counts['users']:,} users and {counts['parameters']:,} parameters" if head.settings else ""
     return {"file": str(path), **counts, **_facts(head), "text": text}
 
 
-def _check_kept(wire: Wire, space: Keyspace) -> None:
+def write_restored(address: Address, restored: Restored, *, replaces: bool) -> dict[str, int]:
+    """Returns the numbers of keys, libraries, users and parameters. Raises: Failed, Refused."""
+    settings = restored.settings
+    wire = Wire(address)
+    try:
+        _make_room(wire, replaces=replaces)
+        limits = {key: value for key, value in settings.items() if key.decode("latin-1") in ENCODING_LIMITS}
+        _write_settings(wire, limits, "no keys were restored")
+        keys = _write_all(wire, restored)
+        _check_kept(wire, restored.deadlines)
+        # These may refuse writes, or end this connection.
+        others = {key: value for key, value in settings.items() if key not in limits}
+        _write_settings(wire, others, "all keys were restored")
+    finally:
+        wire.close()
+    users = sum(key.startswith(USER) and value is not None for key, value in settings.items())
+    parameters = sum(not key.startswith(USER) for key in settings)
+    return {"keys": keys, "libraries": len(restored.definitions.libraries), "users": users, "parameters": parameters}
+
+
+def _check_kept(wire: Wire, deadlines: Deadlines) -> None:
     """Raises: Failed if the cluster has fewer keys than the backup has unexpired ones."""
-    found = database_sizes(wire)
-    later_ms = time.time_ns() // 1_000_000 + CLOCK_MARGIN_MS
-    missing = 0
-    for number, database in enumerate(space.databases):
-        expired = sum(deadline <= later_ms for deadline in database.expires.values())
-        missing += max(0, database.size - expired - found.get(number, 0))
+    lasting, later_ms = Counter[int](), time.time_ns() // 1_000_000 + CLOCK_MARGIN_MS
+    for (number, minute), count in deadlines.items():
+        lasting[number] += count if not minute or minute * MINUTE_MS > later_ms else 0
+    missing = (lasting - Counter(database_sizes(wire))).total()
     if missing:
         raise Failed(
             f"{missing:,} restored keys are gone: they were evicted, or a client deleted them; raise maxmemory, and "
@@ -219,7 +244,12 @@ def _make_room(wire: Wire, *, replaces: bool) -> None:
     if replaces:
         wire.ask(b"FLUSHALL")
         wire.ask(b"FUNCTION", b"FLUSH")
-        return
+    else:
+        check_empty(wire)
+
+
+def check_empty(wire: Wire) -> None:
+    """Raises: Failed, Refused."""
     keys = sum(database_sizes(wire).values())
     libraries = wire.ask(b"FUNCTION", b"LIST")
     if keys or libraries:
@@ -229,8 +259,8 @@ def _make_room(wire: Wire, *, replaces: bool) -> None:
         )
 
 
-def _write_all(wire: Wire, space: Keyspace) -> int:
-    total = sum(database.size for database in space.by_id)
+def _write_all(wire: Wire, restored: Restored) -> int:
+    space, total = restored.definitions, restored.total
     progress = Progress(sys.stderr, total)
     written = 0
     try:
@@ -238,7 +268,7 @@ def _write_all(wire: Wire, space: Keyspace) -> int:
             wire.ask(b"FUNCTION", b"LOAD", source)
         for name, content in space.catalog.items():
             wire.ask(b"MAKO", b"DEFINE", name, content)
-        for batch in _batches(_requests(space)):
+        for batch in _batches(restored.requests):
             for (db, words), reply in zip(batch, ask_in_databases(wire, batch)):
                 if isinstance(reply, Error):
                     raise Refused(f"{words[1]!r} in database {db}: {error_text(reply)}")
@@ -254,8 +284,8 @@ def _write_all(wire: Wire, space: Keyspace) -> int:
     return written
 
 
-def _requests(space: Keyspace) -> Iterator[tuple[int, Words]]:
-    """A RESTORE for every key that has not expired, with the number of its database."""
+def restore_requests(space: Keyspace, deadlines: Deadlines) -> Iterator[tuple[int, Words]]:
+    """A RESTORE for every key that has not expired, with the number of its database. `deadlines` counts them."""
     config = DataConfig()
     now_ms = time.time_ns() // 1_000_000
     for number, database in enumerate(space.databases):
@@ -264,6 +294,8 @@ def _requests(space: Keyspace) -> Iterator[tuple[int, Words]]:
             deadline = database.expires.get(key, 0)
             value = database.get(key)
             if value is not None and not 0 < deadline <= now_ms:
+                if not (isinstance(value, Hash) and value.deadlines):  # it may go with its last field
+                    deadlines[number, deadline // MINUTE_MS] += 1
                 yield number, (b"RESTORE", key, b"%d" % deadline, dump(value, config), b"ABSTTL")
 
 

@@ -69,6 +69,7 @@ FIELDS = {
         "checkpoints": "makoredis_checkpoints_total",
         "log_bytes_since_checkpoint": "makoredis_log_bytes_since_checkpoint",
         "store_disk_bytes": "makoredis_store_disk_bytes",
+        "archive_kept_log_bytes": "makoredis_archive_kept_log_bytes",
     },
 }
 """By section of INFO: its fields, and the metrics that they are. Those whose names end with `_total` only grow."""
@@ -100,6 +101,8 @@ class NodeMetrics:
         yield _one("makoredis_feature_level", versions.active, "The active feature level")
         yield _one("makoredis_feature_level_max", server.node.levels.highest, "The highest that this node supports")
         yield _one("makoredis_finalize_pending", versions.is_finalize_pending, "1 if all nodes support a higher level")
+        text = "Of the archive's newest restorable moment; 0 without an archive"
+        yield _one("makoredis_archive_age_seconds", cast(int, sections["mako"]["archive_age_ms"]) / 1000, text)
         yield _instance(sections)
         yield from self._commands()
         yield from self._databases()

@@ -194,6 +194,10 @@ _TEXTS = {
         "BACKUP BEGIN|READ|END",
         "    Read a consistent backup of the whole keyspace in chunks, until READ returns an empty string.",
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
+        "ARCHIVE HOLD|READ <request>",
+        "    Keep and return this node's committed log; `makoctl archive` sends it.",
+        "ARCHIVE FORGET <location>",
+        "    Stop keeping this node's log for an archive that is no longer used.",
     ),
     "MEMORY": (
         "DOCTOR",

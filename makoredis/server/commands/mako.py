@@ -558,6 +558,11 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
     return NO_REPLY
 
 
+@session_command("MAKO|ARCHIVE", "Keeps and returns this node's log for `makoctl archive`, or forgets an archive.")
+def mako_archive(server: "Server", session: Session, action: bytes, argument: bytes) -> Reply:
+    return server.archives.command(action.upper(), argument)
+
+
 # -- changes
 
 

@@ -174,6 +174,7 @@ def mako(server: "Server") -> Lines:
         "log_bytes_since_checkpoint": node.keepers.log_bytes(),
         "log_disk_bytes": table_bytes + journal_bytes,
         "store_disk_bytes": store_bytes,
+        **server.archives.info(),
         **shards(server),
     }
 

@@ -27,7 +27,7 @@ function showVerdict(tone, verdict, reasons) {
   byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
 }
 
-function showTotals({ nodes, shards, replication_factor, is_balancing, feature_level }) {
+function showTotals({ nodes, shards, replication_factor, is_balancing, feature_level, archives, archive_restorable_ms, archive_age_ms }) {
   const data = shards.filter(shard => shard.id);
   const facts = {
     "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
@@ -38,6 +38,7 @@ function showTotals({ nodes, shards, replication_factor, is_balancing, feature_l
     "Keys": format.count(sum(data.map(shard => shard.keys))),
     "Commands": format.rate(charts.latest("commands")),
     "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
+    ...(archives && { "Restorable up to": archive_restorable_ms ? `${format.duration(archive_age_ms / 1000)} ago` : "nothing yet" }),
   };
   byId("totals").replaceChildren(...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
 }
