@@ -1,6 +1,6 @@
-"""The two promises to users of the release: its data opens whole, and its interfaces keep working.
+"""The two promises to users of a release: its data opens whole, and its interfaces keep working.
 
-The release itself writes the data and shows its interfaces, so nothing here is a recording that could be updated.
+Each release itself writes the data and shows its interfaces, so nothing here is a recording that could be updated.
 """
 
 import json
@@ -13,13 +13,22 @@ from typing import Any
 
 import pytest
 
+from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.every_type import READS, differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node, wait_for
-from tests.cluster.release import UpgradableCluster, extract_release, run_python
+from tests.cluster.release import RELEASE, SECOND_RELEASE, UpgradableCluster, extract_release, run_python
+from tests.cluster.shards_chaos import SETTINGS, check_end, check_history, has_done_enough, start_clients
+from tests.cluster.shards_workload import Workload, close_ring, open_accounts
 from tools.ports import free_ports
 
-DEPLOYMENTS = {"single-node": (1, 1), "three-replicas": (3, 1), "three-shards": (3, 3)}
-"""Nodes and shards."""
+DEPLOYMENTS = {
+    "format2-single-node": (RELEASE, 1, 1),
+    "format2-three-replicas": (RELEASE, 3, 1),
+    "format2-three-shards": (RELEASE, 3, 3),
+    "format3-single-node": (SECOND_RELEASE, 1, 1),
+    "format3-three-shards": (SECOND_RELEASE, 3, 3),
+}
+"""The commit, nodes and shards."""
 ROUNDS = 4
 HISTORY_FIELDS = ("cmdstat_", "errorstat_", "latency_percentiles_")
 """INFO has these for the commands that a process happens to have run."""
@@ -53,6 +62,7 @@ for module in [resp, *(importlib.import_module(each.name) for each in pkgutil.it
 class Released:
     """What the release has left behind, and what it showed while it ran."""
 
+    sources: Path
     cluster: UpgradableCluster
     backup: Path
     data: dict[object, Any]
@@ -60,15 +70,20 @@ class Released:
     backup_fields: set[str]
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return extract_release(tmp_path_factory.getbasetemp() / "release")
+def sources_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return extract_release(tmp_path_factory.getbasetemp() / f"release-{commit[:8]}", commit)
+
+
+@pytest.fixture(scope="module", params=[RELEASE, SECOND_RELEASE], ids=["format2", "format3"])
+def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return sources_of(request.param, tmp_path_factory)
 
 
 @pytest.fixture(scope="module", params=DEPLOYMENTS)
-def released(request: pytest.FixtureRequest, release: Path, tmp_path_factory: pytest.TempPathFactory) -> Released:
+def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Released:
     """Two rounds of writes are in checkpoints and two in the log; one replica missed the last. All nodes are killed."""
-    nodes, shards = DEPLOYMENTS[request.param]
+    commit, nodes, shards = DEPLOYMENTS[request.param]
+    release = sources_of(commit, tmp_path_factory)
     folder = tmp_path_factory.mktemp(request.param)
     cluster = UpgradableCluster(folder, nodes, shards=shards, disk_ballast_bytes=0)
     for node, port in zip(cluster.nodes, free_ports(nodes)):
@@ -91,7 +106,7 @@ def released(request: pytest.FixtureRequest, release: Path, tmp_path_factory: py
         data = read_all(leader)
         backup_fields = set(key_paths(makoctl(release, leader, "backup", folder / "backup"), ""))
     assert {reply for name, reply in data.items() if name[-1] == "TYPE"} == set(READS)
-    return Released(cluster.use(None), folder / "backup", data, interfaces, backup_fields)
+    return Released(release, cluster.use(None), folder / "backup", data, interfaces, backup_fields)
 
 
 def makoctl(tree: Path, node: Node, *words: object) -> Any:
@@ -162,6 +177,26 @@ def test_directories_open_whole_and_interfaces_remain(released: Released) -> Non
         for node in cluster.nodes:
             node.kill()
         assert_every_node_has(cluster.start(), expected)
+
+        # The release refuses what the present code has used.
+        node = cluster.use(released.sources)[1]
+        node.kill()
+        assert node.start().process.wait(WAIT_SECONDS) == 1
+        assert f"format version {FORMAT_VERSION}, this makoredis reads" in node.output().splitlines()[-1]
+
+
+def test_transactions_in_flight_in_format_3_end_whole(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Its cross-shard entries have another content. All nodes are killed under load, so some are undecided."""
+    with UpgradableCluster(tmp_path, **SETTINGS).use(sources_of(SECOND_RELEASE, tmp_path_factory)).start() as cluster:
+        open_accounts(cluster)
+        close_ring(cluster)
+        with Workload(cluster, seed=1) as work:
+            start_clients(work, per_node=1)
+            wait_for(lambda: work.wrong or has_done_enough(work), "there is something to be checked")
+            for node in cluster.nodes:
+                node.kill()
+        check_end(cluster.use(None).start(), work)
+    check_history(work)
 
 
 def test_backups_restore_whole_into_any_number_of_shards(released: Released, tmp_path: Path) -> None:
