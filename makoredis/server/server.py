@@ -27,16 +27,14 @@ from makoredis.cluster.net.feed_messages import (
     Changes,
     Definitions,
     FetchChanges,
-    FetchDefinitions,
 )
 from makoredis.cluster.net.messages import (
-    AwaitDefinitions,
+    AwaitMetadata,
     BackupRequest,
     BackupResponse,
     EvictRequest,
     FullShards,
-    HasDefinitions,
-    HasSettings,
+    HasMetadata,
     SettingsNews,
     SettingsRequest,
 )
@@ -89,8 +87,6 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.settings.admission import Admission
-from makoredis.server.settings.definition_copy import DefinitionCopy
-from makoredis.server.settings.propagation import Propagation
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
@@ -103,7 +99,7 @@ from makoredis.server.transfer.backups import Backups
 from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
-from makoredis.server.turn.agenda import ALL_STAGES, DEFINITIONS, FEED, LONG_VALUES, SETTINGS, WAITS, Agenda
+from makoredis.server.turn.agenda import ALL_STAGES, FEED, LONG_VALUES, SETTINGS, WAITS, Agenda
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.polls import Polls
 from makoredis.server.turn.timer import IDLE_TICK_SECONDS, Timer
@@ -170,8 +166,6 @@ class Server(Stages):
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
         self.settings = settings = SharedSettings(node, config, agenda, acl, clients, self._settings_answered)
         self.admission = admission = Admission(node, config, clients, acl, settings)
-        self.propagation = Propagation(node, agenda)
-        self.definition_copy = DefinitionCopy(node)
         self.scripting = scripting = Scripting(
             node, config, clock, stats, routes, acl, conditions, tracking, self.stop_event, self._serve_others
         )
@@ -182,7 +176,7 @@ class Server(Stages):
         fetching = Fetching(node, clock, handlers, pubsub, conditions.oversize, snapshot)
         self.scheduler = scheduler = Scheduler(node, clients, scripting, fetching)
         self.requests = requests = Requests(node, config, clients, leader, FastPath(node, conditions))
-        self.metadata = metadata = Metadata(scripting, requests, self.propagation)
+        self.metadata = metadata = Metadata(scripting, requests, settings.propagation)
         self.accounts = accounts = Accounts(config, clock, stats, scripting, self.latency, self.slowlog)
         self.router = router = Router(
             node, clients, conditions, tracking, accounts, leader, snapshot, scheduler, requests, metadata
@@ -218,8 +212,7 @@ class Server(Stages):
         """Enters the stages in the node's table of peer messages."""
         of_feed = self._announcing(FEED, self.feed.peer_message)
         of_settings = self._announcing(SETTINGS, self.settings.peer_message)
-        of_propagation = self._announcing(DEFINITIONS, self.propagation.peer_message)
-        of_copy = self._announcing(DEFINITIONS, self.definition_copy.peer_message)
+        of_propagation = self._announcing(SETTINGS, self.settings.propagation.peer_message)
         receivers: dict[type, Callable[[NodeId, Any], None]] = {
             Submit: self.leader.take,
             BatchAnswered: self.router.batch_answered,
@@ -233,9 +226,8 @@ class Server(Stages):
             BackupRequest: self.backups.serve,
             BackupResponse: self.backups.take,
             **dict.fromkeys((FetchChanges, Changes, BarrierRequest, BarrierResponse), of_feed),
-            **dict.fromkeys((SettingsRequest, SettingsNews, HasSettings), of_settings),
-            **dict.fromkeys((AwaitDefinitions, HasDefinitions), of_propagation),
-            **dict.fromkeys((FetchDefinitions, Definitions), of_copy),
+            **dict.fromkeys((SettingsRequest, SettingsNews), of_settings),
+            **dict.fromkeys((AwaitMetadata, HasMetadata, Definitions), of_propagation),
         }
         node.inbox.receivers.update(receivers)
         node.clients = self
@@ -302,8 +294,6 @@ class Server(Stages):
         self.feed.peer_connected(node)
         self.requests.peer_connected(node)
         self.waiting.peer_connected(node)
-        self.propagation.peer_connected(node)
-        self.definition_copy.peer_connected(node)
         self.settings.peer_connected(node)
         self.eviction.pressure.peer_connected(node)
         self.backups.peer_connected(node)
@@ -354,13 +344,9 @@ class Server(Stages):
     def _visit_stages(self) -> None:
         """A stage that still waits for something stays on the agenda."""
         agenda = self.agenda
-        if agenda.take(DEFINITIONS):
-            self.definition_copy.end_turn()
-            self.propagation.end_turn()
-            agenda.keep(DEFINITIONS, self.propagation.is_waiting() or self.definition_copy.is_waiting())
-        if agenda.take(SETTINGS) and self.settings.is_waiting():
+        if agenda.take(SETTINGS):
             self.settings.end_turn()
-            agenda.keep(SETTINGS, self.settings.is_waiting())
+            agenda.keep(SETTINGS, self.settings.is_waiting() or self.settings.propagation.is_waiting())
         if agenda.take(FEED):
             self.feed.end_turn()
             agenda.keep(FEED, self.feed.is_used())
@@ -408,7 +394,6 @@ class Server(Stages):
         if self.conditions.oversize.look():
             self.conditions.refresh()
         self.router.tick()
-        self.definition_copy.tick()
         self.expiry.run()
         self.eviction.tick()
         self.backups.tick()
@@ -427,7 +412,7 @@ class Server(Stages):
         """Whether nothing waits for time to pass, but deadlines."""
         if self.checkpoint_waiters or self.waits.waiting or self.reclaimer.is_running or not self.node.is_quiesced():
             return False
-        if self.router.is_waiting() or self.propagation.waiting or self.settings.is_waiting():
+        if self.router.is_waiting() or self.settings.is_waiting():
             return False
         if self.backups.is_waiting() or self.conditions.is_paused():
             return False

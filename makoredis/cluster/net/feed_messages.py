@@ -68,18 +68,12 @@ class BarrierResponse(Wire, tag=83):
     """Of the newest shard set that the sender knows to exist."""
 
 
-class FetchDefinitions(Wire, tag=84):
-    """A witness's long poll at the metadata leader, for definitions that are newer than its copy."""
-
-    ts: int
-
-
 class Definitions(Wire, tag=85):
-    """The response: all of them."""
+    """All of them, from the metadata leader for a node whose log lacks them."""
 
     ts: int
     libraries: dict[bytes, bytes]
     catalog: dict[bytes, bytes]
 
 
-FeedMessage = FetchChanges | Changes | BarrierRequest | BarrierResponse | FetchDefinitions | Definitions
+FeedMessage = FetchChanges | Changes | BarrierRequest | BarrierResponse | Definitions

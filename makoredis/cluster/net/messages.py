@@ -113,16 +113,20 @@ class Consensus(Wire, tag=2):
     encoded: bytes
 
 
-class AwaitDefinitions(Wire, tag=14):
-    """To be answered when the receiver shows the metadata group's log up to a timestamp."""
+class AwaitMetadata(Wire, tag=16):
+    """To be answered when the receiver has the metadata group's state up to here (`server.settings.propagation`)."""
 
     ts: int
+    """Of the definitions."""
+    version: int
+    """Of the settings."""
 
 
-class HasDefinitions(Wire, tag=15):
-    """The answer: how far it does."""
+class HasMetadata(Wire, tag=17):
+    """The answer: how far it has it."""
 
     ts: int
+    version: int
 
 
 class Listeners(Wire, tag=11):
@@ -349,16 +353,9 @@ class SettingsNews(Wire, tag=101):
 
     encoded: bytes
     """Empty if the receiver has them."""
-    wants_ack: bool = False
     incarnation: int = 0
     number: int = 0
     """Of the request that it answers, if any."""
-
-
-class HasSettings(Wire, tag=102):
-    """The acknowledgement."""
-
-    version: int
 
 
 class BackupRequest(Wire, tag=103):
@@ -407,11 +404,10 @@ PeerMessage = (
     Hello
     | Credentials
     | Consensus
-    | AwaitDefinitions
-    | HasDefinitions
+    | AwaitMetadata
+    | HasMetadata
     | SettingsRequest
     | SettingsNews
-    | HasSettings
     | BackupRequest
     | BackupResponse
     | EvictRequest

@@ -68,7 +68,7 @@ class Metadata:
         self.requests.ask(session, METADATA, part, logged, nothing, follows_commit=True)
 
     def _await_propagation(self, session: Session, then: Callable[[], None], reply: Reply) -> None:
-        self.propagation.wait(reply.ts, lambda: then() if session.closed_reason is None else None)
+        self.propagation.wait(lambda: then() if session.closed_reason is None else None, ts=reply.ts)
 
     def administer(
         self,

@@ -4,11 +4,12 @@ A node sends its edits to that group's leader, until the committed settings show
 version to all its peers, so a witness and a node that is no member get it too. A node also asks after its start, an
 election and a reconnection, because it may have missed a version.
 
-A client's reply waits until its edit is committed and every connected node has it on disk.
+A client's reply waits until its edit is committed, and then for `propagation`.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 
 from makoredis.base.errors import ClientError
@@ -16,7 +17,7 @@ from makoredis.base.ids import NodeId
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import nothing
-from makoredis.cluster.net.messages import HasSettings, SettingsNews, SettingsRequest
+from makoredis.cluster.net.messages import SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
 from makoredis.data.effects import SetString
 from makoredis.server.acl.control import AccessControl
@@ -37,7 +38,7 @@ from makoredis.server.settings.model import (
     pruned,
     with_files,
 )
-from makoredis.server.settings.propagation import PATIENCE_SECONDS
+from makoredis.server.settings.propagation import Propagation
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.server.turn.agenda import SETTINGS, Agenda
 from makoredis.txn.shard.participant import Participant
@@ -51,7 +52,7 @@ RETRY_SECONDS = 0.5
 
 @dataclass(slots=True)
 class _Held:
-    """A reply that waits."""
+    """A reply that waits for its edit to be committed."""
 
     session: Session
     data: bytes
@@ -60,8 +61,6 @@ class _Held:
     deadline: float
     closes: bool
     """Whether the connection ends with it."""
-    version: int = 0
-    """The first that was seen to have the edit."""
 
 
 class SharedSettings:
@@ -81,6 +80,7 @@ class SharedSettings:
         self._agenda = agenda
         self._clients = clients
         self.local = LocalSettings(node, config, acl)
+        self.propagation = Propagation(node, agenda, self.local)
         self.on_answer = on_answer
         self.asked = 0
         self.answered = 0
@@ -93,9 +93,6 @@ class SharedSettings:
         self._held: list[_Held] = []
         self._in_exec: dict[int, int] = {}
         """The sessions whose running EXEC has made an edit, each with the edit's number."""
-        self._shown: dict[NodeId, int] = {}
-        """The version that each peer has confirmed."""
-        self._awaited_since: dict[NodeId, float] = {}
         self._inbox: dict[NodeId, SettingsRequest] = {}
         """At the leader."""
         self._proven: dict[NodeId, tuple[int, int]] = {}
@@ -115,7 +112,7 @@ class SharedSettings:
         return self.asked
 
     def is_waiting(self) -> bool:
-        return self.answered < self.asked or bool(self._held or self._inbox)
+        return self.answered < self.asked or bool(self._held or self._inbox or self.propagation.waiting)
 
     # -- commands
 
@@ -176,6 +173,7 @@ class SharedSettings:
             self._lead()
         if self._held:
             self._held = [held for held in self._held if not self._release(held)]
+        self.propagation.end_turn()
 
     def _send_request(self) -> None:
         node, local = self._node, self.local
@@ -189,50 +187,34 @@ class SharedSettings:
         self._send(NodeId(leader[0]), request)
 
     def _release(self, held: _Held) -> bool:
-        """Sends a reply if it is time. Returns whether it has."""
-        node, committed, now = self._node, self.local.committed, self._node.now()
-        if not held.version and committed.applied.get(node.settings.id, 0) >= held.number:
-            held.version = committed.version
-            for peer in self._broadcast(wants_ack=True):
-                self._awaited_since.setdefault(peer, now)
-        if not held.version and now < held.deadline:
+        """Passes a reply on if its edit is committed or overdue. Returns whether it has."""
+        committed = self.local.committed
+        if committed.applied.get(self._node.settings.id, 0) >= held.number:
+            self.propagation.wait(partial(self._reply, held, held.data), version=committed.version)
+        elif self._node.now() >= held.deadline:
+            self._reply(held, encode(UNKNOWN_OUTCOME, held.session.protocol))
+        else:
             return False
-        awaited = [since for peer, since in self._awaited_since.items() if self._shown.get(peer, 0) < held.version]
-        if any(now - since < PATIENCE_SECONDS for since in awaited):
-            return False
-        session = held.session
-        session.close_after_reply = session.close_after_reply or held.closes
-        self._clients.reply(session, held.data if held.version else encode(UNKNOWN_OUTCOME, session.protocol))
         return True
+
+    def _reply(self, held: _Held, data: bytes) -> None:
+        held.session.close_after_reply = held.session.close_after_reply or held.closes
+        self._clients.reply(held.session, data)
 
     # -- messages
 
-    def _send(self, peer: NodeId, message: SettingsRequest | SettingsNews | HasSettings) -> None:
+    def _send(self, peer: NodeId, message: SettingsRequest | SettingsNews) -> None:
         if peer == self._node.settings.id:
             self.peer_message(peer, message)
         else:
             self._node.outbox.send(peer, message)
 
-    def _broadcast(self, *, wants_ack: bool) -> list[NodeId]:
-        """Returns the peers that it was sent to."""
-        news = SettingsNews(wire_encode(self.local.committed), wants_ack)
-        peers = [peer for peer in self._node.shards.peers() if self._node.is_connected(peer)]
-        for peer in peers:
-            self._send(peer, news)
-        return peers
-
-    def peer_message(self, sender: NodeId, message: SettingsRequest | SettingsNews | HasSettings) -> None:
+    def peer_message(self, sender: NodeId, message: SettingsRequest | SettingsNews) -> None:
         if isinstance(message, SettingsRequest):
             self._inbox[sender] = message
-        elif isinstance(message, HasSettings):
-            self._shown[sender] = message.version
-            if all(held.version <= message.version for held in self._held):
-                self._awaited_since.pop(sender, None)
         else:
             if message.encoded:
                 self.local.adopt(decode_settings(message.encoded))
-            if message.wants_ack:
-                self._send(sender, HasSettings(self.local.committed.version))
             if message.incarnation == self._node.incarnation and message.number > self.answered:
                 if self._is_starting:
                     self._is_starting = False
@@ -245,6 +227,7 @@ class SharedSettings:
 
     def peer_connected(self, peer: NodeId) -> None:
         """Messages from or to that node may have been lost."""
+        self.propagation.peer_connected(peer)
         if peer == self._node.shards.leaders.of(METADATA)[0]:
             self.ask()
 
@@ -266,7 +249,7 @@ class SharedSettings:
         if not participant.in_place.is_free(names, is_exclusive=True) or participant.in_place.gate_of(names):
             return
         if local.adopt(self._logged()):
-            self._broadcast(wants_ack=False)
+            self.propagation.send_settings()
         for peer, request in list(self._inbox.items()):
             settings = edited(local.committed, peer, decode_edits(request.edits))
             if request.has_joined and not settings.shares_files:
@@ -276,7 +259,7 @@ class SharedSettings:
             if settings is local.committed:
                 del self._inbox[peer]
                 encoded = wire_encode(settings) if request.version < settings.version else b""
-                self._send(peer, SettingsNews(encoded, False, request.incarnation, request.number))
+                self._send(peer, SettingsNews(encoded, request.incarnation, request.number))
             elif self._node.full_disk.refusal is None:
                 self._proven[peer] = (request.incarnation, group.term)
                 self._write(participant, pruned(settings, {peer, *group.core.status().configuration.members()}))
