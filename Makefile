@@ -106,8 +106,8 @@ performance: setup ## Measures for up to ten minutes and generates docs/performa
 	-$(RUN) -m makobench suite --out build/performance $(ARGS)
 	$(RUN) -m tools.gen_performance build/performance
 
-sim: setup ## Runs thousands of simulated clusters with random faults, or SEED= again (ARGS='--kind cluster')
-	$(RUN) -m tests.sim.run $(if $(SEED),--seed $(SEED),--seeds 3000) $(ARGS)
+sim: setup ## Runs simulated clusters with random faults for MINUTES=30, or SEED= again (ARGS='--kind cluster')
+	$(RUN) -m tests.sim.run $(if $(SEED),--seed $(SEED)) $(if $(MINUTES),--minutes $(MINUTES)) $(ARGS)
 
 chaos: setup ## Kills, stops and cuts off real nodes for ten minutes (ARGS='shards --seconds N')
 	$(RUN) -m tools.chaos $(ARGS)

@@ -1,5 +1,8 @@
 """The command behind `make sim`."""
 
+from collections import Counter
+from types import SimpleNamespace
+
 import pytest
 
 from tests.sim import run
@@ -19,3 +22,37 @@ def test_a_world_that_cannot_start_fails_and_the_other_seeds_run(
     output = capsys.readouterr().out
     assert "ZeroDivisionError" in output and "make sim SEED=8 ARGS='--kind crowd'" in output
     assert "crowd: 2 runs, 2 failed" in output
+
+
+@pytest.fixture
+def ran(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, str]]:
+    """The runs so far, on a clock of their own: `model` takes one second, and other kinds take nine."""
+    runs, now = [], [0.0]
+
+    def timed(seed: int, kind: str, shards: int | None) -> run.Outcome:
+        seconds = 1 if kind == "model" else 9
+        runs.append((seed, kind))
+        now[0] += seconds
+        return run.Outcome(seed, kind, [], "", 0, seconds)
+
+    monkeypatch.setattr(run, "run", timed)
+    monkeypatch.setattr(run, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    return runs
+
+
+def test_kinds_share_half_an_hour(ran: list[tuple[int, str]], capsys: pytest.CaptureFixture[str]) -> None:
+    assert run.main(["--kind", "model", "--kind", "crowd", "--jobs", "1"]) == 0
+    assert Counter(kind for _, kind in ran) == {"model": 900, "crowd": 100}
+    assert "all: 1000 runs, 0 failed" in capsys.readouterr().out
+
+
+def test_seeds_are_fresh_and_every_kind_runs(ran: list[tuple[int, str]]) -> None:
+    for _ in range(2):
+        run.main(["--runs", str(len(run.KINDS)), "--jobs", "1"])
+    assert [kind for _, kind in ran] == [*run.KINDS, *run.KINDS]
+    assert len({seed for seed, _ in ran}) == len(ran)
+
+
+def test_a_count_of_seeds_starts_at_zero_and_has_no_time_limit(ran: list[tuple[int, str]]) -> None:
+    run.main(["--kind", "crowd", "--seeds", "300", "--jobs", "1"])
+    assert ran == [(seed, "crowd") for seed in range(300)]
