@@ -13,7 +13,7 @@
 # * `--protected-mode no`, if the network that the port is published to is trusted.
 FROM python:3.12 AS build
 COPY . /src
-RUN MAKOREDIS_REQUIRE_COMPILED=1 pip wheel --wheel-dir /wheels /src
+RUN MAKOREDIS_REQUIRE_COMPILED=1 pip wheel --wheel-dir /wheels '/src[archive]'
 
 FROM python:3.12-slim
 

@@ -1,7 +1,7 @@
 """A node's part in continuous backup: it takes archivers' holds, and hands out committed log entries.
 
 The archiver (`makoredis.admin.archive`) is a client. It sends `MAKO ARCHIVE HOLD` to every node about once a second,
-and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records in bulk strings.
+and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records.
 
 A hold lapses, until the archiver's next request, when the kept log exceeds its bound or the disk runs short.
 """
@@ -26,6 +26,7 @@ from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
 from makoredis.storage.log import decode_record, read_entries
+from resp.replies import Reply
 
 HOLDS_FILE = "archives"
 SAVE_SECONDS = 30.0
@@ -34,6 +35,8 @@ LOOK_SECONDS = 0.2
 HOLDS_MAX = 8
 READ_BYTES = 512 * 1024
 """Read and sent within one turn: about a millisecond."""
+PART_BYTES = 256 << 20
+"""A reply is an array of such parts, because an entry can be longer than a bulk string."""
 OTHER_HISTORY = "ERR this node belongs to another cluster than the archive"
 DIVERGED = "ERR this log does not continue the archive's"
 
@@ -129,14 +132,14 @@ class Archives:
 
     # -- the archiver's requests
 
-    def command(self, action: bytes, argument: bytes) -> bytes | int:
+    def command(self, action: bytes, argument: bytes) -> Reply:
         """MAKO ARCHIVE. Without it a node has no holds, so it writes nothing new. Raises: ClientError."""
         self._node.levels.require(ARCHIVE, "MAKO ARCHIVE")
         try:
             if action == b"HOLD":
-                return wire_encode(self._hold(_decode_hold(argument)))
+                return _in_parts(self._hold(_decode_hold(argument)))
             if action == b"READ":
-                return wire_encode(self._read(_decode_read(argument)))
+                return _in_parts(self._read(_decode_read(argument)))
             if action == b"FORGET":
                 return int(self._retention.holds.pop(argument.decode(), None) is not None)
         except (msgspec.DecodeError, UnicodeDecodeError):
@@ -201,6 +204,7 @@ class Archives:
         shards = self._node.shards
         for shard in led:
             shards.wake(ShardId(shard))
+        shards.stir()
         shards.announcer.asked(shards.node, Advance(dict.fromkeys(led, shards.wall_us)))
 
     def _log(self, shard: int) -> KeptLog | None:
@@ -266,6 +270,11 @@ class Archives:
         groups = self._node.shards.groups
         self._retention.holds = saved.holds
         self._retention.orphans = {shard: log for shard, log in saved.orphans.items() if shard not in groups}
+
+
+def _in_parts(reply: Wire) -> list[Reply]:
+    encoded = wire_encode(reply)
+    return [encoded[at : at + PART_BYTES] for at in range(0, len(encoded), PART_BYTES)]
 
 
 def _outline(state: _Saved) -> object:

@@ -1,0 +1,285 @@
+"""`makoctl archive`: keeps an archive current until it is stopped.
+
+A round places the holds, fetches the logs, writes a segment, and commits the manifest. Nodes learn only of committed
+positions, so a kill at any step loses nothing. A second thread takes the full backups and deletes what was pruned.
+
+The manifest is also the lease. Its owner rewrites it in every round, and another archiver takes it over only after it
+has seen it unchanged for `LEASE_SECONDS`. The former owner's next conditional write then fails, and that process ends.
+"""
+
+import secrets
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from math import inf
+from threading import Thread
+
+from makoredis.admin.archive.archive import Archive, Stopped, report
+from makoredis.admin.archive.follower import Fetched, Follower, Gap, first_cursor
+from makoredis.admin.archive.format import (
+    FLUSHES_MAX,
+    FULL_FOLDER,
+    LOG_FOLDER,
+    MANIFEST,
+    Chain,
+    Flush,
+    FullBackup,
+    Manifest,
+)
+from makoredis.admin.archive.full_backups import Upload
+from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.archive.nodes import Answers, Nodes
+from makoredis.admin.archive.pruning import pruned, sweep
+from makoredis.admin.archive.stores import Conflict
+from makoredis.admin.wire import Address, Failed, Refused
+from makoredis.base.record import changed, record, wire_encode
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.state.log_retention import Hold
+from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
+
+ROUND_SECONDS = 1.0
+LEASE_SECONDS = 10.0
+STALLED_SECONDS = 30.0
+"""An archive that has not advanced for so long is reported, and again after each such time."""
+BACKUP_RETRY_SECONDS_MAX = 60.0
+LOG_FACTOR = 10
+LOG_BYTES_MIN = 1 << 30
+"""A full backup is also due when the log behind the last has this size, and `LOG_FACTOR` times the backup's."""
+_REFUSALS = ("ERR", "NOAUTH", "NOPERM", "WRONGPASS", "DENIED")
+
+
+@record
+class Policy:
+    keep_us: int
+    full_every_us: int
+    node_log_bytes: int
+
+
+class Archiver:
+    def __init__(self, archive: Archive, address: Address, policy: Policy) -> None:
+        self._archive = archive
+        self._nodes = Nodes(address)
+        self._policy = policy
+        self._follower = Follower()
+        self._job: Future[FullBackup | None] | None = None
+        self._has_garbage = True
+        self._attempts = self._failures = 0
+        """Full backups that this run has begun, and how many of the last have failed."""
+        self._backup_due = 0.0
+        self._advanced = (0, time.monotonic())
+        """The newest restorable moment, and when it was last advanced or reported as stalled."""
+        self.manifest: Manifest
+
+    def run(self) -> None:
+        """Returns when `Archive.stop` is set. Raises: Failed, Refused."""
+        archive = self._archive
+        try:
+            self._take_over()
+            archive.patience_seconds = inf
+            report("info", f"archiving {self.manifest.history} to {archive.location}")
+            while not archive.stop.is_set():
+                began = time.monotonic()
+                if not self._round():
+                    archive.stop.wait(began + ROUND_SECONDS - time.monotonic())
+            self._round()  # what was committed before the stop
+            self.manifest = archive.commit(changed(self.manifest, is_leased=False))
+        except Conflict:
+            raise Failed(f"{archive.location}: another archiver is writing there, or the archive was deleted") from None
+        finally:
+            archive.stop.set()
+            self._nodes.close()
+
+    # -- the start
+
+    def _take_over(self) -> None:
+        archive = self._archive
+        found = archive.find_manifest()
+        history = self._history("" if found is None else found.history)
+        is_exclusive = archive.retried(archive.store.lock)
+        found = archive.find_manifest()
+        if found is None:
+            self._check_empty()
+            found = Manifest(secrets.token_hex(16), history)
+        elif found.is_leased and not is_exclusive:
+            self._await_lease(found)
+        runs = [*(run for run in found.runs if run[0] < found.next_segment), (found.next_segment, found.run + 1)]
+        self.manifest = archive.commit(changed(found, runs=runs, is_leased=True))
+
+    def _history(self, expected: str) -> str:
+        """Waits for the node on the command line, and returns its cluster's."""
+        seed, deadline = self._nodes.seed, time.monotonic() + self._archive.patience_seconds
+        is_reported = False
+        while True:
+            try:
+                return seed.hold(HoldRequest(expected, "", None)).history
+            except Refused as error:
+                if str(error).startswith(OTHER_HISTORY):
+                    raise self._other_history(str(error)) from None
+                if str(error).startswith(_REFUSALS) or time.monotonic() >= deadline:
+                    raise
+                if not is_reported:
+                    report("warning", f"{error}; retrying")
+                is_reported = True
+            if self._archive.stop.wait(0.2):
+                raise Stopped
+
+    def _other_history(self, text: str) -> Failed:
+        return Failed(f"{self._archive.location}: {text.removeprefix('ERR ')}; archive this cluster in another place")
+
+    def _check_empty(self) -> None:
+        """The first sweep would delete what is left of an archive that has lost its manifest."""
+        archive = self._archive
+        for folder in (FULL_FOLDER, LOG_FOLDER):
+            if name := archive.retried(partial(_first_name, archive, folder)):
+                raise Failed(f"{archive.location} has {name} but no {MANIFEST}; use an empty place")
+
+    def _await_lease(self, seen: Manifest) -> None:
+        archive, deadline = self._archive, time.monotonic() + LEASE_SECONDS
+        report("info", f"waiting {LEASE_SECONDS:.0f} s to see whether the last archiver is still running")
+        while time.monotonic() < deadline:
+            if archive.stop.wait(ROUND_SECONDS / 2):
+                raise Stopped
+            if archive.find_manifest() != seen:
+                raise Conflict
+
+    # -- a round
+
+    def _round(self) -> bool:
+        """Returns whether the nodes have more already."""
+        answers = self._nodes.hold(HoldRequest(self.manifest.history, self._archive.location, self._hold()))
+        failures = [link.failure for link in self._nodes.links.values()]
+        if all(text.startswith(OTHER_HISTORY) for text in failures):
+            raise self._other_history(failures[0])
+        manifest, has_more = self._with_finished_job(self.manifest), False
+        if answers:
+            manifest = changed(manifest, history=next(iter(answers.values())).history)  # see `Description.history`
+            manifest, has_more = self._followed(manifest, answers)
+        if self._job is None:
+            before, manifest = manifest, pruned(manifest, self._policy.keep_us)
+            self._has_garbage |= manifest is not before
+        self.manifest = self._archive.commit(manifest)
+        if self._job is None and not self._archive.stop.is_set():
+            self._begin_job(answers)
+        self._report_stall()
+        return has_more
+
+    def _hold(self) -> Hold:
+        cursor, restorable_ts = self.manifest.cursor, self.manifest.restorable_ts()
+        if cursor is None:
+            return Hold(self._policy.node_log_bytes, restorable_ts=restorable_ts)
+        fetched = {shard: position.index for shard, position in cursor.positions.items()}
+        return Hold(self._policy.node_log_bytes, fetched, cursor.last_shard, restorable_ts)
+
+    def _followed(self, manifest: Manifest, answers: Answers) -> tuple[Manifest, bool]:
+        if manifest.cursor is None:
+            cursor = first_cursor(answers)
+            if cursor is None:
+                return manifest, False
+            chain = Chain(manifest.chains[-1].number + 1 if manifest.chains else 1, manifest.next_segment)
+            return changed(manifest, cursor=cursor, chains=[*manifest.chains, chain]), True
+        *earlier, chain = manifest.chains
+        try:
+            fetched = self._follower.fetch(manifest.history, manifest.cursor, chain.end_ts, answers)
+        except Gap as gap:
+            report("warning", f"the archive has a gap: {gap}; starting again with a full backup")
+            earlier = [each for each in earlier if any(backup.chain == each.number for backup in manifest.backups)]
+            return changed(manifest, cursor=None, chains=[*earlier, changed(chain, reason=str(gap))]), True
+        return self._with_segment(manifest, fetched), fetched.has_more
+
+    def _with_segment(self, manifest: Manifest, fetched: Fetched) -> Manifest:
+        segment, number, size = fetched.segment, manifest.next_segment, 0
+        if segment.entries or segment.facts:
+            content = wire_encode(segment)
+            self._archive.write(manifest.segment_name(number), content)
+            number, size = number + 1, len(content)
+        *earlier, chain = manifest.chains
+        return changed(
+            manifest,
+            next_segment=number,
+            log_bytes=manifest.log_bytes + size,
+            cursor=fetched.cursor,
+            chains=[*earlier, changed(chain, end_segment=number, end_ts=segment.end_ts)],
+            flushes=_merged([*manifest.flushes, *fetched.flushes]),
+        )
+
+    def _report_stall(self) -> None:
+        restorable_ts, now = self.manifest.restorable_ts(), time.monotonic()
+        if restorable_ts != self._advanced[0]:
+            self._advanced = (restorable_ts, now)
+        elif restorable_ts and now - self._advanced[1] >= STALLED_SECONDS:
+            self._advanced = (restorable_ts, now)
+            report("warning", f"the archive is stalled: its newest restorable moment is {moment_text(restorable_ts)}")
+
+    # -- the other thread
+
+    def _begin_job(self, answers: Answers) -> None:
+        manifest = self.manifest
+        able = [link for link, each in answers.items() if METADATA in each.logs]
+        if self._has_garbage:
+            self._has_garbage = False
+            self._job = _in_thread(partial(sweep, self._archive, manifest))
+        elif able and self._is_backup_due():
+            # The node with the most shards that it does not lead; after a failure, the next one.
+            able.sort(key=lambda link: (-len(answers[link].logs), len(answers[link].led)))
+            self._attempts += 1
+            address = able[self._failures % len(able)].address
+            self._job = _in_thread(Upload(self._archive, manifest, self._attempts, address).run)
+
+    def _is_backup_due(self) -> bool:
+        manifest = self.manifest
+        if manifest.cursor is None or time.monotonic() < self._backup_due:
+            return False
+        chain = manifest.chains[-1]
+        if not manifest.backups or manifest.backups[-1].chain != chain.number:
+            return True
+        last = manifest.backups[-1]
+        is_log_long = manifest.log_bytes - last.log_bytes_before > max(LOG_BYTES_MIN, LOG_FACTOR * last.bytes)
+        return is_log_long or chain.end_ts - last.ts >= self._policy.full_every_us
+
+    def _with_finished_job(self, manifest: Manifest) -> Manifest:
+        job = self._job
+        if job is None or not job.done():
+            return manifest
+        self._job = None
+        with suppress(Stopped):
+            try:
+                backup = job.result()
+            except (Failed, Refused) as error:
+                report("warning", f"a full backup has failed: {error}; retrying")
+                self._backup_due = time.monotonic() + min(BACKUP_RETRY_SECONDS_MAX, 2 ** min(self._failures, 10) / 2)
+                self._failures, self._has_garbage = self._failures + 1, True
+                return manifest
+            if backup is not None and backup.chain == manifest.chains[-1].number and manifest.cursor is not None:
+                report("info", f"full backup as of {moment_text(backup.ts)}, {backup.bytes:,} bytes")
+                self._failures = 0
+                return changed(manifest, backups=[*manifest.backups, backup])
+            self._has_garbage |= backup is not None  # its chain has ended meanwhile
+        return manifest
+
+
+def _first_name(archive: Archive, folder: str) -> str:
+    return next(archive.store.names(folder), "")
+
+
+def _in_thread(work: Callable[[], FullBackup | None]) -> Future[FullBackup | None]:
+    """A daemon thread, so that a stop does not wait for a node's checkpoint."""
+    future: Future[FullBackup | None] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except Exception as error:  # noqa: BLE001 - `result` raises it in the main thread
+            future.set_exception(error)
+
+    Thread(target=run, daemon=True).start()
+    return future
+
+
+def _merged(flushes: list[Flush]) -> list[Flush]:
+    """One for each transaction, however many shards have logged it."""
+    databases: dict[int, set[int]] = {}
+    for flush in flushes:
+        databases.setdefault(flush.ts, set()).update(flush.databases)
+    return [Flush(ts, sorted(databases[ts])) for ts in sorted(databases)[-FLUSHES_MAX:]]

@@ -1,0 +1,113 @@
+"""Streams a full backup from a node into the archive, a piece at a time."""
+
+import io
+import time
+from collections.abc import Iterator
+from zlib import crc32
+
+from makoredis.admin.archive.archive import Archive, Stopped
+from makoredis.admin.archive.format import FullBackup, Manifest, Position, piece_name
+from makoredis.admin.archive.nodes import describe
+from makoredis.admin.backup_file import FRAME_BYTES_MAX, NotABackup, decoded_head
+from makoredis.admin.backup_tool import begin_backup
+from makoredis.admin.wire import Address, Failed, Refused, Wire
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.state.backup import MAGIC, BackupHead
+from makoredis.cluster.state.frames import read_frames
+
+PIECE_BYTES = 8 << 20
+BEGIN_SECONDS = 600.0
+"""For the node's checkpoint."""
+READ_SECONDS = 60.0
+CATCH_UP_SECONDS = 5.0
+WRITE_RETRY_SECONDS = 120.0
+"""Then the backup is given up, because the node keeps old files for it."""
+
+
+class _Stream(io.RawIOBase):
+    """The concatenation of some pieces, as a file."""
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces = pieces
+        self._rest = memoryview(b"")
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]  # BufferedReader passes nothing else
+        self._rest = self._rest or memoryview(next(self._pieces, b""))
+        size = min(len(buffer), len(self._rest))
+        buffer[:size], self._rest = self._rest[:size], self._rest[size:]
+        return size
+
+
+def read_backup(pieces: Iterator[bytes]) -> tuple[BackupHead, Iterator[tuple[int, bytes]]]:
+    """The head, and the kind and body of the other frames. Raises: NotABackup, at the latest behind the last frame."""
+    file = io.BufferedReader(_Stream(pieces), 1 << 20)
+    if file.read(len(MAGIC)) != MAGIC:
+        raise NotABackup("this is not a makoredis backup")
+    frames = read_frames(file, NotABackup, crc32(MAGIC), FRAME_BYTES_MAX)
+    return decoded_head(*next(frames), NotABackup), frames
+
+
+class Upload:
+    """One full backup of the newest chain. It must have all that the segments before `first_segment` have."""
+
+    def __init__(self, archive: Archive, manifest: Manifest, number: int, address: Address) -> None:
+        assert manifest.cursor is not None
+        self._archive = archive
+        self._manifest = manifest
+        self._positions: dict[int, Position] = manifest.cursor.positions
+        self._number = number
+        self._address = address
+        self._pieces = self._bytes = 0
+
+    def run(self) -> FullBackup:
+        """Raises: Failed, Refused, Stopped."""
+        manifest = self._manifest
+        wire = Wire(self._address, READ_SECONDS)
+        try:
+            self._await_definitions(wire)
+            begin_backup(wire, time.monotonic() + BEGIN_SECONDS)
+            wire.set_timeout(READ_SECONDS)
+            head, frames = read_backup(self._uploaded(wire))
+            if any(part.index < self._positions.get(part.shard, Position(0)).index for part in head.shards):
+                raise Failed("its replicas are behind the archive")
+            for _ in frames:  # verifies them
+                continue
+            wire.ask(b"MAKO", b"BACKUP", b"END")
+        except NotABackup as error:
+            raise Failed(f"the node sent an invalid backup: {error}") from None
+        finally:
+            wire.close()
+        ts = max(head.ts, (head.created_ms + 1) * 1000)  # its definitions and users are of the later time
+        chain, first = manifest.chains[-1].number, manifest.next_segment
+        return FullBackup(manifest.run, self._number, chain, first, ts, self._pieces, self._bytes, manifest.log_bytes)
+
+    def _await_definitions(self, wire: Wire) -> None:
+        """A backup does not say how far its node's metadata replica was, so that is checked beforehand."""
+        deadline = time.monotonic() + CATCH_UP_SECONDS
+        while time.monotonic() < deadline:
+            log = describe(wire, self._manifest.history).logs.get(METADATA)
+            if log is not None and log.last_index >= self._positions[METADATA].index:
+                return
+            time.sleep(0.05)
+        raise Refused("its metadata replica is behind the archive")
+
+    def _uploaded(self, wire: Wire) -> Iterator[bytes]:
+        """What the node sends. The archive has all of it when the last item has been taken."""
+        waiting = bytearray()
+        while True:
+            if self._archive.stop.is_set():
+                raise Stopped
+            data = wire.ask(b"MAKO", b"BACKUP", b"READ")
+            assert isinstance(data, bytes)
+            waiting += data
+            if len(waiting) >= PIECE_BYTES or (waiting and not data):
+                name = piece_name(self._manifest.run, self._number, self._pieces)
+                self._archive.write(name, bytes(waiting), WRITE_RETRY_SECONDS)
+                self._pieces, self._bytes = self._pieces + 1, self._bytes + len(waiting)
+                waiting.clear()
+            if not data:
+                return
+            yield data

@@ -1,0 +1,110 @@
+"""`makoctl archive-status`: what an archive can restore, by its manifest or by reading all of it."""
+
+import sys
+import time
+from collections.abc import Iterator
+from itertools import pairwise
+
+from makoredis.admin.archive.archive import Archive
+from makoredis.admin.archive.format import FullBackup, Manifest, Period, decode_segment
+from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.archive.sealing import Damaged
+from makoredis.admin.backup_tool import Outcome
+from makoredis.admin.progress import Progress
+
+LINES_MAX = 20
+"""Of flushes, and of damaged objects, in the text. The JSON has all."""
+
+
+def status(archive: Archive, *, verifies: bool) -> Outcome:
+    """With `verifies`, the periods are those that the intact objects give. Raises: Failed."""
+    manifest = archive.manifest()
+    verification = _Verification(archive, manifest)
+    periods = verification.periods() if verifies else manifest.periods()
+    newest_ts = max((period.last_ts for period in periods), default=0)
+    facts: Outcome = {
+        "archive": archive.location,
+        "cluster": manifest.history.rpartition("/")[0],
+        "latest": moment_text(newest_ts) if newest_ts else None,
+        "age_seconds": round(max(0.0, time.time() - newest_ts / 1e6), 3) if newest_ts else None,
+        "periods": [{"from": moment_text(each.first_ts), "to": moment_text(each.last_ts)} for each in periods],
+        "gaps": list(_gaps(periods)),
+        "full_backups": [{"at": moment_text(each.ts), "bytes": each.bytes} for each in manifest.backups],
+        "flushes": [
+            {"at": moment_text(each.ts), "before": moment_text(each.ts - 1), "databases": each.databases}
+            for each in manifest.flushes
+        ],
+    }
+    if verifies:
+        facts |= {"verified_objects": verification.count, "damage": verification.damage}
+    return {**facts, "text": "\n".join(_lines(facts))}
+
+
+def _gaps(periods: list[Period]) -> Iterator[Outcome]:
+    """The last one is open until the next full backup is complete."""
+    for period, following in pairwise([*periods, None]):
+        if period is not None and period.reason:
+            to = None if following is None else moment_text(following.first_ts)
+            yield {"from": moment_text(period.last_ts), "to": to, "reason": period.reason}
+
+
+class _Verification:
+    def __init__(self, archive: Archive, manifest: Manifest) -> None:
+        self.count = 0
+        self.damage: list[str] = []
+        self._archive = archive
+        self._manifest = manifest
+        self._progress = Progress(sys.stderr, 0)
+
+    def periods(self) -> list[Period]:
+        """Reads every object that a period needs."""
+        periods: list[Period] = []
+        try:
+            for chain in self._manifest.chains:
+                backups = [each for each in self._manifest.backups if each.chain == chain.number]
+                first = backups[0].first_segment if backups else chain.end_segment
+                breaks = [*self._breaks(range(first, chain.end_segment)), (chain.end_segment, chain.end_ts)]
+                for backup in filter(self._is_intact, backups):
+                    number, last_ts = next(each for each in breaks if each[0] >= backup.first_segment)
+                    reason = chain.reason if number == chain.end_segment else "a segment is missing or damaged"
+                    if backup.ts <= last_ts and not (periods and periods[-1].last_ts == last_ts):
+                        periods.append(Period(backup.ts, last_ts, reason))
+        finally:
+            self._progress.end()
+        return periods
+
+    def _breaks(self, numbers: range) -> Iterator[tuple[int, int]]:
+        """Each damaged segment, and up to which timestamp those before it go."""
+        end_ts = 0
+        for number, content in zip(numbers, self._read(map(self._manifest.segment_name, numbers))):
+            if content is None:
+                yield number, end_ts
+            else:
+                end_ts = decode_segment(content).end_ts
+
+    def _is_intact(self, backup: FullBackup) -> bool:
+        return sum(content is None for content in self._read(iter(backup.piece_names()))) == 0
+
+    def _read(self, names: Iterator[str]) -> Iterator[bytes | None]:
+        for content in self._archive.read_all(names):
+            self.count += 1
+            self._progress.show(0, f"{self.count:,} objects verified")
+            if isinstance(content, Damaged):
+                self.damage.append(str(content))
+            yield None if isinstance(content, Damaged) else content
+
+
+def _lines(facts: Outcome) -> Iterator[str]:
+    newest = f"newest restorable moment {facts['latest']} ({facts['age_seconds'] or 0:,.1f} s ago)"
+    yield f"{facts['archive']}: cluster '{facts['cluster']}', {newest if facts['latest'] else 'nothing is restorable'}"
+    spans = [(each["from"], 0, f"restorable   {each['from']} to {each['to']}") for each in facts["periods"]]
+    for gap in facts["gaps"]:
+        spans.append((gap["from"], 1, f"gap          {gap['from']} to {gap['to'] or 'now'}: {gap['reason']}"))
+    yield from (text for *_, text in sorted(spans))
+    yield from (f"full backup  {each['at']}, {each['bytes']:,} bytes" for each in facts["full_backups"])
+    for flush in facts["flushes"][-LINES_MAX:]:
+        databases = ", ".join(map(str, flush["databases"]))
+        yield f"flush        {flush['at']} of database {databases}; to undo it: --at {flush['before']}"
+    if "damage" in facts:
+        yield from facts["damage"][:LINES_MAX]
+        yield f"{facts['verified_objects']:,} objects verified, {len(facts['damage']):,} missing or damaged"
