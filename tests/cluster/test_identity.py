@@ -6,6 +6,9 @@ import signal
 import stat
 from pathlib import Path
 
+import pytest
+import redis
+
 from tests.certificates import Authority
 from tests.cluster.commands import Command, Commands, free_series
 from tests.cluster.processes import Cluster, Node, wait_for
@@ -45,6 +48,25 @@ def test_an_emptied_node_does_not_vote_and_rejoins(tmp_path: Path) -> None:
         cluster[1].start()
         wait_for(lambda: "this node is now a voter" in cluster[3].output(), "it has rejoined")
         assert cluster.wait_equal() == KEYS
+
+
+def test_a_standalone_node_that_has_lost_its_disk_learns_of_its_cluster(tmp_path: Path) -> None:
+    with Commands(tmp_path) as commands:
+        first, second, third = grow(commands)
+        for each in commands.all:
+            each.kill()
+        shutil.rmtree(first.data)
+        first.start().ready()
+        second.start("--join", first.address).ready(), third.start().ready()
+        assert wait_for(lambda: second.client().mget(KEYS), "the survivors serve") == [*KEYS.values()]
+        wait_for(lambda: "has a member at this address" in first.output(), "it is told")
+        with pytest.raises(redis.ResponseError, match="--repair --join"):
+            first.client().set("k", "v")
+        with pytest.raises(redis.ResponseError, match="--repair --join"):
+            first.client().eval("return redis.call('SET', KEYS[1], 'v')", 1, "k")
+        first.kill()
+        first.start("--repair", "--join", second.address).ready()
+        wait_for(lambda: second.voters() == second.members() == [2, 3, 4], "it has replaced its former self")
 
 
 def test_a_new_cluster_with_a_dead_members_address_is_left_alone(tmp_path: Path) -> None:

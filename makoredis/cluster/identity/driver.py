@@ -45,6 +45,8 @@ from makoredis.storage.store import Store
 
 FOUNDING_SECONDS = 1.5
 """An empty majority waits so long for the other first members, any of which may have data."""
+REPORT_SECONDS = 5.0
+"""An empty node that has waited so long says what for."""
 BUSY_SECONDS = 1.0
 """For so long after any news, each tick looks for the next step."""
 
@@ -88,6 +90,7 @@ class NodeIdentity:
     def attach(self, transport: Transport) -> None:
         """To be called before the transport listens or dials."""
         self._transport = self.levels.transport = transport
+        self._attached_at = transport.now()
         self.book = AddressBook(self._settings, transport)
         self._screening = Screening(self._settings, transport.callers)
         self._membership.locate = lambda noted: self.book.choose(noted, notes_of(self._latest()))
@@ -174,7 +177,7 @@ class NodeIdentity:
         return [hello for node, hello in sorted(callers.hellos.items()) if callers.has(node)]
 
     def _records(self) -> list[Directory]:
-        """What this node and its callers know to be committed about this node."""
+        """What this node and its callers know of its directory. A record of the present one is committed."""
         found = [self._committed().directories.get(self._settings.id)]
         found += [hello.credentials.known for hello in self.callers()]
         return [each for each in found if each is not None]
@@ -192,10 +195,15 @@ class NodeIdentity:
 
     def _credentials_for(self, node: NodeId) -> Credentials:
         assert self._transport is not None
-        callers = self._transport.callers
+        callers, known = self._transport.callers, self._committed().directories.get(node)
+        latest = notes_of(self._latest()).directories.get(node)
+        if known is None and latest is not None and latest.id != NEVER_STARTED and callers.has(node):
+            # A restarted node may not know what is committed. Only an admission needs that.
+            shown = callers.hellos[node].credentials
+            known = latest if shown.standing < Standing.FOUNDING and shown.directory != latest.id else None
         return changed(
             self._credentials(),
-            known=self._committed().directories.get(node),
+            known=known,
             echo=callers.hellos[node].incarnation if callers.has(node) else 0,
             moved=self.book.moved(notes_of(self._latest())),
             level=self.levels.active,
@@ -299,11 +307,12 @@ class NodeIdentity:
         elif self.standing is Standing.EMPTY and self._is_displaced():
             if not self._settings.is_witness:
                 self._save(standing=int(Standing.REPLACING))
-            if self._reported != self.problem():
-                self._reported = self.problem()
-                console.log("warning", self._reported)
         elif self.standing is Standing.EMPTY and self._may_found(transport):
             self._save(standing=int(Standing.FOUNDING))
+        is_due = self._is_displaced() or transport.now() - self._attached_at > REPORT_SECONDS
+        if record is None and self.standing < Standing.FOUNDING and is_due and self._reported != self.problem():
+            self._reported = self.problem()
+            console.log("warning", self._reported)
         self._enforce()
 
     def _admit(self, record: Directory) -> None:

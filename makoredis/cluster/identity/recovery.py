@@ -116,6 +116,7 @@ def carry_out(node: Node, order: Order) -> None:
     members = _forced_cluster(node, current, order) if group.shard == METADATA else _forced_shard(current, order)
     final_ts = max(order.final_ts, _state_of(group).closed_ts)
     closing = encode_payload(EntryPayload(order.term, final_ts, [], facts=order.facts))
+    group.announce()
     force(state, Term(order.term), keep, closing, members)
     console.log("warning", f"{group_name(group.shard)} has lost its majority, and continues from this node's replica")
 

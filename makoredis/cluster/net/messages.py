@@ -45,7 +45,7 @@ class Credentials(Wire, tag=90):
     former_cluster_id: str = ""
     """From before `--alone`."""
     known: Directory | None = None
-    """The committed record of the receiver."""
+    """The record of the receiver. It is committed if it has the receiver's present directory."""
     echo: int = 0
     """The receiver's incarnation, if the sender has taken its call."""
     moved: dict[int, tuple[str, int]] = field(default_factory=dict)

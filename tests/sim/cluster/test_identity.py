@@ -7,10 +7,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from makoredis.base.record import changed
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity.driver import NodeIdentity
 from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Standing
 from makoredis.consensus.core import ElectionRule
+from makoredis.storage.log import hard_state_op, load_hard_states
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.sockets import PeerSocket
 from tests.sim.cluster.world import Network, World, replies
@@ -69,6 +72,17 @@ def test_an_emptied_node_does_not_vote_and_rejoins_by_itself(name: str) -> None:
     world.node(1).crash()
     world.run(3000)
     assert world.ask(3, ["MGET", *KEYS]) == KEYS
+
+
+def test_a_restarted_member_tells_an_emptied_node_without_knowing_what_is_committed() -> None:
+    world = World()
+    for process in world.up():
+        process.crash()
+    rows = world.node(2).rows
+    rows.write([hard_state_op(METADATA, changed(load_hard_states(rows)[METADATA], commit=0))])
+    world.node(3).wipe()
+    world.node(2).start(), world.node(3).start()
+    world.until(lambda: world.node(3).node.identity.standing is Standing.REPLACING)
 
 
 def test_mutation_an_emptied_node_that_votes_loses_the_keys(monkeypatch: pytest.MonkeyPatch) -> None:
