@@ -10,6 +10,7 @@ import os
 from collections.abc import Sequence
 
 from makoredis.admin import balancing, recovery, resharding
+from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.tls_options import add_options
 from makoredis.base.addresses import PORT_MAX, read_address
 from makoredis.base.config import DEFAULT_PORT
@@ -70,9 +71,10 @@ def _parser() -> argparse.ArgumentParser:
     each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")
     commands.add("backup", "write a consistent backup to a file").add_argument("file", help="the file to write")
     commands.add("check", "verify a backup and show what it holds").add_argument("file", help="the backup file")
-    restore = commands.add("restore", "load a backup into an empty cluster")
-    restore.add_argument("file", help="a file written by `makoctl backup`")
+    restore = commands.add("restore", "load a backup, or a moment of an archive, into an empty cluster")
+    restore.add_argument("file", metavar="FILE|PLACE", help="a file of `makoctl backup`, or an archive")
     restore.add_argument("--replace", action="store_true", help="delete all data in the cluster first")
+    archive_commands.add_parsers(commands.add, restore)
     return parser
 
 
