@@ -133,11 +133,30 @@ def _refine_migrate(found: KeyPositions, argv: Sequence[bytes]) -> KeyPositions:
     return found[1:] if len(found) > 1 and not argv[3] else found
 
 
+_CONDITION_WORDS = {b"IFEQ": 3, b"IFNE": 3, b"NX": 2, b"XX": 2}
+"""How many words each condition of EXEC has. The second is its key."""
+
+
+def condition_positions(argv: Sequence[bytes]) -> list[int] | None:
+    """Where the conditions of an EXEC begin; None if they are malformed."""
+    positions, at = list[int](), 1
+    while at < len(argv) and argv[at].upper() in _CONDITION_WORDS:
+        positions.append(at)
+        at += _CONDITION_WORDS[argv[at].upper()]
+    return positions if at == len(argv) else None
+
+
+def _refine_exec(found: KeyPositions, argv: Sequence[bytes]) -> KeyPositions:
+    """EXEC reads the keys of its conditions."""
+    return [(at + 1, _READS) for at in condition_positions(argv) or []]
+
+
 _REFINEMENTS: dict[str, Callable[[KeyPositions, Sequence[bytes]], KeyPositions]] = {
     "SET": _refine_set,
     "DELEX": _refine_delex,
     "BITFIELD": _refine_bitfield,
     "MIGRATE": _refine_migrate,
+    "EXEC": _refine_exec,
 }
 """What the rules of the table cannot say: Redis has a function for each of these, too."""
 

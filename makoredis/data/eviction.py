@@ -7,6 +7,8 @@ other.
 
 Two differences: a candidate that was used since it was put into the pool is looked at anew, and `volatile-ttl` takes
 the very next deadline, which is known here, instead of the nearest of a sample.
+
+The records of MAKO ONCE are never chosen. Where samples show nothing else, there is nothing to evict.
 """
 
 import sys
@@ -18,11 +20,14 @@ from random import Random
 
 from makoredis.base.record import record
 from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.once import is_record
 from makoredis.data.uses import USE_COUNT_MAX
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Value
 
 POOL_MAX = 16
 """Candidates that are remembered from one choice to the next."""
+SEARCH_KEYS_MAX = 256
+"""So many keys are sampled in search of one that is no record of MAKO ONCE."""
 SMALL_OBJECT_BYTES = 78
 """What a small object takes on average; see `makoredis.server.memory.meter`."""
 ENTRY_INDEX_BYTES = 24
@@ -82,16 +87,17 @@ class Chooser:
         databases = [each for each in self.space.by_id if (each.expires if policy.only_volatile else each.size)]
         if not databases:
             return None
-        if policy.order is Order.CHANCE:
-            return self._by_chance(policy, databases)
-        if policy.order is Order.DEADLINE:
-            return _by_deadline(databases)
+        if policy.order in (Order.CHANCE, Order.DEADLINE):
+            first = self._by_chance(policy, databases) if policy.order is Order.CHANCE else _by_deadline(databases)
+            if first is None or not is_record(self.space.by_id[first[0]].get(first[1])):
+                return first
         if self._pool_policy is not policy:
             self._pool_policy = policy
             self._pool.clear()
-        chosen = None
-        while chosen is None:
-            self._sample(policy, databases, samples, now_ms)
+        self._sample(policy, databases, samples, now_ms)
+        chosen = self._best(policy, now_ms)
+        if chosen is None:
+            self._sample(policy, databases, SEARCH_KEYS_MAX, now_ms)
             chosen = self._best(policy, now_ms)
         return chosen
 
@@ -107,8 +113,7 @@ class Chooser:
         """Puts a few keys of each database into the pool, of which the best stay."""
         pool = self._pool
         for database in databases:
-            sample = database.sample_volatile if policy.only_volatile else database.sample
-            for key in sample(self._rng, samples):
+            for key in _evictable_sample(policy, database, self._rng, samples):
                 first, second = _rank(policy, database, key, now_ms)
                 candidate = (first, second, database.id, key)
                 at = bisect_left(pool, candidate)
@@ -122,14 +127,31 @@ class Chooser:
         while pool:
             first, second, id, key = pool.pop()
             database = self.space.by_id[id]
-            exists = key in database.expires if policy.only_volatile else database.get(key) is not None
-            if exists and _rank(policy, database, key, now_ms) >= (first, second):
+            value = database.get(key)
+            exists = key in database.expires if policy.only_volatile else value is not None
+            if exists and not is_record(value) and _rank(policy, database, key, now_ms) >= (first, second):
                 return id, key
         return None
 
 
+def has_evictable(policy: Policy, database: Database, rng: Random) -> bool:
+    """Whether a policy lets a key of a database go, as far as a sample shows."""
+    if not policy.only_volatile and database.size > len(database.expires):  # a record has a deadline
+        return True
+    if not database.expires:
+        return False
+    return any(_evictable_sample(policy, database, rng, count) for count in (1, SEARCH_KEYS_MAX))
+
+
+def _evictable_sample(policy: Policy, database: Database, rng: Random, count: int) -> list[bytes]:
+    sample = database.sample_volatile if policy.only_volatile else database.sample
+    return [key for key in sample(rng, count) if not is_record(database.get(key))]
+
+
 def _rank(policy: Policy, database: Database, key: bytes, now_ms: int) -> tuple[int, int]:
     """How well a key is suited to go: the less often used, the longer not used, the better."""
+    if policy.order is Order.DEADLINE:
+        return -database.expires[key], 0
     used = -database.known_use(key)
     if policy.order is Order.FREQUENCY:
         return USE_COUNT_MAX - database.use_count(key, now_ms), used

@@ -1,4 +1,4 @@
-"""MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+"""MULTI, EXEC, DISCARD, WATCH, UNWATCH, and the guards of a block (`makoredis.commands.guards`).
 
 WATCH remembers a timestamp for each key, and the key's leader compares it with the key's last write at EXEC.
 """
@@ -6,6 +6,9 @@ WATCH remembers a timestamp for each key, and the key's leader compares it with 
 from typing import TYPE_CHECKING
 
 from makoredis.base.errors import ClientError
+from makoredis.commands.arguments import wrong_arity
+from makoredis.commands.guards import aborted
+from makoredis.commands.table import condition_positions
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.oversize import TOO_LARGE
@@ -33,14 +36,21 @@ def discard(server: "Server", session: Session) -> Reply:
     return OK
 
 
-@session_command("EXEC", "Executes all commands in a transaction.")
-def exec_(server: "Server", session: Session) -> Reply:
+@session_command("EXEC", "Executes all commands in a transaction, if its conditions hold.")
+def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
     queued = session.multi
+    is_malformed = condition_positions([b"EXEC", *conditions]) is None
+    if queued is None and is_malformed:  # as Redis, which has no conditions
+        session.leave_transaction()
+        raise aborted(wrong_arity("EXEC").text)
     if queued is None:
         raise ClientError("ERR EXEC without MULTI")
     if session.multi_failed:
         session.leave_transaction()
         raise ClientError("EXECABORT Transaction discarded because of previous errors.")
+    if is_malformed:
+        session.leave_transaction()
+        raise aborted("invalid check condition syntax")
     for route, argv in queued:
         refused = server.conditions.write_refusal(route, argv) if route.is_write else None
         if refused is not None:
@@ -50,8 +60,18 @@ def exec_(server: "Server", session: Session) -> Reply:
     if server.node.is_replicated and not server.conditions.oversize.may_send(writes):
         session.leave_transaction()
         raise TOO_LARGE
-    server.transactions.execute(session, queued)
+    server.transactions.execute(session, queued, list(conditions))
     return NO_REPLY
+
+
+@session_command("MAKO|ONCE", "Makes a transaction run once; a repeat gets the stored replies.")
+def mako_once(server: "Server", session: Session, key: bytes, seconds: bytes) -> Reply:
+    raise ClientError("ERR MAKO ONCE without MULTI")
+
+
+@session_command("MAKO|ATOMIC", "Makes a transaction roll back whole if one of its commands fails.")
+def mako_atomic(server: "Server", session: Session) -> Reply:
+    raise ClientError("ERR MAKO ATOMIC without MULTI")
 
 
 @session_command("WATCH", "Monitors changes to keys to determine the execution of a transaction.")

@@ -15,6 +15,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
+from makoredis.commands.guards import ONCE, Guards
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.server.execute import limits
@@ -24,7 +25,7 @@ from makoredis.server.execute.limits import ARGUMENTS_MANY, LOGGED_BYTES_MAX
 from makoredis.server.execute.waiters import Waiter, Waiters
 from makoredis.server.execute.watching import Watching
 from makoredis.server.lookup.keys import Name
-from makoredis.server.lookup.reach import BETWEEN, BLOCKING, MULTI, SCRIPT, SELECT, TIED, UNWATCH, WATCH
+from makoredis.server.lookup.reach import BETWEEN, BLOCKING, GUARD, MULTI, SCRIPT, SELECT, TIED, UNWATCH, WATCH
 from makoredis.server.lookup.routes import Route
 from makoredis.server.scripts.scripting import ServerStops
 from makoredis.server.sessions.request import NO_STOP, Request
@@ -38,7 +39,7 @@ from resp.replies import NULL_ARRAY, OK, QUEUED, Error
 _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
 _NOBODY: Final = AwaitedKeys()
-_NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH
+_NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD
 """The kinds for which it is not enough to call the handler on the keyspace."""
 
 
@@ -261,6 +262,8 @@ class Execution:
             return OK
         if route.kind == SELECT:
             return OK  # the next command has the switch
+        if route.kind == GUARD:
+            return 1 if route.name == ONCE else OK  # `_multi` does the work
         if route.kind == BETWEEN:
             caller = handlers.scripting.session
             try:
@@ -296,15 +299,23 @@ class Execution:
     # -- steps of several commands, and steps that may leave their keys
 
     def _multi(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
-        """Raises: ClientError if a write is refused. All writes are refused then, so nothing is done in part."""
+        """Raises: ClientError if a write or a guard refuses the block, which `_step` then rolls back whole."""
         end = request.step_end(at) - 1
         count = end - at - 1
         if self._is_rare:
             self._select(request, at)
         is_watched = len(request.watches) > 0 or self.watching is not None
+        answer: bytes | None = None
+        guards: Guards | None = None
         if is_watched and self.participant is not None and not self._watching().allows_exec(request, at):
+            answer = encode(NULL_ARRAY, request.protocol)
+        elif request.kinds & GUARD:
+            rows = [route.row for route in request.routes[at + 1 : end]]
+            guards = Guards(rows, request.commands[at + 1 : end], request.commands[end])
+            answer = guards.answer(self.access, self.refusal)
+        if answer is not None:
             nanos += [0] * (count + 2)
-            return request.replies_of_step(at, encode(NULL_ARRAY, request.protocol))
+            return request.replies_of_step(at, answer)
         nanos.append(0)
         is_bounded = self.is_bounded and request.kinds & (TIED | SCRIPT) != 0
         found = self._bounded(request, at + 1, end, nanos) if is_bounded else self._calls(request, at + 1, end, nanos)
@@ -313,6 +324,8 @@ class Execution:
             return None
         if self.refusal is not None and encode(Error(self.refusal.encode()), request.protocol) in found:
             raise ClientError(f"EXECABORT Transaction discarded because of: {self.refusal}")
+        if guards is not None:
+            guards.finish(self.access, found)
         if not self.is_shared:
             self._call_before(request, end)
             request.sizes = [len(each) for each in found]

@@ -6,6 +6,7 @@ from hashlib import sha1
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
+from makoredis.commands.guards import UNKNOWN_SCRIPT
 from makoredis.server.execute.bounds import BY_SHA1
 from makoredis.server.lookup.reach import BETWEEN, SCRIPT
 from makoredis.server.lookup.routes import Route
@@ -69,7 +70,7 @@ def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, 
     if route.name in BY_SHA1:
         script = scripts.find(argv[1])
         if script is None:  # the leader may still have it, after SCRIPT FLUSH here
-            return [argv[0], b"-" * len(argv[1]), *argv[2:]]
+            return [argv[0], UNKNOWN_SCRIPT + argv[1], *argv[2:]]
         texts[argv[1]] = script.body
         return argv
     with suppress(ClientError):  # the leader says what is wrong with it

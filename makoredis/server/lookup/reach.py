@@ -35,11 +35,14 @@ CENSUS: Final = 1 << 12
 """Reads the names or the number of all keys."""
 OTHER: Final = 1 << 13
 """Needs more than a shard's leader has: other shards, definitions, or the connection."""
+GUARD: Final = 1 << 14
+"""MAKO ONCE and MAKO ATOMIC, which stand only in a block. An EXEC with conditions has this bit beside its own."""
 
 OTHER_DATABASES = frozenset(("MOVE", "COPY"))
 """They name keys of databases that are not selected."""
 _OWN_KINDS: Final = {
     **{"MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH, "SELECT": SELECT},
+    **dict.fromkeys(("MAKO|ONCE", "MAKO|ATOMIC"), GUARD),
     **dict.fromkeys(("PING", "ECHO"), KEYLESS),
     **dict.fromkeys(("TIME", "SCRIPT|LOAD"), BETWEEN),
     **dict.fromkeys(("DBSIZE", "KEYS", "RANDOMKEY", "SCAN"), CENSUS),

@@ -16,12 +16,14 @@ from makoredis.commands.counters import Counters
 from makoredis.commands.registry import COMMANDS, load
 from makoredis.commands.table import TABLE, CommandRow
 from makoredis.data.keyspace import DATABASE_COUNT_DEFAULT
-from makoredis.server.lookup.reach import MESSAGE, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
+from makoredis.server.lookup.reach import GUARD, MESSAGE, OTHER_DATABASES, SCRIPT, Reach, kind_of, reach_of
 from makoredis.server.stats.latencies import no_latencies, record_latency
 from resp.replies import Raw, Reply
 
 NO_REPLY: Final = Raw(b"")
 """Of a session command that has answered by itself, or whose answer comes later. Nothing is sent for it."""
+CONDITIONAL_EXEC: Final = b"EXEC|IF"
+"""The first word of an EXEC with conditions, in a request. No client can call it by this name."""
 
 
 class Route(Counters):
@@ -47,7 +49,7 @@ class Route(Counters):
         """The position of its key if it always has exactly one; else 0."""
         self.is_write = row.is_write
         is_read = self.reach is Reach.ELSEWHERE or ("readonly" in row.flags and self.reach is not Reach.DEFINITIONS)
-        self.may_change = not is_read
+        self.may_change = not is_read or (self.kind == GUARD and row.is_write)
         """Whether a request with it needs exclusive locks and the log: also scripts and messages."""
         self.reads = row.name in _WRITES_THAT_READ or ("readonly" in row.flags and row.name not in _SILENT)
         """Whether a missing key is a miss."""
@@ -147,6 +149,10 @@ class Routes:
         for name, (handler, summary) in _SESSION_COMMANDS.items():
             assert name not in self.by_name, name
             self.by_name[name] = Route(TABLE[name], handler, summary, databases, is_data=False)
+        self.conditional_exec = Route(TABLE["EXEC"], *_SESSION_COMMANDS["EXEC"], databases, is_data=False)
+        """A route of its own, so that a request's kinds show whether it has conditions."""
+        self.conditional_exec.name = CONDITIONAL_EXEC.decode()
+        self.conditional_exec.kind |= GUARD
         self.containers = {name.split("|")[0] for name in self.by_name if "|" in name}
         self.direct: dict[bytes, Route] = {}
         """The commands without subcommands, by the spellings that clients use."""
@@ -190,6 +196,8 @@ class Routes:
 
     def find_admitted(self, argv: Sequence[bytes]) -> Route:
         """The same at a leader, where MULTI, EXEC and WATCH have their own names even if clients may not use those."""
+        if argv[0] == CONDITIONAL_EXEC:
+            return self.conditional_exec
         return self.by_name[argv[0].decode()] if argv[0] in (b"MULTI", b"EXEC", b"WATCH") else self.find(argv)
 
     def find_any_arity(self, argv: Sequence[bytes]) -> Route:

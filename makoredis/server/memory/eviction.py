@@ -181,7 +181,7 @@ class Eviction:
         """By shard. A replica that has left its group never sees an eviction."""
         snapshot = self.node.shards.snapshot
         present = [ShardId(shard) for shard in snapshot.local if shard not in snapshot.absent]
-        return {shard: evictable_count(snapshot.local[shard].space, policy) for shard in present}
+        return {shard: evictable_count(snapshot.local[shard].space, policy, self.node.rng) for shard in present}
 
     def counted_bytes(self) -> int:
         """What counts against the limit. Without a limit this reads the allocator."""

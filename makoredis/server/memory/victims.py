@@ -1,12 +1,13 @@
 """Where keys are evicted from: what this node may delete without asking anybody (`eviction` says when and how much)."""
 
 from collections import deque
+from random import Random
 from time import perf_counter
 
 from makoredis.data import events
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetString
 from makoredis.data.effects.base import PutBack
-from makoredis.data.eviction import Chooser, Policy, footprint
+from makoredis.data.eviction import Chooser, Policy, footprint, has_evictable
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import Value
 from makoredis.txn.shard.locks import Name
@@ -80,9 +81,10 @@ class Victims:
         return None
 
 
-def evictable_count(space: Keyspace, policy: Policy) -> int:
-    """How many keys a policy lets go."""
-    return sum(len(each.expires) if policy.only_volatile else each.size for each in space.by_id)
+def evictable_count(space: Keyspace, policy: Policy, rng: Random) -> int:
+    """About how many keys a policy lets go; 0 if there are only records of MAKO ONCE."""
+    databases = [each for each in space.by_id if each.size and has_evictable(policy, each, rng)]
+    return sum(len(each.expires) if policy.only_volatile else each.size for each in databases)
 
 
 def replaced_bytes(local: Local) -> int:

@@ -7,6 +7,7 @@ once. It begins and ends with a step on keys: this node answers the others at on
 from typing import Final
 
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import RETRIES
 from makoredis.cluster.node import Node
 from makoredis.commands.arguments import database_number
 from makoredis.server.acl.control import AccessControl
@@ -16,6 +17,7 @@ from makoredis.server.lookup.reach import (
     BLOCKING,
     CENSUS,
     EXEC,
+    GUARD,
     KEYLESS,
     MULTI,
     OTHER,
@@ -37,6 +39,7 @@ class Cutter:
     """Cuts the input of this node's clients."""
 
     def __init__(self, node: Node, routes: Routes, acl: AccessControl, conditions: Conditions) -> None:
+        self.node = node
         self.slots = node.shards.slots
         self.routes = routes
         self.acl = acl
@@ -90,13 +93,15 @@ class Cutter:
         if kind == OTHER or (is_in_block and kind & _NOT_IN_BLOCKS):
             return False
         if kind == EXEC:
-            return is_in_block
+            return is_in_block and len(argv) == 1
         if kind == SCRIPT:  # MONITOR shows it ahead of the commands that it calls
             return not self.conditions.monitors.sessions
         if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
             return not is_first
         if kind == WATCH:
             return self.slots.table.shard_of_all(argv[1:]) != 0
+        if kind == GUARD:
+            return is_in_block and self.node.levels.active >= RETRIES
         if kind == CENSUS:
             return self.slots.table.sole_shard != 0 and not (session.reads_here or self.conditions.redirects(session))
         return kind != SELECT or _database_of(route, argv) >= 0

@@ -30,6 +30,7 @@ from makoredis.server.lookup.reach import (
     BLOCKING,
     CENSUS,
     EXEC,
+    GUARD,
     MULTI,
     OPEN,
     OTHER,
@@ -169,7 +170,7 @@ class Router:
 
     def _is_for_metadata(self, session: Session) -> bool:
         """Whether a request is about nothing but function libraries and index definitions."""
-        if not session.kinds & OTHER or session.watches:
+        if session.kinds & (OTHER | GUARD) != OTHER or session.watches:
             return False
         return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.routes)
 

@@ -12,12 +12,14 @@ from time import perf_counter_ns
 from typing import Final
 
 from makoredis.base.errors import ClientError
+from makoredis.base.levels import RETRIES
 from makoredis.cluster.net.batch_messages import Stop
+from makoredis.commands.guards import aborted, not_allowed
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.lookup.keys import divide, is_routed
-from makoredis.server.lookup.reach import Reach
-from makoredis.server.lookup.routes import FLUSHES, NO_REPLY, Route
+from makoredis.server.lookup.reach import GUARD, Reach
+from makoredis.server.lookup.routes import CONDITIONAL_EXEC, FLUSHES, NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.cutter import watches_of
 from makoredis.server.request.router import Router
@@ -34,6 +36,8 @@ _CHANGES_SESSION: Final = frozenset(("SELECT", "HELLO", "AUTH"))
 _NEEDS_NO_PLACE: Final = frozenset(("SELECT", "PING", "ECHO", "UNWATCH", "TIME"))
 """Own commands whose order among the commands on keys nobody can tell."""
 _SUBSCRIBES: Final = frozenset(("SUBSCRIBE", "PSUBSCRIBE"))
+_DROPS_INDEX: Final = frozenset(("FT.DROPINDEX", "FT.DROP", "FT._DROPINDEXIFX"))
+"""They are on keys, but change a definition too, which is a second commit."""
 
 
 def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
@@ -88,27 +92,44 @@ class Transactions:
                 return True
         return False
 
-    def execute(self, session: Session, queued: Queued) -> None:
-        """EXEC; the reply follows."""
+    def execute(self, session: Session, queued: Queued, conditions: list[bytes]) -> None:
+        """EXEC; the reply follows. Raises: ClientError."""
         watches, monitors = watches_of(session), self.handlers.conditions.monitors
         session.leave_transaction()
+        self._check_guards(session, queued, conditions)
         for route, argv in queued if monitors.sessions else ():
             monitors.feed(session, route.row, argv)
-        block = _Block(self, session, queued)
+        block = _Block(self, session, queued, conditions)
         if session.tracking is not None:
             self.router.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
-        if not block.places and not watches:
+        if not block.places and not watches and not conditions:
             session.set_result(b"+OK\r\n*0\r\n", 2, NO_NANOS, NO_STOP)
             block.finish()
             return
         session.watches, session.then = watches, block.finish
         self.router.start(session)
 
+    def _check_guards(self, session: Session, queued: Queued, conditions: list[bytes]) -> None:
+        """Raises: ClientError for what the cluster cannot do yet, or what a guard could not roll back."""
+        guards = [route.name.replace("|", " ") for route, _ in queued if route.kind == GUARD]
+        try:
+            if guards or conditions:
+                self.node.levels.require(RETRIES, guards[0] if guards else "EXEC with conditions")
+        except ClientError as error:
+            raise aborted(error.text) from None
+        for route, argv in queued if guards else []:
+            is_own = route.reach in (Reach.ELSEWHERE, Reach.DEFINITIONS) and route.kind != GUARD
+            if is_own or route.name in _DROPS_INDEX:
+                raise not_allowed(route.row)
+            refusal = self.acl.queued_refusal(session, route.row, argv)
+            if refusal is not None:
+                raise aborted(refusal.text)
+
 
 class _Block:
     """One EXEC, from its request to the array of its replies."""
 
-    def __init__(self, owner: Transactions, session: Session, queued: Queued) -> None:
+    def __init__(self, owner: Transactions, session: Session, queued: Queued, conditions: list[bytes]) -> None:
         self.owner = owner
         self.session = session
         self.queued = queued
@@ -122,9 +143,9 @@ class _Block:
         self._done = 0
         """The own commands before this position have run."""
         self._caching = LateCaching(owner.router.tracking, session)
-        self._make_request()
+        self._make_request(conditions)
 
-    def _make_request(self) -> None:
+    def _make_request(self, conditions: list[bytes]) -> None:
         owner, session, by_name = self.owner, self.session, self.owner.handlers.routes.by_name
         has_definitions = any(is_routed(each, owner.node) for each, _ in self.queued if each.reach is Reach.DEFINITIONS)
         routes, commands, seen = [by_name["MULTI"]], [[b"MULTI"]], session
@@ -134,7 +155,7 @@ class _Block:
             refusal = owner.acl.queued_refusal(seen, route.row, argv)
             if refusal is not None:
                 self._own[at] = owner.handlers.stats.error_reply(refusal)
-            elif is_routed(route, owner.node) or (has_definitions and route.reach is Reach.DEFINITIONS):
+            elif self._is_in_request(route, has_definitions):
                 routes.append(route)
                 commands.append(argv)
                 self.places.append(at)
@@ -146,12 +167,21 @@ class _Block:
                 if route.name in _CHANGES_SESSION:
                     seen = _behind(seen, route, argv)
                     switches[len(routes)] = (seen.database, seen.protocol)
-        session.set_commands([*routes, by_name["EXEC"]], [*commands, [b"EXEC"]])
+        last, words = by_name["EXEC"], [b"EXEC"]
+        if conditions:  # their keys are in the database in which the block begins
+            last, words = owner.handlers.routes.conditional_exec, [CONDITIONAL_EXEC, *conditions]
+            switches[len(routes)] = (session.database, seen.protocol)
+        session.set_commands([*routes, last], [*commands, words])
         if self._own:
             session.way, session.switches = ALONE, switches
         if has_own:
             session.before, session.needs_caller = self._before, needs_place or subscribes
             session.is_write = session.is_write or session.needs_caller  # so it runs under its locks
+
+    def _is_in_request(self, route: Route, has_definitions: bool) -> bool:
+        if route.kind == GUARD or (has_definitions and route.reach is Reach.DEFINITIONS):
+            return True
+        return is_routed(route, self.owner.node)
 
     def _before(self, at: int, ts: int) -> None:
         """See `Request.before`."""

@@ -122,7 +122,7 @@ class Request:
                 database = switches[at][0]
             if route.only_key:
                 names.append((database, commands[at][route.only_key]))
-            elif not route.kind & (MULTI | EXEC):
+            elif route.kind != MULTI and route.kind != EXEC:
                 names += names_of(route, commands[at], database)
         for watch in self.watches:
             names.append((watch.db, watch.key))
@@ -152,7 +152,7 @@ class Request:
     def step_end(self, at: int) -> int:
         """The position behind the step that begins at a command."""
         if self.routes[at].kind == MULTI:
-            while self.routes[at].kind != EXEC:
+            while not self.routes[at].kind & EXEC:
                 at += 1
         return at + 1
 
