@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from makoredis.admin import backup_tool, balancing, recovery, resharding
+from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.options import parse
 from makoredis.admin.tls_options import tls_of
 from makoredis.admin.wire import Address, Failed, Refused, plain
@@ -41,7 +42,7 @@ NO_PASSWORD = "the cluster requires a password: set MAKOREDIS_PASSWORD, and --us
 _ON_MEMBERS = ("remove", "drain", "undrain", "transfer", "promote")
 _PLANNED = ("add", "replace", "promote", "spread")
 """These are done when the planner has given the nodes their share."""
-_ON_FILES = ("backup", "check", "restore")
+_ON_FILES = ("backup", "check", "restore", "archive", "archive-status")
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
 _LAGGING = "not caught up"
 _LOOKS = ("STATUS", "HEALTH", "SLOTS", "PLAN")
@@ -563,6 +564,7 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         result = _files(address, options) if options.command in _ON_FILES else run(client, options)
         is_unhealthy = options.command == "health" and result["verdict"] != "healthy"
+        is_unhealthy |= options.command == "archive-status" and bool(result.get("damage"))
         return _show(result, as_json=options.json) or int(is_unhealthy)
     except (Failure, Failed, Refused) as failure:
         return _fail(str(failure), failure.status if isinstance(failure, Failure) else 1, as_json=options.json)
@@ -603,7 +605,9 @@ def _fail(text: str, status: int, *, as_json: bool) -> int:
 
 
 def _files(address: Address, options: argparse.Namespace) -> Status:
-    """What has to do with a backup's file. Raises: Failed, Refused, OSError."""
+    """What has to do with a backup's file or an archive. Raises: Failed, Refused, OSError."""
+    if archive_commands.is_meant(options):
+        return archive_commands.run(address, options)
     path = Path(options.file)
     if options.command == "backup":
         return backup_tool.save(address, path, options.timeout)

@@ -1,0 +1,58 @@
+# Continuous backup of the cluster in kubernetes.yml (docs/backup.md). Put the image, the bucket and the secrets below.
+#
+#   kubectl apply -f conf/deploy/kubernetes-archive.yml
+#   kubectl exec deploy/makoredis-archive -- makoctl archive-status --key-file /secret/key s3://bucket/prod
+#
+# The tests validate this file against Kubernetes's schema, and parse its command line. They do not run Kubernetes.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: makoredis-archive
+stringData:
+  # From `openssl rand -hex 32`. Keep a copy outside this cluster: a restore needs it.
+  key: change-me
+  AWS_ACCESS_KEY_ID: change-me
+  AWS_SECRET_ACCESS_KEY: change-me
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: makoredis-archive
+spec:
+  # A second archiver would be refused.
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {app: makoredis-archive}
+  template:
+    metadata:
+      labels: {app: makoredis-archive}
+    spec:
+      securityContext: {runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      containers:
+        - name: archive
+          image: makoredis
+          command: [makoctl]
+          args: [--host=redis, --port=6379, archive, --keep=7d, --key-file=/secret/key, "s3://bucket/prod"]
+          env:
+            - name: MAKOREDIS_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: makoredis, key: password}
+            - name: AWS_ACCESS_KEY_ID
+              valueFrom:
+                secretKeyRef: {name: makoredis-archive, key: AWS_ACCESS_KEY_ID}
+            - name: AWS_SECRET_ACCESS_KEY
+              valueFrom:
+                secretKeyRef: {name: makoredis-archive, key: AWS_SECRET_ACCESS_KEY}
+            - {name: AWS_DEFAULT_REGION, value: us-east-1}
+          resources:
+            requests: {cpu: 250m, memory: 512Mi}
+            limits: {memory: 1Gi}
+          volumeMounts:
+            - {name: secret, mountPath: /secret, readOnly: true}
+      volumes:
+        - name: secret
+          secret:
+            secretName: makoredis-archive
+            defaultMode: 0440
+            items: [{key: key, path: key}]
