@@ -20,14 +20,15 @@ from setuptools.errors import BaseError, CCompilerError
 HOT = {
     "resp": "replies numbers encode parser",
     "makoredis/base": "clock",
-    "makoredis/data": "access keyspace config deadlines listpack hyperloglog_sparse slots slot_table murmur "
-    "json_text encoding",
+    "makoredis/data": "access keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
+    "slot_table murmur json_text encoding",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
     "makoredis/data/rdb": "lzf listpack reader writer module decode_stream encode_stream",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
     "cuckoo_buckets centroids stream_node frozen",
-    "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support",
+    "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "
+    "retention",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "deadlines sorted_set_arguments sorted_set_ranges table geohash streams "
     "streams_read streams_groups stream_arguments streams_pending streams_references keys string_ranges "
@@ -35,7 +36,7 @@ HOT = {
     "connection comparisons",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
-    "makoredis/storage": "layout log disk engine synced store",
+    "makoredis/storage": "layout log disk engine synced store wal",
     "makoredis/txn": "gate commit/coordinator commit/two_phase dedup/table shard/awaited shard/held shard/history "
     "shard/in_place shard/locks shard/output shard/participant shard/pending shard/proposals shard/write_times "
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from importlib.resources import files
-from typing import Any
+from typing import Any, Final
 
 FILES = ("table.json", "own_table.json")
 """Redis's commands, and makoredis's own ones."""
@@ -23,6 +23,7 @@ MODULE_FILES = (
 READONLY = "readonly"
 DENY_OOM = "denyoom"
 NO_SCRIPT = "noscript"
+_SMALL_COUNTS: Final = {b"%d" % count: count for count in range(32)}
 
 
 @dataclass(slots=True)
@@ -81,7 +82,13 @@ class CommandRow:
             last = self.last_key
             return list(argv[self.first_key : (len(argv) + last if last < 0 else last) + 1 : self.key_step])
         if len(self.key_specs) == 1 and self.key_specs[0].is_counted:
-            return [argv[at] for at in _positions(self.key_specs[0], argv)]
+            spec = self.key_specs[0]
+            at = spec.begin + spec.count_at
+            count = _SMALL_COUNTS.get(argv[at], -1) if at < len(argv) and spec.step == 1 and not spec.keyword else -1
+            first = spec.begin + spec.first
+            if 0 <= count <= len(argv) - first:
+                return [argv[first + each] for each in range(count)]
+            return [argv[at] for at in _positions(spec, argv)]
         return [argv[at] for at, _ in self.key_positions(argv)]
 
     def key_positions(self, argv: Sequence[bytes]) -> list[tuple[int, KeySpec]]:

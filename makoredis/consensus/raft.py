@@ -20,6 +20,7 @@ single voter, 28 µs for the leader of three, 11 µs for a follower.
 
 from collections.abc import Collection, Sequence
 from random import Random
+from typing import Any, Final
 
 from makoredis.base.errors import Busy, NotLeader
 from makoredis.base.ids import Index, NodeId, Term
@@ -36,7 +37,7 @@ from makoredis.consensus import (
     support,
     transfer,
 )
-from makoredis.consensus.core import CoreConfig, Outgoing, PeerStatus, Quiesced, ReadState, RoleChange, Status
+from makoredis.consensus.core import CoreConfig, Outgoing, PeerStatus, Quiesced, RoleChange, Status
 from makoredis.consensus.messages import AppendResponse, Message
 from makoredis.consensus.progress import Progress
 from makoredis.consensus.ready import Ready
@@ -50,9 +51,10 @@ from makoredis.consensus.types import (
     SnapshotMetadata,
 )
 
-_NO_ENTRIES: tuple[Entry, ...] = ()
-_NO_MESSAGES: tuple[Outgoing, ...] = ()
-_NO_READS: tuple[ReadState, ...] = ()
+_NOTHING: Final[list[Any]] = []
+"""In place of each empty list of a `Ready`. Nobody changes those."""
+_FOLLOWER: Final = Role.FOLLOWER
+_NORMAL: Final = EntryKind.NORMAL
 
 
 class Raft:
@@ -159,7 +161,7 @@ class Raft:
         if state.is_quiesced:
             quiesce.rouse(state)
         state.active_at = state.now
-        return state.append(EntryKind.NORMAL, payload)
+        return state.append(_NORMAL, payload)
 
     def propose_configuration(self, target: Configuration) -> Index:
         """Starts the change to `target`: in one step if at most one voter differs, else through a joint phase.
@@ -336,16 +338,16 @@ class Raft:
         has_committed = log.committed_handed < log.commit_index and state.installing is None
         ready = Ready(
             hard_state=self._hard_state() if state.is_hard_state_changed else None,
-            entries=log.take_unhanded() if log.handed_index < log.last_index else _NO_ENTRIES,
-            messages=state.outbox or _NO_MESSAGES,
-            messages_after_persist=state.outbox_synced or _NO_MESSAGES,
-            committed=log.take_committed(state.limits.committed_bytes_max) if has_committed else _NO_ENTRIES,
+            entries=log.take_unhanded() if log.handed_index < log.last_index else _NOTHING,
+            messages=state.outbox or _NOTHING,
+            messages_after_persist=state.outbox_synced or _NOTHING,
+            committed=log.take_committed(state.limits.committed_bytes_max) if has_committed else _NOTHING,
             role_change=self._take_role_change() if state.is_role_changed else None,
-            read_states=state.read_states or _NO_READS,
-            failed_reads=state.failed_reads or (),
-            chunk_requests=state.chunk_requests or (),
-            closed_transfers=state.closed_transfers or (),
-            chunk_writes=state.chunk_writes or (),
+            read_states=state.read_states or _NOTHING,
+            failed_reads=state.failed_reads or _NOTHING,
+            chunk_requests=state.chunk_requests or _NOTHING,
+            closed_transfers=state.closed_transfers or _NOTHING,
+            chunk_writes=state.chunk_writes or _NOTHING,
             install=self._take_install() if state.installing is not None else None,
         )
         state.clear_handed()
@@ -476,6 +478,6 @@ class Raft:
 
     def _acknowledge(self) -> None:
         state = self.state
-        if state.role is Role.FOLLOWER and state.leader is not None and state.acknowledge_index is not None:
+        if state.role is _FOLLOWER and state.leader is not None and state.acknowledge_index is not None:
             state.send_synced(state.leader, AppendResponse(state.term, True, state.acknowledge_index))
         state.acknowledge_index = None

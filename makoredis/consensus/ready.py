@@ -1,7 +1,5 @@
 """What a core wants done. A class of its own, compiled: it is made some three times for each entry."""
 
-from collections.abc import Sequence
-
 from makoredis.consensus.core import ChunkRequest, ChunkWrite, Outgoing, ReadState, RoleChange
 from makoredis.consensus.types import Entry, HardState, SnapshotMetadata
 
@@ -25,16 +23,16 @@ class Ready:
     def __init__(
         self,
         hard_state: HardState | None,
-        entries: Sequence[Entry],
-        messages: Sequence[Outgoing],
-        messages_after_persist: Sequence[Outgoing],
-        committed: Sequence[Entry],
+        entries: list[Entry],
+        messages: list[Outgoing],
+        messages_after_persist: list[Outgoing],
+        committed: list[Entry],
         role_change: RoleChange | None,
-        read_states: Sequence[ReadState],
-        failed_reads: Sequence[int],
-        chunk_requests: Sequence[ChunkRequest],
-        closed_transfers: Sequence[int],
-        chunk_writes: Sequence[ChunkWrite],
+        read_states: list[ReadState],
+        failed_reads: list[int],
+        chunk_requests: list[ChunkRequest],
+        closed_transfers: list[int],
+        chunk_writes: list[ChunkWrite],
         install: SnapshotMetadata | None,
     ) -> None:
         """
@@ -58,4 +56,4 @@ class Ready:
     @property
     def must_sync(self) -> bool:
         """Whether there is something to write before `messages_after_persist` may leave."""
-        return self.hard_state is not None or bool(self.entries)
+        return self.hard_state is not None or len(self.entries) > 0

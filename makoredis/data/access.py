@@ -54,6 +54,7 @@ class Access:
         "lacks_key_order",
         "leaves_no_trace",
         "may_block",
+        "notes_absent",
         "notes_misses",
         "notes_new",
         "notices",
@@ -83,6 +84,8 @@ class Access:
         self.may_block = False
         self.in_script = False
         self.is_replica = False
+        self.notes_absent = True
+        """Whether looking up a missing key counts as using it, because it may be about to be written."""
         self.unnamed: set[tuple[int, bytes]] | None = None
         self.count_receivers: Callable[[bytes, bool], int] = _nobody
 
@@ -91,8 +94,9 @@ class Access:
     def get(self, key: bytes) -> Value | None:
         """The value of a key, None when missing or past its deadline (then its deletion becomes an effect)."""
         database = self.database
-        database.note_use_now(key, self.now_ms)
         value = database.get(key)
+        if value is not None or self.notes_absent:
+            database.note_use_now(key, self.now_ms)
         if value is not None:
             expires = database.expires  # what `_live` does, without the call
             if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms:

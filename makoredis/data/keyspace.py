@@ -26,6 +26,7 @@ from makoredis.data.changes import Changes
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.disposal import LENGTH_MIN, Disposal
+from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
 from makoredis.data.moves import Moves
@@ -113,7 +114,7 @@ class Database:
         self.id = id
         self.slots = _BLANK
         """Shared and not to be changed while `_is_blank`."""
-        self.expires: dict[bytes, int] = {}
+        self.expires = KeyDeadlines()
         self.hash_deadlines = Deadlines()
         self.order: KeyOrder | None = None
         """The keys in byte order; None until a range is read."""
@@ -167,8 +168,7 @@ class Database:
 
     def is_expired(self, key: bytes, now_ms: int) -> bool:
         """Whether a key's deadline has passed."""
-        deadline = self.expires.get(key)
-        return deadline is not None and deadline <= now_ms
+        return 0 < self.expires.get(key) <= now_ms
 
     def make_room(self) -> None:
         """Takes the memory that any number of keys needs, 128 KiB, before the first key does."""
@@ -219,7 +219,7 @@ class Database:
         self._dispose(value)
         if self.listing is not None:
             self.listing.note_removed(number, key)
-        return value, self.expires.pop(key, 0) if self.expires else 0
+        return value, self.expires.pop(key)
 
     def _dispose(self, value: Value) -> None:
         if self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
@@ -228,11 +228,10 @@ class Database:
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
         """Sets (0: clears) the deadline of an existing key. Returns the one it had, 0 for none."""
         if deadline_ms == 0:
-            return self.expires.pop(key, 0)
-        old = self.expires.get(key, 0)
+            return self.expires.pop(key)
+        old = self.expires.swap(key, deadline_ms)
         if old == deadline_ms:
             return old
-        self.expires[key] = deadline_ms
         heappush(self._deadlines, (deadline_ms, key))
         if self._old_deadlines:
             self._move_deadlines()
@@ -299,7 +298,7 @@ class Database:
     def put_back_due(self, key: bytes) -> None:
         """Schedules a key again that `take_due` handed out and that was not deleted after all."""
         deadline = self.expires.get(key)
-        if deadline is not None:
+        if deadline:
             heappush(self._deadlines, (deadline, key))
 
     def schedule_fields(self, key: bytes, deadline_ms: int) -> None:
@@ -346,7 +345,7 @@ class Database:
     def shrink(self, now_ms: int) -> None:
         """Frees what the tables still hold for deleted keys."""
         self.forget_oldest_uses(now_ms)
-        shrink(self.expires)
+        self.expires.shrink()
         if self._heap_length() > 2 * len(self.expires) + _HEAP_SLACK:
             self._rebuild_deadlines()
         for name in [name for name in self.hash_deadlines.by_name if self.get(name) is None]:

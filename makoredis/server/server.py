@@ -315,8 +315,10 @@ class Server(Stages):
         """Fixes the time for everything in this turn, as long as nothing in it takes long (`Accounts.note_slow`)."""
         self.clock.advance()
         self.stats.turns += 1
-        self.node.account_time()
-        self.node.shards.set_time(self.clock.wall_us, self.node.now())
+        now = self.node.now()
+        if now >= self.node.shards.tick_due:
+            self.node.account_time()
+        self.node.shards.set_time(self.clock.wall_us, now)
         if self.eviction.limit and self.eviction.run() and self.node.durability is Durability.MEMORY:
             self._announce_evictions()
 

@@ -394,9 +394,8 @@ class LevelDbEngine:
             self._write(self._batch(ops, sync=sync), sync=sync)
 
     def _write(self, batch: "plyvel.WriteBatch", *, sync: bool) -> None:
-        with self._errors:
-            batch.write()
-            self._wal.written(is_synced=sync)
+        batch.write()
+        self._wal.written(is_synced=sync)
 
     def sync(self) -> None:
         """LevelDB hands every record to the kernel before a write returns, so syncing its files is enough."""

@@ -32,6 +32,7 @@ Values are a file format: a change that an older version would misread needs a n
 """
 
 import struct
+from typing import Final
 from zlib import crc32
 
 from makoredis.base.ids import Index, ShardId
@@ -40,13 +41,15 @@ from makoredis.storage.errors import Damaged
 FORMAT_VERSION = 4
 """The only one that is written. A start migrates a directory of an earlier one (`makoredis.upgrade`)."""
 
-BATCH_NUMBER_KEY = b"b"
+BATCH_NUMBER_KEY: Final = b"b"
 SHARD_SET_KEY = b"v" + bytes(4)
 
 _SHARD_KEY = struct.Struct(">cI")
 _NUMBERED_KEY = struct.Struct(">cIQ")
 _POOL_KEY = struct.Struct(">cIQQQ")
 _CRC = struct.Struct(">I")
+_pack_numbered: Final = _NUMBERED_KEY.pack
+_crc32: Final = crc32
 
 
 def hard_state_key(shard: ShardId) -> bytes:
@@ -61,7 +64,7 @@ def log_base_key(shard: ShardId) -> bytes:
 
 def log_key(shard: ShardId, index: int) -> bytes:
     """Where a log entry is."""
-    return _NUMBERED_KEY.pack(b"l", shard, index)
+    return _pack_numbered(b"l", shard, index)
 
 
 def log_key_index(key: bytes) -> Index:
@@ -103,7 +106,8 @@ def prefix_end(prefix: bytes) -> bytes:
 
 def seal(key: bytes, body: bytes) -> bytes:
     """A row's value: checksum and body."""
-    return _CRC.pack(crc32(body, crc32(key))) + body
+    checksum: int = _crc32(body, _crc32(key))
+    return checksum.to_bytes(4, "big") + body
 
 
 def unseal(key: bytes, value: bytes, place: str) -> bytes:

@@ -16,6 +16,7 @@ end that was never synced is cut by the store itself, and `SyncedMark` proves th
 import struct
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from typing import Final
 from zlib import crc32
 
 from makoredis.base.ids import Index, ShardId, Term
@@ -41,6 +42,9 @@ TRUNCATE_PIECE_ROWS = 4096
 
 _HEADER = struct.Struct(">IQQB")
 _CHECKSUM_BYTES = 4
+_pack_fields: Final = struct.Struct(">QQB").pack
+"""The header behind its checksum."""
+_crc32: Final = crc32
 _LOG_BASE = struct.Struct(">QQ")
 _KINDS = {int(kind): kind for kind in EntryKind}
 _decode_hard_state = wire_decoder(HardState)
@@ -48,10 +52,10 @@ _decode_hard_state = wire_decoder(HardState)
 
 def encode_record(shard: ShardId, entry: Entry, previous_term: int) -> Op:
     """The row of one entry."""
-    key = log_key(shard, entry.index)
-    header = _HEADER.pack(0, entry.term, previous_term, entry.kind)[_CHECKSUM_BYTES:]
-    checksum = crc32(entry.payload, crc32(header, crc32(key)))
-    return key, b"".join((checksum.to_bytes(4, "big"), header, entry.payload))
+    key, payload = log_key(shard, entry.index), entry.payload
+    header: bytes = _pack_fields(entry.term, previous_term, entry.kind)
+    checksum: int = _crc32(payload, _crc32(key + header))
+    return key, b"".join([checksum.to_bytes(4, "big"), header, payload])
 
 
 def decode_record(key: bytes, value: bytes, place: str) -> tuple[Term, Term, EntryKind, bytes]:
@@ -79,6 +83,8 @@ class TermRuns:
 
     def term_at(self, index: int) -> Term:
         """The term of an index between the log base and the end."""
+        if index >= self._starts[-1]:
+            return Term(self._terms[-1])
         return Term(self._terms[bisect_right(self._starts, index) - 1])
 
     def extend(self, index: int, term: int) -> None:
@@ -126,10 +132,11 @@ class ShardLog:
         for entry in entries:
             assert entry.index == expected, "entries must be contiguous"
             ops.append(encode_record(self.shard, entry, previous_term))
-            self.terms.extend(entry.index, entry.term)
             previous_term = entry.term
+            self.terms.extend(expected, previous_term)
             expected = Index(expected + 1)
-        ops.extend((log_key(self.shard, index), None) for index in range(expected, self.last_index + 1))
+        for index in range(expected, self.last_index + 1):
+            ops.append((log_key(self.shard, index), None))
         self.last_index = Index(expected - 1)
         return ops
 

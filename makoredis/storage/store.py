@@ -66,7 +66,8 @@ class Store:
         """Gives operations the next number. They have to be written in the order of their numbers."""
         self._next_number += 1
         number = self._next_number
-        return number, [*ops, (BATCH_NUMBER_KEY, seal(BATCH_NUMBER_KEY, number.to_bytes(8, "big")))]
+        last: Ops = [(BATCH_NUMBER_KEY, seal(BATCH_NUMBER_KEY, number.to_bytes(8, "big")))]
+        return number, ops + last
 
     def write(self, batches: Sequence[Batch], ops: Ops, number: int, *, sync: bool) -> None:
         """Writes batches of numbered operations as one, all or none; `number` is the last one's.

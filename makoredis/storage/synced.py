@@ -20,6 +20,7 @@ import os
 import struct
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 from zlib import crc32
 
 from makoredis.base.errors import StorageError
@@ -28,18 +29,23 @@ from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import unseal
 
 _SLOT = struct.Struct(">QI")
-_SLOT_DISTANCE = 2048
-_MARK_BYTES = 4096
+_SLOT_DISTANCE: Final = 2048
+_MARK_BYTES: Final = 4096
 
-COPIES = 4
-COPY_BYTES_MAX = 256 << 10
+COPIES: Final = 4
+COPY_BYTES_MAX: Final = 256 << 10
 _COPY = struct.Struct(">QQII")
 """Number of the batch before, number of the last batch in it, count of operations, checksum."""
 _OP = struct.Struct(">Ii")
 """Length of the key; of the value, or -1 to delete it."""
-_VALUE_CHECKSUM_BYTES = 4
+_VALUE_CHECKSUM_BYTES: Final = 4
 """Every value begins with a checksum of the rest, so a copy's own does not have to cover that again."""
 _FILE_BYTES = _MARK_BYTES + COPIES * COPY_BYTES_MAX
+_COPY_HEAD_BYTES: Final = _COPY.size
+_pack_slot: Final = _SLOT.pack_into
+_pack_copy: Final = _COPY.pack
+_crc32: Final = crc32
+_pack_op: Final = _OP.pack
 
 
 class SyncedMark:
@@ -61,30 +67,32 @@ class SyncedMark:
         if not readable:
             raise Damaged(str(path), "neither copy of the last synced batch's number can be read")
         self.number = max(readable)
+        self._has_copies = len(self._map) >= _FILE_BYTES
         self._next_copy = 0
 
     def store(self, number: int) -> None:
         """Says that batch `number` is on the disk."""
         self.number = number
         body = number.to_bytes(8, "big")
-        _SLOT.pack_into(self._map, (number & 1) * _SLOT_DISTANCE, number, crc32(body))
+        _pack_slot(self._map, (number & 1) * _SLOT_DISTANCE, number, _crc32(body))
 
     def copy(self, before: int, number: int, ops: Ops) -> None:
         """Keeps what the store has just written as one: the batches after `before` up to `number`."""
-        if len(self._map) < _FILE_BYTES or ops_size(ops) > COPY_BYTES_MAX - _COPY.size:
+        if not self._has_copies or ops_size(ops) > COPY_BYTES_MAX - _COPY_HEAD_BYTES:
             return
-        parts: list[bytes] = []
-        checksum = 0
+        parts, checked = [b""], list[bytes]()
         for key, value in ops:
-            head = _OP.pack(len(key), -1 if value is None else len(value)) + key
-            body = value or b""
-            parts += (head, body)
-            checksum = crc32(body[:_VALUE_CHECKSUM_BYTES], crc32(head, checksum))
+            head: bytes = _pack_op(len(key), -1 if value is None else len(value))
+            parts.append(head + key)
+            checked.append(parts[-1])
+            if value is not None:
+                parts.append(value)
+                checked.append(value[:_VALUE_CHECKSUM_BYTES])
+        parts[0] = _pack_copy(before, number, len(ops), _crc32(b"".join(checked)))
         content = b"".join(parts)
         start = _MARK_BYTES + self._next_copy * COPY_BYTES_MAX
         self._next_copy = (self._next_copy + 1) % COPIES
-        self._map[start + _COPY.size : start + _COPY.size + len(content)] = content
-        _COPY.pack_into(self._map, start, before, number, len(ops), checksum)
+        self._map[start : start + len(content)] = content
 
     def after(self, number: int) -> tuple[int, Ops] | None:
         """What was written next after batch `number`: the number of its last batch and its operations, if kept."""

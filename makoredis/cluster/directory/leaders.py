@@ -1,6 +1,6 @@
 """Who leads each shard, as far as a node has heard, how lately, and as of when it knows the shard's watermark."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
@@ -22,7 +22,7 @@ class Leaders:
     def __init__(
         self,
         node: NodeId,
-        replicas: Mapping[ShardId, ShardReplica],
+        replicas: dict[ShardId, ShardReplica],
         roster: Roster,
         is_connected: Callable[[NodeId], bool],
     ) -> None:
@@ -132,7 +132,7 @@ class Leaders:
         A node that has no replica, or one that lags, knows it from the leader's announcements.
         """
         replica = self.replicas.get(shard)
-        announced = self._announcers.get(shard, (0, 0))
+        announced = self._announcers.get(shard) or (0, 0)
         if replica is None:
             is_recent = self._now - self.heard_at.get(shard, 0.0) < ANNOUNCER_SECONDS
             is_there = shard in self.groups and (is_recent or self.is_connected(NodeId(announced[0])))

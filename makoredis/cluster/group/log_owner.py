@@ -7,10 +7,9 @@ that may leave at once, then the write, and what depends on the write when the d
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 from makoredis.base.ids import Index, NodeId, ShardId, Term
-from makoredis.base.record import record
 from makoredis.cluster.group.commit_delay import Gathering
 from makoredis.cluster.group.distance import Distance
 from makoredis.cluster.group.log_size import LogSize
@@ -26,7 +25,7 @@ from makoredis.storage.log import ShardLog, hard_state_op
 ENTRY_TRANSACTIONS_WAIT = 128
 """So many transactions don't wait for anything: what an entry costs beside them is small then, and execution should go
 on while the entry before is written. An entry costs about as much as 50 SETs, over all nodes."""
-BARE_ENTRY_BYTES = 64
+BARE_ENTRY_BYTES: Final = 64
 """What an entry without a payload counts for when the next checkpoint is due: a log witness has no others."""
 
 
@@ -34,15 +33,15 @@ def nothing() -> None:
     """Where something has to be called."""
 
 
-@record
 class Written:
     """What the disk thread hands back for one write; `then` runs once it is on the disk."""
 
-    then: Callable[[], None]
-    is_awaited: bool = False
-    """Whether `then` sends what another node waits for."""
-    is_log: bool = False
-    """Whether it is a write of logs, whose replicas announce themselves. Any other may concern any replica."""
+    def __init__(self, then: Callable[[], None], is_awaited: bool = False, is_log: bool = False) -> None:
+        self.then = then
+        self.is_awaited = is_awaited
+        """Whether `then` sends what another node waits for."""
+        self.is_log = is_log
+        """Whether it is a write of logs, whose replicas announce themselves. Any other may concern any replica."""
 
     def written(self) -> None:
         self.then()
@@ -121,9 +120,10 @@ class LogOwner:
         """The disk has another write, which ends with this entry, and for which these messages have waited."""
         if last is not None:
             self.unwritten -= 1
-            self.core.persisted(last.index, last.term)
-            if self.is_leader and last.index > self.applied_index:
-                self.distance.written(last.index, self.now())
+            index = last.index
+            self.core.persisted(index, last.term)
+            if self.is_leader and index > self.applied_index and len(self.core.state.peers) > 0:
+                self.distance.written(index, self.now())
         if messages:
             self.send(self.shard, messages)
 
@@ -135,7 +135,7 @@ class LogOwner:
 
     def _measure(self) -> None:
         """To be called when what this leader has executed is chosen."""
-        if self.distance.chosen(self.applied_index, self.now()):
+        if len(self.core.state.peers) > 0 and self.distance.chosen(self.applied_index, self.now()):
             self.core.expect_far(self.distance.is_far)
 
     def note_log(self, entries: Sequence[Entry], checkpoint_index: Index) -> None:
@@ -149,8 +149,8 @@ class LogOwner:
 
     def _carry_out(self, ready: Ready) -> None:
         """Messages that may leave at once, then the write with what depends on it, then snapshots."""
-        if ready.messages:
-            self.send(self.shard, list(ready.messages))
+        if len(ready.messages) > 0:
+            self.send(self.shard, ready.messages)
         if ready.must_sync or ready.messages_after_persist:
             self._write(ready)
         if ready.chunk_requests or ready.closed_transfers or ready.chunk_writes or ready.install is not None:
@@ -161,7 +161,7 @@ class LogOwner:
         if ready.must_sync:
             self.flush_peers()  # they write while this node does
         ops: Ops = []
-        last, messages = None, list(ready.messages_after_persist)
+        last, messages = None, ready.messages_after_persist
         if ready.hard_state is not None:
             ops.append(hard_state_op(self.shard, ready.hard_state))
         if ready.entries:

@@ -8,32 +8,37 @@ one leaves a little more than is there.
 """
 
 from collections import deque
+from typing import Final
 
-RUN_BYTES_MIN = 512
-RUN_SHARE = 64
+RUN_BYTES_MIN: Final = 512
+RUN_SHARE: Final = 64
 """A run ends when it is such a part of the whole."""
 
 
 class LogSize:
     """Bytes of the entries that no checkpoint has made superfluous."""
 
-    __slots__ = ("_runs", "bytes")
+    __slots__ = ("_last_bytes", "_last_index", "_runs", "bytes")
 
     def __init__(self) -> None:
         self.bytes = 0
         self._runs: deque[tuple[int, int]] = deque()
-        """The last index of each run, and its bytes."""
+        """The last index of each full run, and its bytes."""
+        self._last_index = self._last_bytes = 0
+        """The same of the run that is growing."""
 
     def add(self, index: int, size: int) -> None:
         """An entry is written, at the end or in the place of what was there and behind."""
-        runs = self._runs
-        while runs and runs[-1][0] >= index:
-            self.bytes -= runs.pop()[1]
-        if runs and runs[-1][1] < max(RUN_BYTES_MIN, self.bytes // RUN_SHARE):
-            size_before = runs.pop()[1]
-            runs.append((index, size_before + size))
-        else:
-            runs.append((index, size))
+        if self._last_index >= index:
+            self.bytes -= self._last_bytes
+            self._last_bytes = 0
+            while self._runs and self._runs[-1][0] >= index:
+                self.bytes -= self._runs.pop()[1]
+        elif self._last_bytes >= max(RUN_BYTES_MIN, self.bytes // RUN_SHARE):
+            self._runs.append((self._last_index, self._last_bytes))
+            self._last_bytes = 0
+        self._last_index = index
+        self._last_bytes += size
         self.bytes += size
 
     def cut(self, index: int) -> None:
@@ -41,8 +46,11 @@ class LogSize:
         runs = self._runs
         while runs and runs[0][0] <= index:
             self.bytes -= runs.popleft()[1]
+        if self._last_index <= index:
+            self.bytes -= self._last_bytes
+            self._last_bytes = 0
 
     def clear(self) -> None:
         """The log is empty."""
-        self.bytes = 0
+        self.bytes = self._last_index = self._last_bytes = 0
         self._runs.clear()

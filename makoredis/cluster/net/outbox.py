@@ -1,7 +1,7 @@
 """What a node's groups have for its peers: what leaves at once, what waits for more, and when others are asked to be
 patient because this node will be busy."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
@@ -42,7 +42,7 @@ class Outbox:
 
     def __init__(self, settings: NodeSettings, now: Callable[[], float], disk: DiskThread[Written]) -> None:
         self.transport: Transport | None = None
-        self.groups: Mapping[ShardId, ShardReplica] = {}
+        self.groups: dict[ShardId, ShardReplica] = {}
         """The node's replicas."""
         self._settings = settings
         self._now = now

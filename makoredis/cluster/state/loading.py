@@ -68,7 +68,7 @@ class ShardLoader:
             effect_count = parts.load_next(self.space, db, key, part)
         journal, value = self._journals.get(db, key), database.get(key)
         assert journal is not None
-        if value is not None and database.expires.get(key) != deadline:  # effects may empty it and fill it again
+        if value is not None and database.expires.get(key) != (deadline or 0):  # effects may empty it and fill it again
             database.set_deadline(key, deadline or 0)
         if effect_count:
             journal.note_loaded(effect_count, len(part))

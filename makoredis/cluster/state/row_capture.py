@@ -58,7 +58,7 @@ class RowCapture:
         """A key as it is now: a list of its one row, or an iterator over parts."""
         space = self._space
         database, slot, index = space.by_id[db], Slot(slot_of(key)), self._index_of(db, key)
-        value, deadline = database.get(key), database.expires.get(key)
+        value, deadline = database.get(key), database.expires.get(key) or None
         if value is not None and type(value) is not bytes and parts.is_large(value):
             return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))
         if self._journals.by_db:

@@ -8,12 +8,11 @@ Besides, all watermarks go to all peers periodically. That moves their snapshots
 that the leader is there. The period grows with the cluster, so that a node's rate of these messages stays the same.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.leaders import Leaders
 from makoredis.cluster.directory.shard_set import METADATA
-from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.messages import Advance, Announced, PeerMessage
 from makoredis.txn.commit.messages import Commit, Watermark
 from makoredis.txn.watermark.tracker import Knowledge
@@ -36,7 +35,7 @@ class Announcer:
     ) -> None:
         self.knowledge = knowledge
         self._leaders = leaders
-        self._replicas: Mapping[ShardId, ShardReplica] = leaders.replicas
+        self._replicas = leaders.replicas
         self._peers = peers
         self._send = send
         self._watermarks: dict[int, Watermark] = {}

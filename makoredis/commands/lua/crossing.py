@@ -252,7 +252,7 @@ def incoming(result: Any, kept: Sequence[Token]) -> Reply:
 
 def integer(number: int | float) -> int:
     """A number as C converts a double to a 64-bit integer on x86: truncated, and the least one if out of range."""
-    if type(number) is int and _INT64_MIN <= number < -_INT64_MIN:
+    if type(number) is int and -(2**53) < number < 2**53:
         return number
     return int(number) if _INT64_MIN <= number < -_INT64_MIN else _INT64_MIN
 

@@ -68,7 +68,7 @@ class Part(Database):
             return None
         if self._count is not None:
             self._count -= 1
-        return value, self.expires.pop(key, 0)
+        return value, self.expires.pop(key)
 
     @property
     def size(self) -> int:

@@ -27,6 +27,10 @@ BY_SHA1: Final = {"EVALSHA": "EVAL", "EVALSHA_RO": "EVAL_RO"}
 """And the commands that take the text instead."""
 _WITHOUT_CALLER: Final = frozenset(("ECHO", "PING", "SELECT", "TIME"))
 """Commands that are not on keys, and do the same for everybody."""
+FEW_NAMES: Final = 8
+"""To compare a key with so many is quicker than to make a set of them."""
+CALLS_PER_LOOK: Final = 4
+"""The clock is read before one in so many commands of a script."""
 
 
 class Bounds(Limits):
@@ -48,6 +52,9 @@ class Bounds(Limits):
         self.added: list[Name] = []
         """The keys that were used without being named."""
         self._request: Request | None = None
+        self._few: list[Name] = []
+        """The keys that it names, unless they are in `names`."""
+        self._calls = 0
         self._are_crossed = False
         self._has_scripts = False
         self._latest = 0.0
@@ -60,8 +67,11 @@ class Bounds(Limits):
         has_scripts = request.kinds & SCRIPT != 0
         if request is not self._request:
             self._request = request
-            self.names.update(request.names())
-        self._are_crossed, self._has_scripts = False, has_scripts
+            self._few = request.names()
+            if len(self._few) > FEW_NAMES:
+                self.names.update(self._few)
+                self._few = []
+        self._are_crossed, self._has_scripts, self._calls = False, has_scripts, 0
         self.access.unnamed = set()
         if has_scripts:
             scripting, space = self.scripting, self.access.space
@@ -83,11 +93,13 @@ class Bounds(Limits):
 
     def check(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script calls a command. Raises: RunEnded if it is not to be had here."""
-        self.check_time()
+        self._calls += 1
+        if self._calls % CALLS_PER_LOOK == 1:
+            self.check_time()
         route = self.scripting.routes.by_name[row.name]
         if route.kind in (PLAIN, BLOCKING):
             access = self.access
-            if route.only_key and (access.number, argv[route.only_key]) in self.names:
+            if route.only_key and self._is_known(access.number, argv[route.only_key]):
                 return
             for name in names_of(route, argv, access.number):
                 if not self._is_here(name):
@@ -105,8 +117,14 @@ class Bounds(Limits):
         self._are_crossed = True
         raise RunEnded("ERR it is run once more elsewhere")  # nobody gets to see this
 
+    def _is_known(self, number: int, key: bytes) -> bool:
+        for name in self._few:
+            if name[1] == key and name[0] == number:
+                return True
+        return (number, key) in self.names
+
     def _is_here(self, name: Name) -> bool:
-        if name in self.names:
+        if self._is_known(name[0], name[1]):
             return True
         in_place = self.participant.in_place
         if not in_place.is_free([name], is_exclusive=True):

@@ -10,6 +10,7 @@ The requests fall into transactions so that none waits on another's account:
 """
 
 from functools import partial
+from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
@@ -32,6 +33,9 @@ from makoredis.txn.gate import Gate, JointGate
 from makoredis.txn.gate import Waiter as AtGate
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
+
+CLOCK_SECONDS: Final = 0.0005
+"""A transaction that begins later in its turn reads the wall clock again."""
 
 
 class Batch(AtGate):
@@ -111,12 +115,15 @@ class Leader:
         self.waiters: dict[int, Waiters] = {}
         """By shard. The leadership of each may be over (`tick`)."""
         self._count_receivers = pubsub.count_receivers
+        self._is_clock_fresh = False
+        """Whether the next transaction may go by the time of the turn."""
 
     def serving(self, shard: int) -> Participant | None:
         """The shard's leader if it is on this node and has its lease."""
-        node = self.node
-        if node.now() >= self.shards.tick_due:
-            node.account_time()
+        now = self.node.now()
+        if now >= self.shards.tick_due:
+            self.node.account_time()
+        self._is_clock_fresh = now - self.shards.turn_began < CLOCK_SECONDS
         return self.shards.serving(ShardId(shard))
 
     # -- batches
@@ -276,7 +283,10 @@ class Leader:
 
     def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
         access = participant.in_place.access
-        self.clock.advance()
+        if not self._is_clock_fresh:
+            self.clock.advance()
+        self._is_clock_fresh = False
+        access.notes_absent = is_write
         access.now_ms = self.clock.now_ms
         access.notes_new, access.notes_misses = self.conditions.notes_new, False
         access.count_receivers = self._count_receivers

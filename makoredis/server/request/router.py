@@ -47,7 +47,7 @@ from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.metadata import Metadata
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.request import ALONE, FETCHED, SHARED, SIGNED, WHOLE, Request
+from makoredis.server.sessions.request import ALONE, FETCHED, PARKED, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.sessions.session import Errand, Session, State
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
@@ -294,7 +294,7 @@ class Router:
 
     def finish(self, session: Session, ts: int) -> None:
         """A request has its result, which is as of a timestamp."""
-        session.state, session.batch = State.PARKED if session.stop == Stop.PARKED else State.IDLE, None
+        session.state, session.batch = State.PARKED if session.stop == PARKED else State.IDLE, None
         is_void = not session.count and session.blocked_on is None and len(session.routes) > 0
         if is_void and session.part is None:
             self._start_again(session)

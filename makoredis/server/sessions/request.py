@@ -31,7 +31,8 @@ FETCHED: Final = 4
 """On its client's node, with the values of its keys."""
 
 NO_STOP: Final = 0
-"""`Stop.NONE`, which is looked up for every request."""
+PARKED: Final = int(Stop.PARKED)
+"""Members of `Stop` that every request is compared with; to look one up is slow."""
 NO_COMMANDS: Final[list[list[bytes]]] = []
 NO_ROUTES: Final[list[Route]] = []
 NO_WATCHES: Final[list[WatchedKey]] = []

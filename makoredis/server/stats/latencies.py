@@ -22,7 +22,8 @@ def no_latencies() -> Latencies:
 
 def record_latency(latencies: Latencies, nanos: int) -> None:
     """Counts one call."""
-    latencies[(nanos >> _UNIT_BITS).bit_length()] += 1
+    at = (nanos >> _UNIT_BITS).bit_length()
+    latencies[at] = latencies[at] + 1  # compiled, `+=` would box both numbers
 
 
 def upper_us(bits: int) -> float:

@@ -86,15 +86,18 @@ class Snapshot:
         self.is_behind = False
         if self._overdue:
             self._pass()
+        members: list[Local] = []
         for shard, local in self.local.items():
             if local.ts < self.ts:
                 self._catch_up(local)
-            if ts > self.ts and self.has(shard):
+            if local.ts >= self.ts and not (self.absent and shard in self.absent):
+                members.append(local)
                 ts = min(ts, local.complete_to)
         if ts <= self.ts:
             return False
-        members = [local for shard, local in self.local.items() if self.has(shard)]
-        step = min([local.step_to(ts) for local in members], default=ts)
+        step = ts
+        for local in members:
+            step = min(step, local.step_to(ts))
         assert step > self.ts
         self.is_behind |= step < ts
         self.ts = step

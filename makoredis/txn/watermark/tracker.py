@@ -13,6 +13,7 @@ leaders.
 
 from collections.abc import Iterable, Sequence
 from heapq import heapreplace
+from typing import Final
 
 from makoredis.base.errors import Fatal
 from makoredis.txn.commit.messages import Watermark
@@ -23,6 +24,7 @@ FACTS_MAX = 100
 """How many of a shard's leaderships are remembered however long ago they ended."""
 FACTS_KEEP_US = 600_000_000
 """How long the others are."""
+_NO_FACTS: Final[list[ClosedEpochs]] = []
 
 
 class Knowledge:
@@ -76,12 +78,12 @@ class Knowledge:
 
     def advance(self, shard: int, epoch: int, ts: int) -> bool:
         """Takes in a shard's watermark. Returns whether it has moved."""
-        known = self.watermarks.get(shard, (0, 0))
-        if (epoch, ts) <= known:
+        known_epoch, known_ts = self.watermarks.get(shard) or (0, 0)
+        if epoch < known_epoch or (epoch == known_epoch and ts <= known_ts):
             return False
         self.watermarks[shard] = (epoch, ts)
         self.highest_ts = max(self.highest_ts, ts)
-        if known[1] <= self.global_ts:  # otherwise this shard is not the one that the others wait for
+        if known_ts <= self.global_ts:  # otherwise this shard is not the one that the others wait for
             self._raise_global()
         self.version += 1
         return True
@@ -158,8 +160,8 @@ class Knowledge:
         return len(facts) >= FACTS_MAX and self._is_old(fact) and all(fact.first < known.first for known in facts)
 
     def _find(self, shard: int, epoch: int) -> ClosedEpochs | None:
-        for fact in self.closed.get(shard, ()):
-            if fact.first <= epoch <= fact.last:
+        for fact in self.closed.get(shard, _NO_FACTS):
+            if epoch <= fact.last and fact.first <= epoch:
                 return fact
         return None
 
@@ -169,7 +171,7 @@ class Knowledge:
 
     def is_satisfied(self, vector: Vector) -> bool:
         """Whether nothing in a vector can be lost any more."""
-        return all(self.is_durable(shard, epoch, ts) for (shard, epoch), ts in vector.items())
+        return all(self.is_durable(origin[0], origin[1], ts) for origin, ts in vector.items())
 
     def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
         """Whether one dependency is satisfied."""
@@ -195,7 +197,7 @@ class Knowledge:
 
     def open_part(self, vector: Vector) -> Vector:
         """What is still to be waited for, and what is broken."""
-        return {origin: ts for origin, ts in vector.items() if not self.is_durable(*origin, ts)}
+        return {origin: ts for origin, ts in vector.items() if not self.is_durable(origin[0], origin[1], ts)}
 
 
 def _first(fact: ClosedEpochs) -> int:

@@ -87,4 +87,4 @@ def test_moving_the_only_element_of_a_list_onto_itself_keeps_the_deadline() -> N
     run(space, "RPUSH b 1")
     run(space, "PEXPIRE b 5000")
     assert run(space, "BLMOVE b b LEFT RIGHT 0") == b"1"
-    assert space.databases[0].expires == {b"b": 6_000}
+    assert dict(space.databases[0].expires.items()) == {b"b": 6_000}

@@ -65,5 +65,5 @@ def test_a_database_frees_the_deadlines_of_deleted_keys() -> None:
     for name in set(NAMES) - set(KEPT):
         database.remove(name)
     database.shrink(1)
-    assert sys.getsizeof(database.expires) < 2000 and len(database._deadlines) == len(KEPT)
+    assert sum(map(sys.getsizeof, database.expires.tables())) < 2000 and len(database._deadlines) == len(KEPT)
     assert database.take_due(1 << 40, 100) == KEPT
