@@ -55,6 +55,8 @@ HOT = {
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
 NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"
 """That warning, part of -Wall, takes gcc a third of its time in files of several megabytes."""
+DIRECT_CALLS = ("-fno-plt", "-fno-semantic-interposition")
+"""Calls within an extension, and to Python, go through no stub."""
 
 
 def fall_back(reason: str) -> None:
@@ -102,7 +104,7 @@ def extensions() -> list[Extension]:
         fall_back(f"{error}\nmypyc failed")
         return []
     for extension in found:
-        extension.extra_compile_args.append(NO_LOOK_AT_INDENTATION)
+        extension.extra_compile_args += [NO_LOOK_AT_INDENTATION, *DIRECT_CALLS]
     return sorted(found, key=source_bytes, reverse=True)  # the longest first, so that they end together
 
 
