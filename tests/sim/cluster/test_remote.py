@@ -9,7 +9,6 @@ import pytest
 from makoredis.base.record import changed
 from makoredis.cluster.membership.members import placement_of, with_placement
 from makoredis.cluster.net.feed_messages import Changes
-from makoredis.server.notify.feed import Feed
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import Client, World, replies
 
@@ -196,11 +195,11 @@ def test_a_restarted_witness_waits_for_the_definitions() -> None:
 def test_a_node_is_sent_only_what_its_clients_want(monkeypatch: pytest.MonkeyPatch) -> None:
     world, process = deploy("no shard")
     received: list[Changes] = []
-    take = Feed.peer_message
+    take = process.node.inbox.receivers[Changes]
 
-    def spy(feed: Feed, sender: int, message: Any) -> None:
-        received.extend([message] * isinstance(message, Changes))
-        take(feed, sender, message)
+    def spy(sender: int, message: Any) -> None:
+        received.append(message)
+        take(sender, message)
 
     def traffic() -> list[Changes]:
         received.clear()
@@ -208,7 +207,7 @@ def test_a_node_is_sent_only_what_its_clients_want(monkeypatch: pytest.MonkeyPat
         world.run(100)
         return received
 
-    monkeypatch.setattr(Feed, "peer_message", spy)
+    monkeypatch.setitem(process.node.inbox.receivers, Changes, spy)
     assert not traffic()
     subscriber = listen(world, process, "SUBSCRIBE news")
     assert [(each.keys, len(each.notices)) for message in traffic() for each in message.changes] == [([], 1)]
@@ -245,7 +244,7 @@ def test_the_message_of_a_void_transaction_is_not_delivered() -> None:
     world.until(lambda: world.is_led() and world.leader(1) is not world.leader(2))
     subscriber, doomed = listen(world, witness, "SUBSCRIBE news"), world.leader(2)
     doomed.group(2).send = lambda shard, messages: None
-    client = world.send(witness.id, "MULTI", "INCR a", "INCR b", "PUBLISH news once", "EXEC")
+    client = world.send(witness.id, "MULTI", "INCR b", "INCR a", "PUBLISH news once", "EXEC")
     world.until(lambda: witness.server.feed.stream.waiting)
     doomed.crash()
     world.until(lambda: len(replies(client)) == 5)

@@ -58,8 +58,8 @@ def test_a_transaction_that_is_odd_goes_by_itself(world: SpreadWorld, odd: tuple
 def test_nothing_is_cut_within_a_transaction(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """There is time for one step in each run."""
     monkeypatch.setattr(constants, "PIPELINE_SECONDS_MAX", -1)
-    answers = said(world, *TRANSFER * 3)
-    assert answers[3::4] == [[-1, 1], [-2, 2], [-3, 3]]
+    answers = said(world, *(*TRANSFER[:-1], "EVAL return(0) 0", "EXEC") * 3)  # with a script it runs in a workspace
+    assert answers[4::5] == [[-1, 1, 0], [-2, 2, 0], [-3, 3, 0]]
     assert world.info(1, "coordinated_transactions") == 3
 
 
