@@ -276,7 +276,7 @@ def _add(access: Access, key: bytes, amount: int) -> int:
         total = int64(value) + amount
     else:
         raise WRONG_TYPE
-    if not INT64_MIN <= total <= INT64_MAX:
+    if abs(total) >> 60 and not INT64_MIN <= total <= INT64_MAX:  # compiled, the first test needs no long integers
         raise OVERFLOW
     text = b"%d" % total
     effect = SetString(access.database.id, key, text, KEEP_DEADLINE)

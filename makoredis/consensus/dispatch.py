@@ -14,7 +14,7 @@ occur within one term is IMPOSSIBLE: it means that two leaders share a term.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId
@@ -71,7 +71,7 @@ def IMPOSSIBLE(state: RaftState, sender: NodeId, message: Message) -> None:
     raise Fatal(f"{kind} from node {sender} reached the {state.role.name} of term {state.term}: two leaders in a term")
 
 
-TABLE: dict[type, tuple[Handler, Handler, Handler, Handler]] = {
+TABLE: Final[dict[type, tuple[Handler, Handler, Handler, Handler]]] = {
     #                   FOLLOWER             PRE_CANDIDATE         CANDIDATE            LEADER
     PreVoteRequest:    (on_pre_vote_request, on_pre_vote_request,  on_pre_vote_request, IGNORE),
     PreVoteResponse:   (IGNORE,              on_pre_vote_response, IGNORE,              IGNORE),
@@ -92,7 +92,7 @@ TABLE: dict[type, tuple[Handler, Handler, Handler, Handler]] = {
     Promise:           (IGNORE,              IGNORE,               on_promise,          IGNORE),
 }  # fmt: skip
 
-_ASKING_FOR_VOTES = frozenset((PreVoteRequest, VoteRequest, Prepare))
+_ASKING_FOR_VOTES: Final = frozenset((PreVoteRequest, VoteRequest, Prepare))
 _FROM_LEADER = frozenset((AppendRequest, Heartbeat, SnapshotChunk, Quiesce))
 
 

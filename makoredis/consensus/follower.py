@@ -6,6 +6,8 @@ is acknowledged by one message. A refusal leaves at once.
 Left out: an answer while the log in memory is full. The leader hears silence, and asks again with each heartbeat.
 """
 
+from typing import Final
+
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId
 from makoredis.consensus import heartbeat, retention, snapshot, support
@@ -13,10 +15,13 @@ from makoredis.consensus.messages import AppendRequest, AppendResponse, Heartbea
 from makoredis.consensus.state import RaftState
 from makoredis.consensus.types import Entry, EntryKind, Role, decode_configuration
 
+_FOLLOWER: Final = Role.FOLLOWER
+_CONFIGURATION: Final = EntryKind.CONFIGURATION
+
 
 def hear_leader(state: RaftState, sender: NodeId) -> None:
     """The leader of this term spoke: follow it, and promise nobody a vote for a while."""
-    if state.leader != sender or state.role is not Role.FOLLOWER:
+    if state.leader != sender or state.role is not _FOLLOWER:
         if state.leader is not None and state.leader != sender:
             raise Fatal(f"nodes {state.leader} and {sender} both lead term {state.term}")
         state.become_follower(state.term, sender)
@@ -83,7 +88,7 @@ def take_over(state: RaftState, entries: list[Entry]) -> None:
                 raise Fatal(f"entry {entry.index} was accepted from the leader of term {state.term} and differs now")
         for new in entries[position:] if position else entries:
             log.append(new)
-            if new.kind is EntryKind.CONFIGURATION:
+            if new.kind is _CONFIGURATION:
                 state.membership.append(new.index, decode_configuration(new.payload))
         return
 

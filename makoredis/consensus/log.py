@@ -58,7 +58,7 @@ class Log:
                 raise Fatal(f"the stored log has entry {entry.index} where {position} belongs")
         self.last_index: Index = Index(base_index + len(self.entries))
         self.last_term = self.entries[-1].term if self.entries else base_term
-        self.bytes = sum(entry.cost_bytes for entry in self.entries)
+        self.bytes = sum(len(entry.payload) + ENTRY_OVERHEAD_BYTES for entry in self.entries)
         self.handed_index: Index = self.last_index
         self.persisted_index: Index = self.last_index
         self.commit_index = Index(min(max(commit_index, base_index), self.last_index))
@@ -101,7 +101,7 @@ class Log:
         if index <= self.commit_index:
             raise Fatal(f"entry {index} would be overwritten, but everything up to {self.commit_index} is committed")
         position = index - self.base_index - 1
-        self.bytes -= sum(entry.cost_bytes for entry in self.entries[position:])
+        self.bytes -= sum(len(entry.payload) + ENTRY_OVERHEAD_BYTES for entry in self.entries[position:])
         del self.entries[position:]
         self.last_index = Index(index - 1)
         self.last_term = self.entries[-1].term if self.entries else self.base_term
@@ -171,7 +171,7 @@ class Log:
         dropped = self.entries[:count]
         self.base_term = dropped[-1].term
         self.base_index = index
-        self.bytes -= sum(entry.cost_bytes for entry in dropped)
+        self.bytes -= sum(len(entry.payload) + ENTRY_OVERHEAD_BYTES for entry in dropped)
         del self.entries[:count]
 
     def droppable_index(self, keep_bytes: int, limit: Index) -> Index:
@@ -181,7 +181,7 @@ class Log:
         for entry in self.entries:
             if excess <= 0 or index >= limit:
                 break
-            excess -= entry.cost_bytes
+            excess -= len(entry.payload) + ENTRY_OVERHEAD_BYTES
             index = entry.index
         return index
 

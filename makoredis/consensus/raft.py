@@ -18,7 +18,7 @@ Cost per entry of 100 bytes, everything from proposal to applied (CPython 3.11, 
 single voter, 28 µs for the leader of three, 11 µs for a follower.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
 
@@ -258,12 +258,12 @@ class Raft:
         """
         self.state.is_far = is_far
 
-    def spares(self) -> Collection[NodeId]:
+    def spares(self) -> list[NodeId]:
         """Followers whose entries may be late: a majority has answered all that was sent before, so it will be enough.
 
         What is sent to the others may be kept back for a moment and sent together, in order.
         """
-        return replication.spares(self.state) if self.state.is_leader else ()
+        return replication.spares(self.state) if self.state.is_leader else []
 
     def is_transferring(self) -> bool:
         """Whether this leader hands over at the moment, so that a proposal would be refused."""

@@ -13,7 +13,7 @@ Rules:
   keep everybody from being elected.
 """
 
-from collections.abc import Collection
+from typing import Final
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId, Term
@@ -24,16 +24,16 @@ from makoredis.consensus.quorum import majority_value
 from makoredis.consensus.state import RaftState
 from makoredis.consensus.types import Entry, EntryKind
 
-SPARING_INFLIGHT_MAX = 2
+SPARING_INFLIGHT_MAX: Final = 2
 """Who has more requests to answer is not fast enough for the others to be spared."""
-QUESTION_BYTES_MAX = 64 * 1024
+QUESTION_BYTES_MAX: Final = 64 * 1024
 """Longer entries are sent only to who is known to have all before them."""
 FILL_BYTES = 32 * 1024
 """See `_fill_limit`."""
 
-_PROBE = ProgressState.PROBE
-_REPLICATE = ProgressState.REPLICATE
-_SNAPSHOT = ProgressState.SNAPSHOT
+_PROBE: Final = ProgressState.PROBE
+_REPLICATE: Final = ProgressState.REPLICATE
+_SNAPSHOT: Final = ProgressState.SNAPSHOT
 
 
 def replicate(state: RaftState) -> None:
@@ -74,7 +74,7 @@ def replicate(state: RaftState) -> None:
             state.outbox.append((node, Heartbeat(state.term, known, 0)))
 
 
-def spares(state: RaftState) -> Collection[NodeId]:
+def spares(state: RaftState) -> list[NodeId]:
     """Followers beside the fewest that make a majority with this leader, if those have answered all but the latest.
 
     Those whose logs are furthest are the ones that are needed: whoever is kept waiting stays a spare until one of the
@@ -82,19 +82,24 @@ def spares(state: RaftState) -> Collection[NodeId]:
     """
     configuration = state.configuration
     if configuration.outgoing or state.has_witness or state.is_far or state.transfer_to is not None:
-        return ()
-    prompt = [
-        (progress.match_index, node)
-        for node, progress in state.peers.items()
-        if progress.state is _REPLICATE and len(progress.inflight) <= SPARING_INFLIGHT_MAX
-        if node in configuration.voters
-    ]
-    needed = len(configuration.voters) // 2
-    if len(prompt) < needed or state.node not in configuration.voters:
-        return ()
-    prompt.sort()
-    enough = {node for _, node in prompt[len(prompt) - needed :]}
-    return [node for node, progress in state.peers.items() if progress.state is _REPLICATE and node not in enough]
+        return []
+    voters = configuration.voters
+    spare: list[NodeId] = []
+    prompt: list[NodeId] = []
+    matches: list[int] = []
+    for node, progress in state.peers.items():
+        if progress.state is not _REPLICATE:
+            continue
+        if len(progress.inflight) > SPARING_INFLIGHT_MAX or node not in voters:
+            spare.append(node)
+            continue
+        at = len(prompt)
+        while at and matches[at - 1] > progress.match_index:
+            at -= 1
+        prompt.insert(at, node)
+        matches.insert(at, progress.match_index)
+    more = len(prompt) - len(voters) // 2
+    return [] if more < 0 or state.node not in voters else spare + prompt[:more]
 
 
 def on_append_response(state: RaftState, sender: NodeId, message: AppendResponse) -> None:

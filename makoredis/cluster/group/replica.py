@@ -8,6 +8,7 @@ keyspace, and in the end takes back what the snapshot does not show.
 
 from collections.abc import Callable
 from random import Random
+from typing import Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Retryable
@@ -31,6 +32,9 @@ from makoredis.txn.shard.recovery import recover
 from makoredis.txn.shard.slot_migration import Program, with_handovers
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
+
+_NORMAL: Final = EntryKind.NORMAL
+_CONFIGURATION: Final = EntryKind.CONFIGURATION
 
 
 class Roster:
@@ -441,7 +445,7 @@ class ShardReplica(LogOwner):
         if not ready.committed:
             return
         for entry in ready.committed:
-            if entry.kind == EntryKind.CONFIGURATION:
+            if entry.kind == _CONFIGURATION:
                 self.note_configuration(decode_configuration(entry.payload))
         participant = self.participant
         if participant is None:
@@ -469,7 +473,7 @@ class ShardReplica(LogOwner):
         chosen, self._chosen = self._chosen, []
         replica = self._following()
         for entry in chosen:
-            if entry.kind == EntryKind.NORMAL:
+            if entry.kind == _NORMAL:
                 payload = decode_payload(entry.payload)
                 replica.take(entry.index, payload, self.snapshot.knowledge)
                 if self.fast is not None and self.fast.pool.records:

@@ -94,7 +94,7 @@ class _Caller:
         """When everything that had come was read last."""
         self.held_bytes = 0
         """Of a frame that is not there whole."""
-        self.parser = RequestParser(LIMITS, authenticated=False, is_binary=True)
+        self.parser = RequestParser(LIMITS, authenticated=False)
         self.node: NodeId | None = None
         """None until it has said hello, which is all that it has memory for."""
         self.assembly = _NOTHING
@@ -296,7 +296,7 @@ class Callers:
             self._hear(caller, b"")  # what came behind the hello
 
     def _handle(self, caller: _Caller, message: PeerMessage, borrowed: Sequence[int] = ()) -> None:
-        if isinstance(message, Hello):
+        if type(message) is Hello:
             self._welcome(caller, message)
         elif caller.node is None:
             raise _BadPeer("no hello")

@@ -2,6 +2,7 @@
 patient because this node will be busy."""
 
 from collections.abc import Callable
+from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
@@ -12,17 +13,17 @@ from makoredis.cluster.net.messages import Consensus, PeerMessage, encode_long, 
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import Outgoing
-from makoredis.consensus.messages import AppendRequest, HeartbeatResponse, Message, SnapshotChunk, encode_message
+from makoredis.consensus.messages import AppendRequest, Heartbeat, HeartbeatResponse, SnapshotChunk, encode_message
 from makoredis.storage.disk import DiskThread
 
 SPARE_SECONDS = 0.05
 """Entries for followers that are not needed for a majority are sent together as long as this, but no longer than until
 the next heartbeat. So are answers to such a node's own heartbeats: its lease counts from when it asked. Twice as often
 costs 3 % of the SETs where the nodes share two processors and a disk."""
-SPARE_BYTES_MAX = 16 * 1024
+SPARE_BYTES_MAX: Final = 16 * 1024
 """Larger messages do not wait: what each costs by itself does not matter beside what is in it, and the faster one of
 two replicas is worth more."""
-SLOW_SECONDS = 0.003
+SLOW_SECONDS: Final = 0.003
 """They go at once when an entry is not chosen by then, beside the time for two average writes."""
 LONG_ELEMENTS = 5_000
 """Fewer are gone over in less time than others wait for a node, also on a busy machine."""
@@ -30,11 +31,7 @@ ELEMENT_SECONDS = 50e-6
 """What a command takes at most for each element that it goes over: RESTORE of a sorted set, on a busy machine."""
 BYTE_SECONDS = 200e-9
 """The same for each byte of a long value: some copies of it, in memory that the system has to find first."""
-
-
-def _is_repeated(message: Message) -> bool:
-    """Whether a core says this again until it is answered: where a log ends, and pieces of a snapshot."""
-    return type(message) is SnapshotChunk or (type(message) is AppendRequest and not message.entries)
+_APPEND: Final = AppendRequest
 
 
 class Outbox:
@@ -47,6 +44,7 @@ class Outbox:
         self._settings = settings
         self._now = now
         self._disk = disk
+        self._spare_seconds = min(SPARE_SECONDS, settings.tick_seconds)
         self._said_alive_at = 0.0
         self._long_ends = 0.0
         """When what has begun since the last tick will be done at the latest (`begin_long`); 0: nothing long has."""
@@ -62,23 +60,29 @@ class Outbox:
             return
         self._has_spoken = True
         group = self.groups.get(shard)
-        spares = () if group is None or shard == METADATA else group.core.spares()
+        spares = [] if group is None or shard == METADATA else group.core.spares()
         last, encoded = None, b""
         for node, message in messages:
-            if type(message) is AppendRequest and message.entries and len(message.entries[-1].payload) > AHEAD_BYTES:
-                head, payload = encode_long(shard, message)
-                transport.send_encoded(node, payload, head=head, lane=(AppendRequest, shard))
-                continue
-            lane = (type(message), shard) if type(message) in (AppendRequest, SnapshotChunk) else None
-            if lane is not None and _is_repeated(message) and transport.is_under_way(node, lane):
-                continue  # on a slow way it would be sent again and again
+            lane, may_wait = None, False
+            if type(message) is AppendRequest:
+                lane, entries = (_APPEND, shard), message.entries
+                if entries and len(entries[-1].payload) > AHEAD_BYTES:
+                    head, payload = encode_long(shard, message)
+                    transport.send_encoded(node, payload, head=head, lane=lane)
+                    continue
+                if not entries and transport.is_under_way(node, lane):
+                    continue  # it is repeated until it is answered, which on a slow way would be again and again
+                may_wait = node in spares
+            elif type(message) is Heartbeat:  # one that has only the commit index goes with the next entry
+                may_wait = len(spares) > 0 and not (message.round or message.patience or message.supported)
+            elif type(message) is HeartbeatResponse and message.round:
+                may_wait = self._settings.lease_reads and (transport.holds(node) or self._is_gathering())
+            elif type(message) is SnapshotChunk and transport.is_under_way(node, (SnapshotChunk, shard)):
+                continue  # likewise
             if message is not last:  # followers at the same place share one
                 last, encoded = message, encode_peer_message(Consensus(shard, encode_message(message)))
-            if type(message) is HeartbeatResponse and message.round:
-                may_wait = self._settings.lease_reads and (transport.holds(node) or self._is_gathering())
-            else:
-                may_wait = type(message) is AppendRequest and len(encoded) <= SPARE_BYTES_MAX and node in spares
-            transport.send_encoded(node, encoded, may_wait=may_wait, lane=lane)
+            own_lane = (SnapshotChunk, shard) if lane is None and type(message) is SnapshotChunk else lane
+            transport.send_encoded(node, encoded, may_wait=may_wait and len(encoded) <= SPARE_BYTES_MAX, lane=own_lane)
 
     def _is_gathering(self) -> bool:
         return any(group.is_gathering() for group in self.groups.values())
@@ -103,10 +107,11 @@ class Outbox:
 
     def _release_if_due(self, transport: Transport) -> None:
         """What spare followers need not have at once has waited for long enough, or the others are not fast enough."""
-        now, groups = self._now(), self.groups.values()
-        is_slow = now - transport.held_last_at > self.slow_seconds() and any(group.is_unchosen() for group in groups)
-        is_old = now - transport.held_at > min(SPARE_SECONDS, self._settings.tick_seconds)
-        if is_slow or is_old or not any(group.is_leader for group in groups):
+        now = self._now()
+        is_late = now - transport.held_last_at > SLOW_SECONDS and now - transport.held_last_at > self.slow_seconds()
+        is_slow = is_late and any(group.is_unchosen() for group in self.groups.values())
+        is_old = now - transport.held_at > self._spare_seconds
+        if is_slow or is_old or not any(group.is_leader for group in self.groups.values()):
             transport.release()
 
     def is_sparing(self) -> bool:

@@ -161,6 +161,8 @@ class Transport:
         self.links: dict[NodeId, _Link] = {}
         self._unflushed: dict[NodeId, _Link] = {}
         """Those that may have something in `out`, so that a turn does not cost more with more peers."""
+        self._is_due = False
+        """Whether any of it may not wait."""
         self._numbers = count(hello.incarnation)  # others may still know what an earlier process has lent
         self.guests: set[NodeId] = set()
         """Nodes that called and are no members: they are dialled as long as their call lasts."""
@@ -278,6 +280,7 @@ class Transport:
         link.is_held = may_wait and (link.is_held or not link.out)
         link.out.append(encoded)
         self._unflushed[node] = link
+        self._is_due = self._is_due or not link.is_held
         if link.is_held:
             self.held_last_at = self.now()
             self.held_at = self.held_at or self.held_last_at
@@ -355,7 +358,7 @@ class Transport:
 
     def release(self) -> None:
         """Nothing may wait any longer: the next `flush` sends everything."""
-        self.held_at = 0.0
+        self.held_at, self._is_due = 0.0, True
         for link in self._unflushed.values():
             link.is_held = False
 
@@ -372,7 +375,9 @@ class Transport:
 
     def flush(self) -> None:
         """Ends the turn: one frame per peer."""
-        links, self._unflushed = self._unflushed, {}
+        if not self._is_due:
+            return
+        links, self._unflushed, self._is_due = self._unflushed, {}, False
         for link in links.values():
             if link.is_held:
                 self._unflushed[link.node] = link
@@ -400,7 +405,7 @@ class Transport:
             return
         pieces = 0
         while True:
-            if not link.queue or link.queue[0][0] > self.now():
+            if not link.queue or (link.delay_seconds and link.queue[0][0] > self.now()):
                 if not link.lanes.by_name or not self._take_piece(link):
                     break
                 pieces += 1

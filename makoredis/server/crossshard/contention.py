@@ -20,7 +20,7 @@ Requests wait here, where waiting costs nothing, so the leaders' lock queues are
 """
 
 from collections import deque
-from typing import Final
+from typing import Any, Final
 
 from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
@@ -201,9 +201,10 @@ class Contention:
         return is_in_round
 
     def _count(self, group: Group, step: int) -> None:
-        counts = self._readers if group.is_read_only else self._writers
+        counts: dict[Any, int] = self._readers if group.is_read_only else self._writers
         for member in group.members:
-            for name in member.names:
+            names: list[Any] = member.names  # so compiled code leaves each tuple as it is
+            for name in names:
                 count = counts.get(name, 0) + step
                 if count:
                     counts[name] = count

@@ -153,6 +153,7 @@ class Routes:
         """A route of its own, so that a request's kinds show whether it has conditions."""
         self.conditional_exec.name = CONDITIONAL_EXEC.decode()
         self.conditional_exec.kind |= GUARD
+        self._all = list(self.by_name.values())
         self.containers = {name.split("|")[0] for name in self.by_name if "|" in name}
         self.direct: dict[bytes, Route] = {}
         """The commands without subcommands, by the spellings that clients use."""
@@ -232,7 +233,7 @@ class Routes:
 
     def call_count(self) -> int:
         """Since start or CONFIG RESETSTAT."""
-        return sum(route.calls for route in self.by_name.values())
+        return sum(route.calls for route in self._all)
 
     def _subcommand(self, name: str, argv: Sequence[bytes]) -> Route:
         if len(argv) == 1:

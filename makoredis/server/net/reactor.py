@@ -106,6 +106,8 @@ class Reactor:
         self.has_input = False
         """Whether a client or a peer has sent anything since the timer's last turn."""
         self._watched: dict[int, Callable[[int], None]] = {}
+        self._of_peers: set[int] = set()
+        """Those of them that are known to be no listener or handshake of a client."""
         self.doors = Doors(self, config, stats, dispatcher.acl)
 
     def watch(self, fd: int, events: int, on_event: Callable[[int], None]) -> None:
@@ -118,6 +120,7 @@ class Reactor:
 
     def unwatch(self, fd: int) -> None:
         """Ends that."""
+        self._of_peers.discard(fd)
         if self._watched.pop(fd, None) is not None:
             self.epoll.unregister(fd)
 
@@ -226,7 +229,8 @@ class Reactor:
         if on_event is None:
             if fd == self.node.disk_fd:
                 self.node.disk_written()
-        elif fd not in self.doors:
+        elif fd in self._of_peers or fd not in self.doors:
+            self._of_peers.add(fd)
             on_event(event)
         else:
             try:

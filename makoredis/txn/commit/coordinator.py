@@ -308,11 +308,11 @@ class Coordinator:
         transaction = self._by_id.get(message.id)
         if transaction is None:
             return
-        if isinstance(message, Prepared):
+        if type(message) is Prepared:
             self._on_prepared(transaction, message)
-        elif isinstance(message, Refused):
+        elif type(message) is Refused:
             self._on_refused(transaction, message)
-        elif isinstance(message, Committed):
+        elif type(message) is Committed:
             transaction.committed.add(message.shard)
             self._settle(transaction)
         elif transaction.phase is _Phase.COMMITTING:

@@ -68,14 +68,13 @@ class RequestTable:
 
     def record(self, answers: JointAnswers, *, is_late: bool = False) -> None:
         """The same for answers that will not be rolled back."""
-        incarnation, sessions = answers.incarnation, answers.sessions
-        latest = self.latest.get(incarnation)
-        if not is_late and latest is not None and latest.keys() >= set(sessions):
-            latest.update(zip(sessions, zip(answers.sequences, answers.replies)))
-            return
-        for session, sequence, reply in zip(sessions, answers.sequences, answers.replies):
-            if not (is_late and self.is_past(incarnation, session, sequence)):
-                self._record((incarnation, session), sequence, reply)
+        incarnation, sequences, replies = answers.incarnation, answers.sequences, answers.replies
+        latest = None if is_late else self.latest.get(incarnation)
+        for at, session in enumerate(answers.sessions):
+            if latest is not None and session in latest:
+                latest[session] = (sequences[at], replies[at])
+            elif not (is_late and self.is_past(incarnation, session, sequences[at])):
+                self._record((incarnation, session), sequences[at], replies[at])
 
     def _record(self, origin: Origin, sequence: int, reply: bytes) -> None:
         if origin not in self.sessions and origin in self.gone:
@@ -171,7 +170,8 @@ class ForgetAnswers:
     def __init__(self, table: RequestTable, answers: JointAnswers) -> None:
         self.table = table
         self.answers = answers
-        self.earlier = list(map(table.latest.get(answers.incarnation, {}).get, answers.sessions))
+        latest = table.latest.get(answers.incarnation) or {}
+        self.earlier = [latest.get(session) for session in answers.sessions]
 
     def apply(self, space: object) -> None:
         incarnation = self.answers.incarnation

@@ -9,6 +9,7 @@ takes no locks, so it costs those in the queues nothing, and waits for holders o
 """
 
 from collections.abc import Hashable, Iterable, Sequence
+from typing import Any
 
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.commit.messages import KeyLock
@@ -25,7 +26,7 @@ class _Claim:
     def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock], keys: "list[_Key]") -> None:
         self.number = number
         self.owner = owner
-        self.wanted = wanted
+        self.wanted = list(wanted)
         self.keys = keys
         """One for each of `wanted`."""
         self.is_brief = False
@@ -138,7 +139,7 @@ class LockTable:
         claim = self._waiting[owner] = self._claim(owner, wanted)
         claim.is_brief = is_brief
         self._brief_count += is_brief
-        for lock, key in zip(wanted, claim.keys):
+        for lock, key in zip(claim.wanted, claim.keys):
             was_exclusive = key.waiters.get(claim, False)
             key.waiters[claim] = was_exclusive or lock.is_exclusive
             key.exclusive_waiters += lock.is_exclusive and not was_exclusive
@@ -179,7 +180,11 @@ class LockTable:
         word = lock.key
         if word is None:
             return self._areas.setdefault((lock.first, lock.last), _Key())
-        return self._keys.setdefault((lock.db, word), _Key())
+        name: Any = (lock.db, word)  # boxed once
+        key = self._keys.get(name)
+        if key is None:
+            key = self._keys[name] = _Key()
+        return key
 
     def _grant(self, claim: _Claim) -> None:
         self._held[claim.owner] = claim
@@ -237,7 +242,9 @@ class LockTable:
         """Whether no holder is in its way."""
         for lock, key in zip(claim.wanted, claim.keys):
             is_exclusive = lock.is_exclusive
-            if key.is_taken(is_exclusive) or any(other.is_taken(is_exclusive) for other in self._overlapping(lock)):
+            if key.is_taken(is_exclusive) or (
+                self._areas and any(other.is_taken(is_exclusive) for other in self._overlapping(lock))
+            ):
                 return False
         return True
 

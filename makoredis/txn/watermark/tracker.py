@@ -12,7 +12,6 @@ leaders.
 """
 
 from collections.abc import Iterable, Sequence
-from heapq import heapreplace
 from typing import Final
 
 from makoredis.base.errors import Fatal
@@ -46,8 +45,6 @@ class Knowledge:
         """`W`: every shard's log is chosen up to here."""
         self.highest_ts = 0
         """Of all watermarks."""
-        self._lowest = [(0, shard) for shard in sorted(shards)]
-        """A heap of all shards, each with a timestamp that its watermark has reached."""
         self.set_version = 0
         """Of the shard set that `shards` come from."""
         self.heard_version = 0
@@ -66,7 +63,6 @@ class Knowledge:
     def change_shards(self, shards: Sequence[int], version: int) -> None:
         """`W` is over these shards from now on. What is known of others stays: vectors may name them."""
         self.shards, self.set_version = tuple(shards), version
-        self._lowest = [(0, shard) for shard in sorted(shards)]
         self.note_version(version)
         self._raise_global()
         self.version += 1
@@ -89,14 +85,13 @@ class Knowledge:
         return True
 
     def _raise_global(self) -> None:
-        lowest = self._lowest
-        while lowest and not self.is_outdated:
-            ts, shard = lowest[0]
-            present_ts = self.watermarks.get(shard, (0, 0))[1]
-            if present_ts <= ts:
-                self.global_ts = max(self.global_ts, ts)
+        lowest = 0
+        for shard in () if self.is_outdated else self.shards:
+            _, ts = self.watermarks.get(shard) or (0, 0)
+            if ts <= self.global_ts:
                 return
-            heapreplace(lowest, (present_ts, shard))
+            lowest = min(lowest, ts) if lowest else ts
+        self.global_ts = lowest or self.global_ts
 
     def raise_global(self, ts: int) -> None:
         """Somebody has seen `W` at `ts`: a checkpoint of this node, from before its start."""
