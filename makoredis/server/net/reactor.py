@@ -26,10 +26,12 @@ from makoredis.server.execute.handlers import INTERNAL_ERROR
 from makoredis.server.execute.limits import COMMANDS_MAX
 from makoredis.server.net.acceptor import Doors
 from makoredis.server.request.dispatch import Dispatcher
+from makoredis.server.request.in_flight import PATIENCE_SECONDS
 from makoredis.server.request.long_requests import LongRequests
 from makoredis.server.request.waits import Waits
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import INTERNAL, Session, State, Wait
+from makoredis.server.state.outage import timeout_error
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
@@ -488,9 +490,18 @@ class Reactor:
             if timeout and not (waits or session.is_internal) and self.clock.now - session.last_active > timeout:
                 self.close(session, "idle")
             elif session.has_ended and session.blocked in (Wait.SETTINGS, Wait.DEFINITIONS):
-                self.close(session, None)  # its commands wait for a leader, and it may have sent them again
+                self._drop_if_abandoned(session)
             elif session.unsent_bytes:
                 self.check_output_limit(session)
+
+    def _drop_if_abandoned(self, session: Session) -> None:
+        """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""
+        if self.clock.now - session.last_active > PATIENCE_SECONDS:
+            session.backlog.clear()
+            session.send_reply(timeout_error(may_have_effect=False))
+            session.close_after_reply = True
+            session.refresh_special()
+            session.want_flush()
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""

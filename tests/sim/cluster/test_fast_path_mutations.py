@@ -191,9 +191,12 @@ CAUGHT_BY: dict[Callable[[pytest.MonkeyPatch], None], tuple[Callable[[Story], No
 
 
 def _tell(story: Callable[[Story], None]) -> None:
-    world = Story()
-    story(world)
-    world.check()
+    """With several seeds, since it is chance who is elected and when."""
+    for seed in range(1, 6):
+        world = Story(seed)
+        story(world)
+        world.check()
+        System.shut_down()
 
 
 @pytest.mark.parametrize("story", dict.fromkeys(story for story, _ in CAUGHT_BY.values()))
