@@ -490,8 +490,7 @@ class Server(Stages):
         self.stats.reset()
         self.routes.reset_statistics()
         self.eviction.evicted_count, self.eviction.exceeded_seconds = 0, 0.0
-        for space in self.node.spaces():
-            space.expired_count = 0
+        self.node.summaries.reset_expired_counts()
 
     def close(self) -> None:
         """Ends all connections, writes what is left, and releases the directory."""

@@ -1,4 +1,4 @@
-"""What a node knows of the shards that it does not hold: their sizes, for INFO, CLUSTER and WAIT.
+"""What a node knows of the shards that it does not hold: their sizes and expired keys, for INFO, CLUSTER and WAIT.
 
 A leader sends a shard's summary to the nodes that are not its voters, whenever it has changed and at most every
 `INTERVAL_SECONDS`, less often in a large cluster. An idle shard sends nothing.
@@ -27,6 +27,10 @@ class ShardSummaries:
         self._sent: dict[NodeId, dict[int, ShardSummary]] = {}
         """On the present connection to each peer."""
         self._due = 0.0
+        self.expired_count = 0
+        """How many keys have expired in the shards that this node lacks, as far as their leaders have told."""
+        self._expired_before: dict[int, int] = {}
+        """By shard of this node, the keys that had expired at the last reset."""
 
     def of(self, shard: ShardId) -> ShardSummary | None:
         """From the replica here, or else from the leader; None before it has been heard."""
@@ -36,7 +40,8 @@ class ShardSummaries:
         space = self._shards.snapshot.local[shard].space
         counts = {number: _counts(database) for number, database in enumerate(space.databases) if database.size}
         voters = len(replica.core.state.configuration.voters)
-        return ShardSummary(shard, replica.term, replica.applied_index, voters, counts)
+        expired_count = self._expired_before.get(shard, 0) + space.expired_count
+        return ShardSummary(shard, replica.term, replica.applied_index, voters, counts, expired_count)
 
     def voters(self, shard: ShardId) -> int:
         """How many a shard has at least. A summary lags, but the placement shrinks before the shard does."""
@@ -76,6 +81,16 @@ class ShardSummaries:
             known = self._heard.get(summary.shard)
             if known is None or summary.term >= known.term:
                 self._heard[summary.shard] = summary
+            if known is not None and summary.term == known.term and not self._shards.holds(ShardId(summary.shard)):
+                self.expired_count += max(0, summary.expired_count - known.expired_count)
+
+    def reset_expired_counts(self) -> None:
+        """For CONFIG RESETSTAT. The counts that other nodes are told keep growing."""
+        self.expired_count = 0
+        for shard in self._shards.replicas:
+            space = self._shards.snapshot.local[shard].space
+            self._expired_before[shard] = self._expired_before.get(shard, 0) + space.expired_count
+            space.expired_count = 0
 
 
 def _is_voter(configuration: Configuration, node: int) -> bool:

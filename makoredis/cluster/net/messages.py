@@ -278,6 +278,8 @@ class ShardSummary(Wire):
     voters: int
     databases: dict[int, tuple[int, int, int]]
     """By number, of those with keys: the keys, those with a deadline, and an estimate of the mean deadline."""
+    expired_count: int = 0
+    """The leader's counter of expired keys. It is comparable only within a term."""
 
 
 class Summaries(Wire, tag=64):

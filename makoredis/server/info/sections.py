@@ -221,6 +221,7 @@ def _stats(server: "Server") -> Lines:
     exceeding = eviction.exceeding_seconds()
     hits, misses = _hits_and_misses(server)
     ops, input_kbps, output_kbps = server.rates.per_second()
+    expired_elsewhere = server.node.summaries.expired_count
     return {
         "total_connections_received": stats.connections_received,
         "total_commands_processed": server.routes.call_count(),
@@ -237,7 +238,7 @@ def _stats(server: "Server") -> Lines:
         "sync_full": 0,
         "sync_partial_ok": 0,
         "sync_partial_err": 0,
-        "expired_keys": sum(space.expired_count for space in server.node.spaces()),
+        "expired_keys": sum(space.expired_count for space in server.node.spaces()) + expired_elsewhere,
         "expired_stale_perc": "0.00",
         "expired_time_cap_reached_count": 0,
         "expire_cycle_cpu_milliseconds": int(1000 * stats.expiry_seconds),
