@@ -78,7 +78,7 @@ class Replica(ShardReplica):
         self.machines = machines
 
     def _recover(self) -> Participant:
-        wall_us = self.wall_us + self.clock_offset_us
+        wall_us = self.roster.wall_us + self.clock_offset_us
         machines, knowledge = self.machines, self.snapshot.knowledge
         leader = machines.participant
         return machines.recover(self._following(), self.term, knowledge, self.program, self.rng, wall_us, leader)
@@ -210,6 +210,7 @@ class Process:
             loaded.log,
             self.joint_disk,
             self._send_consensus,
+            self.shards.roster,
             self.shards.snapshot,
             program,
             Random(0),
