@@ -24,7 +24,7 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, placed, resizing
+from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, placed, resizing, upgrades
 from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
@@ -45,6 +45,7 @@ SERVERS = {
     "mixed-listening": mixed.Listening,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
+    "upgrades": upgrades.Crowd,
 }
 KINDS = ("model", "cluster", *SERVERS)
 MINUTES = 30

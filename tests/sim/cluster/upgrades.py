@@ -1,0 +1,127 @@
+"""The worlds of `faults` with old and new programs side by side, and an operator who finalizes at any moment."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any
+
+from makoredis.base.errors import Fatal
+from makoredis.base.record import wire_encode
+from makoredis.cluster.membership.members import notes_of
+from tests.sim.cluster import crowd, faults
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.world import MS, Client
+
+OLD, NEW = 1, 2
+"""The highest levels of the two programs."""
+NEW_FORM = b"{level 2}"
+"""Stands for what only the new program reads. It is written only through nodes on which its level is active."""
+
+
+def use(process: Process, level_max: int) -> None:
+    """Restarts a node with a program."""
+    if process.is_up:
+        process.crash()
+    process.settings = replace(process.settings, level_max=level_max)
+    process.start()
+
+
+class Upgrades(faults.World):
+    """Nothing of the new level may reach a node that has not recorded it, and the level rises only by `finalize`.
+
+    To be mixed into a world with clients.
+    """
+
+    milliseconds = 6000
+    think_ms = 100
+
+    def __init__(self, seed: int, shards: int | None = None, **focus: Any) -> None:
+        rng = Random(f"upgrades {seed}")
+        drawn = {"size": rng.choice((3, 3, 4, 5)), "replication_factor": rng.choice((0, 3)), "level_max": OLD}
+        super().__init__(seed, shards, **drawn | focus)
+        for process in self.processes.values():
+            process.start = partial(self._start, process)
+            process.turn = partial(self._turn, process)
+
+    def _start(self, process: Process) -> None:
+        Process.start(process)
+        process.node.inbox.peer_message = partial(self._receive, process, process.node.inbox.peer_message)
+
+    def _receive(self, process: Process, handle: Callable[..., None], sender: int, message: Any, *more: Any) -> None:
+        if NEW_FORM in wire_encode(message):
+            self.events["new forms"] += 1
+            assert process.node.store.identity.level == NEW, f"a new form has reached node {process.id} too early"
+        handle(sender, message, *more)
+
+    def _turn(self, process: Process) -> None:
+        try:
+            Process.turn(process)
+        except Fatal as refusal:
+            assert process.settings.level_max == OLD and "feature level 2" in str(refusal), refusal
+            self.events["refused"] += 1
+            process.crash()
+            process.settings = replace(process.settings, level_max=NEW)
+
+    def turned(self, process: Process) -> None:
+        super().turned(process)
+        if process.node.levels.active == NEW:
+            assert self.events["finalize"], "the level has risen by itself"
+            if self.rng.random() < 0.02 and not self.is_over:
+                self.clock.after(0, partial(self._write_new_form, process, process.node))
+
+    def _write_new_form(self, process: Process, node: Any) -> None:
+        if process.is_up and process.node is node:
+            Client(process, [[b"SET", NEW_FORM, b"1"]])
+
+    def _draw_faults(self) -> list[Callable[[], None]]:
+        unfit = (self._remove_member, self._add_shard)
+        usual = [fault for fault in super()._draw_faults() if fault not in unfit]
+        return usual + [self._upgrade, self._upgrade, self._go_back, self._finalize] * max(1, len(usual) // 2)
+
+    def _upgrade(self) -> None:
+        old = [process for process in self.processes.values() if process.settings.level_max == OLD]
+        for process in self.rng.sample(old, min(len(old), self.rng.choice((1, 1, len(old))))):
+            use(process, NEW)
+
+    def _go_back(self) -> None:
+        """With the same directory. One that has the new level would be refused before anything is loaded."""
+        for process in self._any_up():
+            if process.settings.level_max == NEW and process.node.levels.active == OLD:
+                self.events["went back"] += 1
+                use(process, OLD)
+
+    def _finalize(self) -> None:
+        """Often a node goes back just then, after the leader has counted on it."""
+        self.events["finalize"] += 1
+        self._command("MAKO FINALIZE")
+        end_us = self.clock.now + 200 * MS
+        while self.clock.next_at < end_us and not any(notes_of(_latest(each)).level == NEW for each in self.up()):
+            self.clock.run_next()
+        if self.rng.random() < 0.7:
+            self._go_back()
+
+    def _make_peace(self) -> None:
+        for process in self.processes.values():
+            if process.settings.level_max == OLD:
+                use(process, NEW)
+        super()._make_peace()
+
+    def _operate(self) -> None:
+        if self._lacks_level():
+            self.events["finalize"] += 1
+            self._command("MAKO FINALIZE")
+
+    def _lacks_level(self) -> bool:
+        return any(process.node.levels.active != NEW for process in self.processes.values())
+
+    def _left_of_members(self) -> list[str]:
+        return ["a node lacks the new level"] * self._lacks_level()
+
+
+def _latest(process: Process) -> Any:
+    return process.group(0).core.state.configuration
+
+
+class Crowd(Upgrades, crowd.World):
+    """Strict serializability of transactions on common keys."""
