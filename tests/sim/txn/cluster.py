@@ -295,6 +295,7 @@ class Process:
 
     def stated(self, sender: NodeId, message: Clock) -> None:
         """A node says which groups are quiesced there."""
+        self.shards.stir()
         now = self.world.now_us / 1e6
         for shard, at in self.quiescence.hear(sender, message.quiesced, self.cores, now, self.came_since()).items():
             self.shards.leaders.note_quiesced(shard, at)
@@ -306,6 +307,7 @@ class Process:
 
     def lost(self, node: "Process") -> None:
         """The connection to a node broke."""
+        self.shards.stir()
         for core in self.cores.values():
             core.unreachable(NodeId(node.id))
             core.wake()

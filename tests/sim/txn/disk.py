@@ -43,8 +43,15 @@ class SimulatedDisk:
             batch = self.writing
             for ops, _ in batch:
                 process.rows.write(ops)
-            process.deliver(lambda: [token.written() for _, token in batch])
+            process.deliver(lambda: self._tell(batch))
             self._write()
+
+    def _tell(self, batch: list[tuple[Ops, Any]]) -> None:
+        """As `Node.disk_written` does."""
+        for _, token in batch:
+            token.written()
+            if not token.is_log:
+                self.process.shards.stir()
 
     def crash(self) -> None:
         """A write under way has reached the disk or not."""
