@@ -432,5 +432,8 @@ class TwoPhaseCommit:
         if message.state == Fate.COMMITTED:
             if self._has_own_effects(message):
                 self._commit(transaction, message)
+            else:  # it is decided, so the coordinator's patience no longer delays the next inquiry
+                due_us = self.participant.now_us + self.participant.resolve_after_us
+                transaction.deadline_us = min(transaction.deadline_us, due_us)
         elif message.state == Fate.ABORTED or not transaction.inquiry:
             self._abort(message.id, transaction.prepare.started_ts)

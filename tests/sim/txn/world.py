@@ -115,6 +115,8 @@ class Node:
             participant.tick(self.wall_us())
             if self.ticks % ANNOUNCE_EVERY == 0 and shard in self.watermarks:
                 self.world.announce(self, self.watermarks[shard])
+            if self.world.is_calm and participant.two_phase.is_in_doubt():
+                self.world.end_epoch(shard, participant.epoch)
         self.coordinator.tick(self.wall_us())
         self.snapshot.tick(self.world.now_us / 1e6)
         self.checkpoint()
@@ -615,6 +617,15 @@ class World:
         group.term += 1
         group.leader = None
         self.at(delay_us, self._elect, group)
+
+    def end_epoch(self, shard: int, epoch: int) -> None:
+        """For a leader that is in doubt. While there are faults, these end its epoch."""
+        group = self.groups[shard]
+        if group.term == epoch and group.leader is not None:
+            node = self.nodes[group.leader]
+            self._depose(group, 1000)
+            self.at(0, self._notice, node, group, node.incarnation)
+            self.count("in doubt")
 
     # -- faults
 
