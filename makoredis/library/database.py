@@ -34,6 +34,7 @@ T = TypeVar("T")
 
 DEFAULT_PORT: Final = 6380
 CONNECT_SECONDS: Final = 5.0
+TIMEOUT_SECONDS: Final = 60.0
 BACKOFF_SECONDS_FIRST: Final = 0.001
 BACKOFF_SECONDS_MAX: Final = 0.1
 """After a conflict `run` pauses for a random time, whose bound doubles from the first value to this one."""
@@ -171,12 +172,12 @@ class Database(Table):
         self.close()
 
 
-def connect(*urls: str, timeout: float | None = 60.0, **options: Any) -> Database:
+def connect(*urls: str, timeout: float | None = TIMEOUT_SECONDS, **options: Any) -> Database:
     """Connects to a server, or to any node of a cluster.
 
     Args:
         urls: `redis://`, `rediss://` or `unix://`, as in redis-py. The others are used when the first node fails.
-        timeout: seconds to wait for a reply.
+        timeout: seconds to wait for a reply, and then to repeat a write whose reply was lost.
         options: for redis-py's connections, such as `password` or `ssl_ca_certs`.
 
     Raises: Unavailable, DatabaseError (a wrong password, for example), ValueError for a bad URL.
@@ -186,7 +187,7 @@ def connect(*urls: str, timeout: float | None = 60.0, **options: Any) -> Databas
         node = {"socket_timeout": timeout, "socket_connect_timeout": CONNECT_SECONDS, **options}
         node |= parse_url(url)  # type: ignore[no-untyped-call]
         nodes.append(node if "path" in node else {"port": DEFAULT_PORT, **node})
-    transport = CommandTransport(nodes)
+    transport = CommandTransport(nodes, timeout or TIMEOUT_SECONDS)
     try:
         transport.call("HELLO", 2, is_write=False)  # unlike PING, every user may send it
     except DatabaseError:

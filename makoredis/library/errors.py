@@ -14,4 +14,4 @@ class Unavailable(DatabaseError):
 
 
 class UnknownOutcome(DatabaseError):
-    """The reply to a write was lost. All of the write took effect, or none of it; read before repeating it."""
+    """No node has answered a write in time. All of it took effect, or none of it; read before repeating it."""

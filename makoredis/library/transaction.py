@@ -19,7 +19,8 @@ from typing import Final, Self
 from sortedcontainers import SortedDict
 
 from makoredis.library.errors import Conflict, DatabaseError
-from makoredis.library.transport import CommandTransport, Word
+from makoredis.library.once import Word
+from makoredis.library.transport import CommandTransport
 from makoredis.library.views import Data, Other, ReadView, Row, Span, Stored, WriteView, as_bytes
 
 SCANNED_ROWS_MAX = 100_000

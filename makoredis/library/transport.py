@@ -1,10 +1,13 @@
 """Sends commands to a node over redis-py's connections, and turns failures into the library's errors.
 
-A command is sent again only if that is safe: it only reads, or it certainly has not run. A write whose reply is lost is
-never repeated, because the next connection would be a new session that the server cannot deduplicate.
+A command is sent again only if that is safe: it only reads, it certainly has not run, or it is a write under MAKO ONCE
+(`once`). Where a server refuses MAKO ONCE, the write goes by itself, and is not repeated if its reply is lost.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from threading import Lock
 from typing import Any, Final
 
@@ -12,17 +15,24 @@ import redis
 from redis import exceptions
 
 from makoredis.library.errors import DatabaseError, Unavailable, UnknownOutcome
+from makoredis.library.once import OnceWrite, Refused, Word
 from makoredis.library.views import Other, Row, Span, Stored
 
-Word = bytes | str | int
 Options = Mapping[str, Any]
 """The arguments of a redis-py connection pool."""
+Exchange = Callable[[Any], Any]
+"""Sends something on a connection, and returns the reply."""
 
 PAGE_ROWS_FIRST: Final = 32
 PAGE_ROWS_MAX: Final = 1024
 PAGE_BYTES: Final = 1024 * 1024
 """The pages of a scan grow until they have about this size, or `PAGE_ROWS_MAX` rows."""
 REDIRECTIONS_MAX: Final = 8
+RETRY_PAUSE_SECONDS: Final = 0.05
+RECORD_SECONDS_MIN: Final = 3600
+"""The lifetime of a write's record. Retries end after half of it."""
+PLAIN_SECONDS: Final = 10.0
+"""After a server has refused MAKO ONCE and taken the write without it, it is not tried for this long."""
 _CONNECTIONS_MAX: Final = 1 << 30
 """In place of redis-py's limit: each thread needs at most one."""
 
@@ -34,11 +44,19 @@ class _NotRun(Exception):
 class CommandTransport:
     """Connections to one node, or to several nodes of a cluster. Thread-safe."""
 
-    def __init__(self, nodes: Sequence[Options]) -> None:
+    def __init__(self, nodes: Sequence[Options], retry_seconds: float = 0.0) -> None:
+        """
+        Args:
+            retry_seconds: for how long a write is repeated after its reply was lost; 0: never.
+        """
         self.url: str | None = None
         self._nodes = nodes
         self._current = 0
         """The node that is tried first."""
+        self._retry_seconds = retry_seconds
+        self._plain_until = 0.0
+        self._takes_once = False
+        """Whether the last write under MAKO ONCE was accepted."""
         self._pools: dict[object, redis.ConnectionPool] = {}
         self._lock = Lock()
         self._is_closed = False
@@ -71,11 +89,50 @@ class CommandTransport:
 
     def call(self, *words: Word, is_write: bool) -> Any:
         """A command's reply. Raises: DatabaseError, Unavailable, UnknownOutcome."""
+        if not is_write or not self._retry_seconds or time.monotonic() < self._plain_until:
+            return self._call_any(partial(_ask, words), is_write=is_write)
+        try:
+            return self._write_once(words)
+        except Refused:
+            self._takes_once = False
+        reply = self._call_any(partial(_ask, words), is_write=True)
+        self._plain_until = time.monotonic() + PLAIN_SECONDS
+        return reply
+
+    def _write_once(self, words: Sequence[Word]) -> Any:
+        """Raises: Refused if nothing has run, and what `call` raises."""
+        write = OnceWrite(words, max(RECORD_SECONDS_MIN, int(20 * self._retry_seconds)))
+        last_retry_at = time.monotonic() + write.seconds / 2
+        try:
+            reply = self._call_any(partial(write.ask, is_pipelined=self._takes_once), is_write=True)
+        except UnknownOutcome as lost:
+            reply = self._repeat(write, lost, min(time.monotonic() + self._retry_seconds, last_retry_at))
+        else:  # no other copy can arrive, so the record has no use
+            self._takes_once = True
+            with suppress(DatabaseError):
+                self._call_any(partial(_ask, ("DEL", write.key)), is_write=True)
+        if isinstance(reply, Exception):
+            raise _translated(reply) from reply
+        return reply
+
+    def _repeat(self, write: OnceWrite, lost: UnknownOutcome, deadline: float) -> Any:
+        """Raises: `lost`. No error of a later attempt says what became of the first."""
+        while time.monotonic() < deadline:
+            try:
+                return self._call_any(partial(write.ask, is_pipelined=False), is_write=True)
+            except (Unavailable, UnknownOutcome):
+                time.sleep(RETRY_PAUSE_SECONDS)
+            except (Refused, DatabaseError):
+                break
+        raise lost
+
+    def _call_any(self, exchange: Exchange, *, is_write: bool) -> Any:
+        """Tries the nodes in turn, for as long as nothing can have run."""
         first = self._current
         order = [(first + step) % len(self._nodes) for step in range(len(self._nodes))]
         for attempt, node in enumerate(order):
             try:
-                reply = self._call_node(node, words, is_write=is_write)
+                reply = self._call_node(node, exchange, is_write=is_write)
             except _NotRun as error:
                 failure = error
                 if attempt == 0 and not isinstance(error.__cause__, exceptions.ClusterDownError):
@@ -88,12 +145,12 @@ class CommandTransport:
                 return reply
         raise Unavailable(str(failure)) from failure.__cause__
 
-    def _call_node(self, node: int, words: Sequence[Word], *, is_write: bool) -> Any:
+    def _call_node(self, node: int, exchange: Exchange, *, is_write: bool) -> Any:
         address: dict[str, Any] = {}
         for _ in range(REDIRECTIONS_MAX):
             pool = self._pool("library", node, {"protocol": 2, "decode_responses": False, **address})
             try:
-                return _exchange(pool, words, is_write=is_write)
+                return _exchange(pool, exchange, is_write=is_write)
             except exceptions.MovedError as moved:
                 address = {"host": moved.host, "port": moved.port}
             except exceptions.ClusterDownError as error:
@@ -128,13 +185,17 @@ class CommandTransport:
             pool.disconnect(inuse_connections=False)
 
 
-def _exchange(pool: redis.ConnectionPool, words: Sequence[Word], *, is_write: bool) -> Any:
+def _ask(words: Sequence[Word], connection: Any) -> Any:
+    connection.send_command(*words)
+    return connection.read_response()
+
+
+def _exchange(pool: redis.ConnectionPool, exchange: Exchange, *, is_write: bool) -> Any:
     """Raises: _NotRun, UnknownOutcome, and redis-py's errors for error replies."""
     connection: Any = None
     try:
         connection = pool.get_connection()  # it replaces a connection that the server has closed
-        connection.send_command(*words)
-        return connection.read_response()
+        return exchange(connection)
     except exceptions.AuthenticationError:
         raise
     except (exceptions.ConnectionError, exceptions.TimeoutError, exceptions.InvalidResponse, OSError) as error:
@@ -142,7 +203,7 @@ def _exchange(pool: redis.ConnectionPool, words: Sequence[Word], *, is_write: bo
             raise UnknownOutcome(f"the write may or may not have taken effect: {error}") from error
         raise _NotRun(str(error)) from error
     except BaseException as error:
-        if connection is not None and not isinstance(error, exceptions.ResponseError):
+        if connection is not None and not isinstance(error, exceptions.ResponseError | Refused):
             connection.disconnect()  # after Ctrl-C the next command would get this one's reply
         raise
     finally:
