@@ -149,7 +149,8 @@ class Routes:
         for name, (handler, summary) in _SESSION_COMMANDS.items():
             assert name not in self.by_name, name
             self.by_name[name] = Route(TABLE[name], handler, summary, databases, is_data=False)
-        self.conditional_exec = Route(TABLE["EXEC"], *_SESSION_COMMANDS["EXEC"], databases, is_data=False)
+        plain = self.by_name["EXEC"]
+        self.conditional_exec = Route(plain.row, plain.handler, plain.summary, databases, is_data=False)
         """A route of its own, so that a request's kinds show whether it has conditions."""
         self.conditional_exec.name = CONDITIONAL_EXEC.decode()
         self.conditional_exec.kind |= GUARD
