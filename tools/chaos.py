@@ -3,6 +3,7 @@
     python -m tools.chaos [--seconds N] [--seed S] [--history FILE]      for N seconds, then checks everything
     python -m tools.chaos shards [--seconds N] [--seed S] [--history F]  the same with three shards (conf/3shard.yml)
     python -m tools.chaos placement [--seconds N] [--seed S] …           six shards on nodes that join, leave and die
+    python -m tools.chaos bank [--seconds N] [--without-once]            default clients resend transfers (MAKO ONCE)
     python -m tools.chaos failover [--count N]                           from kill -9 of the leader to the next write
 
 The first two also empty disks, run strangers at members' addresses, and lose a majority for good.
@@ -22,7 +23,7 @@ from pathlib import Path
 from random import Random
 
 from tests.certificates import Authority
-from tests.cluster import disasters, placement_chaos, shards_chaos
+from tests.cluster import bank, disasters, placement_chaos, shards_chaos
 from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts, write_history
@@ -180,7 +181,9 @@ def failover(count: int, quiesce_ms: int = 0, **settings: object) -> list[float]
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Faults against a real cluster")
-    parser.add_argument("what", nargs="?", choices=("faults", "shards", "placement", "failover"), default="faults")
+    kinds = ("faults", "shards", "placement", "bank", "failover")
+    parser.add_argument("what", nargs="?", choices=kinds, default="faults")
+    parser.add_argument("--without-once", action="store_true", help="with bank: the checker should find duplicates")
     parser.add_argument("--seconds", type=float, default=SECONDS)
     parser.add_argument("--seed", type=int, default=int(time.time()))
     parser.add_argument("--history", type=Path)
@@ -206,6 +209,10 @@ def _do(options: argparse.Namespace, settings: dict[str, object]) -> int:
         print(f"{len(times)} kills: median {statistics.median(times):.2f} s, worst {max(times):.2f} s")
         return 0
     print(f"seed {options.seed}")
+    if options.what == "bank":
+        with tempfile.TemporaryDirectory() as folder:
+            print(bank.run(Path(folder), options.seconds, options.seed, uses_once=not options.without_once, **settings))
+        return 0
     if options.what == "placement":
         settings |= placement_chaos.SETTINGS | {"make_faults": placement_chaos.Faults}
     if options.what == "shards":
