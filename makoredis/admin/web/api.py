@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Annotated, Any
-from urllib.parse import unquote_to_bytes, urlencode
+from urllib.parse import quote_from_bytes, unquote_to_bytes, urlencode
 
 import msgspec
 import trio
@@ -26,6 +26,8 @@ from makoredis.server.server import Server
 KEY_BYTES_MAX = 4096
 VALUE_BYTES_MAX = 16 * 1024 * 1024
 JSON_BYTES_MAX = 4096
+IDEMPOTENCY_KEY_BYTES_MAX = 255
+IDEMPOTENCY_SECONDS = 24 * 3600
 LIMIT_DEFAULT = 100
 LIMIT_MAX = 1000
 ROW_OVERHEAD_BYTES = 64
@@ -145,19 +147,56 @@ async def _put(call: Call) -> Response:
     key = _key(call)
     if "content-range" in call.request.headers:  # RFC 9110, 14.5
         raise HttpError(400, "PUT replaces the whole value, so Content-Range is not allowed")
-    while not await call.session.call(b"SET", key, call.body, *await _condition(call, key)):
-        pass
+    if "idempotency-key" in call.request.headers:
+        await _write_once(call, b"SET", key, call.body)
+    else:
+        while not await call.session.call(b"SET", key, call.body, *await _condition(call, key)):
+            pass
     return Response(204, headers=etag_header(xxh3_64_hexdigest(call.body)))
 
 
 async def _delete(call: Call) -> Response:
     key = _key(call)
-    while condition := await _condition(call, key):
-        if await call.session.call(b"DELEX", key, *condition):
-            return Response(204)
-    if not await call.session.call(b"DEL", key):
+    if not await (_write_once(call, b"DEL", key) if "idempotency-key" in call.request.headers else _remove(call, key)):
         raise HttpError(404, "no such key")
     return Response(204)
+
+
+async def _remove(call: Call, key: bytes) -> Any:
+    """Returns how many keys were deleted."""
+    while condition := await _condition(call, key):
+        if await call.session.call(b"DELEX", key, *condition):
+            return 1
+    return await call.session.call(b"DEL", key)
+
+
+async def _write_once(call: Call, name: bytes, key: bytes, *arguments: bytes) -> Any:
+    """Runs a write under MAKO ONCE, and returns the reply of its first execution. Raises: HttpError.
+
+    The request's conditions are checked under WATCH, so that every repeat has the same commands.
+    """
+    session, token = call.session, call.request.headers["idempotency-key"].strip('"').encode()
+    if not 0 < len(token) <= IDEMPOTENCY_KEY_BYTES_MAX:
+        raise HttpError(400, f"Idempotency-Key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")
+    record = b"__once__:%b:%b" % (quote_from_bytes(session.user).encode(), token)
+    block = [(b"MAKO", b"ONCE", record, b"%d" % IDEMPOTENCY_SECONDS), (name, key, *arguments)]
+    replies = None
+    while replies is None:
+        if call.request.is_conditional:
+            await session.call(b"WATCH", key)
+        try:
+            await _condition(call, key)
+        except HttpError as error:
+            if error.status not in (404, 409, 412):
+                raise
+            await session.call(b"UNWATCH")
+            # The first execution may have made the condition false. With these conditions only a record answers.
+            replies = await session.transact(block, b"NX", record, b"XX", record)
+            if replies is None:
+                raise
+        else:
+            replies = await session.transact(block)
+    return replies[-1]
 
 
 async def _condition(call: Call, key: bytes) -> tuple[bytes, ...]:

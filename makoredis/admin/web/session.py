@@ -36,6 +36,7 @@ _STATUS_BY_PREFIX = {
     ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY", "NOREPLICAS", "MASTERDOWN", "ERR max number of clients"): 503,
     ("UNKNOWN",): 504,
     ("OOM", "MISCONF"): 507,
+    ("the key of MAKO ONCE was already used",): 422,
 }
 _OTHER_STATUS = 409
 """Commands are well-formed by construction, so any other error is about the state of a key or of the cluster."""
@@ -53,7 +54,8 @@ class CommandError(HttpError):
 class Session:
     """Runs commands one at a time."""
 
-    def __init__(self, stream: trio.SocketStream) -> None:
+    def __init__(self, stream: trio.SocketStream, user: bytes) -> None:
+        self.user = user
         self._stream = stream
         self._parser = ReplyParser()
 
@@ -63,6 +65,15 @@ class Session:
         if isinstance(reply, Error):
             raise CommandError(error_text(reply))
         return reply
+
+    async def transact(self, commands: Sequence[Sequence[bytes]], *conditions: bytes) -> Any:
+        """EXEC's reply for a block. Raises: HttpError with the first error."""
+        await self.call(b"MULTI")  # if that is refused, the commands must not run one by one
+        *queued, executed = await self.call_all([*commands, (b"EXEC", *conditions)])
+        for reply in [*queued, *(executed if isinstance(executed, list) else [executed])]:
+            if isinstance(reply, Error):
+                raise CommandError(error_text(reply).removeprefix("EXECABORT Transaction discarded because of: "))
+        return executed
 
     async def call_all(self, commands: Sequence[Sequence[bytes]]) -> list[Any]:
         """The replies of a pipeline, errors included. Raises: HttpError."""
@@ -90,7 +101,7 @@ async def open_session(
     login = _login(request.headers.get("authorization"))
     sock = await bridge.call(partial(_admit, server, cast(socket.socket, connection.socket)))
     async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
-        session = Session(stream)
+        session = Session(stream, login[1] if login else b"default")
         try:
             await session.call(b"HELLO", b"3", *login)
         except CommandError as error:
