@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from threading import Thread
 
 from makoredis.admin.archive.archive import Archive, Stopped, open_store
 from makoredis.admin.archive.archiver import Archiver, Policy
@@ -61,7 +62,8 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
         except KeyboardInterrupt:
             raise Failed("interrupted; if keys were written already, run again with --replace") from None
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: archive.stop.set())
+        # The handler may interrupt this thread while it holds the event's lock.
+        signal.signal(number, lambda *_: Thread(target=archive.stop.set).start())
     with suppress(Stopped):
         Archiver(archive, address, Policy(options.keep, options.full_every, options.node_log_max)).run()
     return {"archive": archive.location, "text": f"{archive.location}: the archiver has stopped"}

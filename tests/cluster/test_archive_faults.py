@@ -1,0 +1,130 @@
+"""Transfers across shards under kills and resharding, with the archiver killed too: every moment restores exactly."""
+
+import time
+from collections import Counter
+from dataclasses import dataclass
+from itertools import count
+from math import inf
+from pathlib import Path
+from random import Random
+
+import pytest
+import redis
+
+from tests.cluster.archiving import Archiver, ctl, now_ts, ts_of
+from tests.cluster.processes import Cluster, Node, wait_for
+from tests.cluster.threads import Threads
+
+ACCOUNTS = 24
+BALANCE = 1000
+CLOCK_OFFSET_MS = 20
+"""A new leader's timestamps are ahead of the wall clock by so much, until the clock has caught up."""
+SETTINGS = {
+    "shards": 3,
+    "disk_ballast_bytes": 0,
+    "checkpoint_log_bytes": 20_000,
+    "max_clock_offset_ms": CLOCK_OFFSET_MS,
+}
+
+
+@dataclass
+class Transfer:
+    source: int
+    target: int
+    begun_ts: int
+    acknowledged_ts: float = inf
+
+
+class Bank(Threads):
+    """Each transfer also writes a receipt, so a restored state shows exactly which transfers it has."""
+
+    def __init__(self, cluster: Cluster, seed: int) -> None:
+        super().__init__()
+        self.transfers: dict[int, Transfer] = {}
+        self._numbers = count()
+        with cluster[1].client() as client:
+            client.mset({f"account:{number}": BALANCE for number in range(ACCOUNTS)})
+        for node in cluster.nodes[:3]:
+            self.run(self._transfer, node, Random(seed + node.id))
+
+    def _transfer(self, node: Node, rng: Random) -> None:
+        with node.client() as client:
+            while not self.is_over.wait(0.01):
+                number, (source, target) = next(self._numbers), rng.sample(range(ACCOUNTS), 2)
+                transfer = self.transfers[number] = Transfer(source, target, now_ts())
+                block = client.pipeline().decr(f"account:{source}").incr(f"account:{target}")
+                try:
+                    block.set(f"receipt:{number}", 1).execute()
+                    transfer.acknowledged_ts = now_ts()
+                except redis.RedisError:
+                    time.sleep(0.1)
+
+    def go_on(self) -> None:
+        since = now_ts()
+        wait_for(lambda: sum(since < each.acknowledged_ts < inf for each in list(self.transfers.values())) > 30, "work")
+
+    def check(self, restored: Node, ts: int) -> None:
+        found = restored.contents(is_replica=False)
+        numbers = {int(key[8:]) for key in found if key.startswith(b"receipt:")}
+        balances = [int(found[b"account:%d" % number]) for number in range(ACCOUNTS)]
+        assert sum(balances) == ACCOUNTS * BALANCE
+        received = Counter(self.transfers[number].target for number in numbers)
+        received.subtract(self.transfers[number].source for number in numbers)
+        assert balances == [BALANCE + received[number] for number in range(ACCOUNTS)]
+        due_ts = ts - CLOCK_OFFSET_MS * 1000
+        assert not {number for number, each in self.transfers.items() if each.acknowledged_ts < due_ts} - numbers
+        assert not [number for number in numbers if self.transfers[number].begun_ts > ts]
+
+
+def restore_random_moments(tmp_path: Path, archiver: Archiver, bank: Bank, first_ts: int, rng: Random) -> None:
+    last_ts = archiver.wait()
+    shown = archiver.status("--verify")
+    assert not shown["gaps"] and ts_of(shown["periods"][0]["from"]) <= first_ts
+    with Cluster(tmp_path / "target", 1, disk_ballast_bytes=0).start() as target:
+        for ts in [last_ts, *(rng.randrange(first_ts, last_ts) for _ in range(20))]:
+            archiver.restore(target[1], ts)
+            bank.check(target[1], ts)
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
+def test_random_moments_under_kills_and_resharding(tmp_path: Path, seed: int) -> None:
+    rng, options = Random(seed), ("--full-every", "4s")
+    with Cluster(tmp_path, **SETTINGS).start() as cluster, Archiver(tmp_path).start(cluster[1], *options) as archiver:
+
+        def restart(node: Node) -> None:
+            node.kill()
+            bank.go_on()
+            cluster.start(node)
+
+        with Bank(cluster, seed) as bank:
+            first_ts = archiver.wait()
+            restart(cluster[1])
+            ctl("-p", cluster[1].port, "add-shard")
+            ctl("-p", cluster[1].port, "--no-wait", "reshard", 0, 4000, 4)
+            archiver.kill()
+            archiver.start(cluster[2], *options)
+            restart(rng.choice(cluster.nodes))
+            archiver.kill()  # the shard is gone before its log is fetched
+            ctl("-p", cluster[1].port, "remove-shard", 2)
+            restart(rng.choice(cluster.nodes))
+            archiver.start(cluster[3], *options)
+            bank.go_on()
+        restore_random_moments(tmp_path, archiver, bank, first_ts, rng)
+
+
+def test_replicas_move_to_another_node_while_the_archiver_is_down(tmp_path: Path) -> None:
+    """Each shard has one replica, so only the node that gave it away has the log."""
+    cluster = Cluster(tmp_path, replication_factor=1, **SETTINGS)
+    with cluster.start(), Archiver(tmp_path).start(cluster[1]) as archiver:
+        with Bank(cluster, 1) as bank:
+            first_ts = archiver.wait()
+            archiver.kill()
+            bank.go_on()
+            ctl("-p", cluster[1].port, "add-shard")
+            ctl("-p", cluster[1].port, "rebalance")
+            cluster.join()
+            wait_for(lambda: any("deleted its replica" in node.output() for node in cluster.nodes), "a replica moves")
+            bank.go_on()
+            archiver.start(cluster[1])
+        restore_random_moments(tmp_path, archiver, bank, first_ts, Random(1))
+        wait_for(lambda: not any(node.info("mako")["archive_kept_log_bytes"] for node in cluster.nodes), "logs go")
