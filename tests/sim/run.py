@@ -7,6 +7,7 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers.
+`once` resends transfers under MAKO ONCE.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`.
 Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
@@ -24,7 +25,7 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, placed, resizing, upgrades
+from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, once, placed, resizing, upgrades
 from tests.sim.cluster.system import System
 from tests.sim.txn.run import Simulation
 
@@ -43,6 +44,7 @@ SERVERS = {
     "mixed": mixed.Crowd,
     "mixed-foretold": mixed.Foretold,
     "mixed-listening": mixed.Listening,
+    "once": once.World,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
     "upgrades": upgrades.Crowd,
