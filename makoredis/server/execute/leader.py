@@ -16,6 +16,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Ticket
+from makoredis.server.execute import limits
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.loop import Execution
 from makoredis.server.execute.performing import Performer
@@ -185,9 +186,11 @@ class Leader:
                 shards = NO_SHARDS.union(*in_place.awaited_shards(request.names()).values())
                 author = request.id if request.way == SIGNED and request.is_write else 0
                 groups.setdefault((request.is_write, shards, author), []).append(request)
+        if alone:  # first, since one may be slow: the others' deadlines count from behind it
+            self._submit(batch, alone)
+            self._is_clock_fresh = False
         for key in sorted(groups, key=_order):
             self._run_group(participant, batch.of(groups[key]), is_write=key[0])
-        self._submit(batch, alone)
 
     def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
         """Runs the recorded requests that a successor would repeat exactly, and votes for them. Returns the others."""
@@ -249,7 +252,7 @@ class Leader:
             requests = batch.requests
             execution = self._begin(participant, is_write=is_write)
             tries: dict[Request, list[Gate]] | None = None
-            count = 0
+            count, is_slow = 0, False
             for request in requests:
                 execution.run(request)
                 if request.blocked_on is not None:
@@ -258,18 +261,23 @@ class Leader:
                 if execution.tries is not None:
                     tries = {**(tries or {}), request: execution.tries}
                 count += 1
-                if execution.is_full():
+                is_slow = request.stop != NO_STOP and self._was_slow(request)
+                if is_slow or execution.is_full():
                     break
             if count == len(requests):
                 self._commit(execution, batch, tries)
                 return
             self._commit(execution, batch.of(requests[:count]), tries)
             batch = batch.of(requests[count:])
-            if is_write and participant.is_synchronous:  # their keys may be locked now
+            # Their keys may be locked now; or a slow script runs again, and they are to stay behind it.
+            if (is_write and participant.is_synchronous) or is_slow:
                 for request in batch.requests:
                     request.set_result(b"", 0, NO_NANOS, NO_STOP)
                 batch.wait_at(None, 0)
                 return
+
+    def _was_slow(self, request: Request) -> bool:
+        return request.stop == Stop.DECLINED and self.node.now() - self.shards.turn_began > limits.PIPELINE_SECONDS_MAX
 
     def _admit(self, participant: Participant, batch: Batch) -> list[Request]:
         """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""

@@ -257,6 +257,7 @@ class Eviction:
             return None
         if not (replica.has_lease() or replica.is_leaseless()):
             return None
+        replica.announce()
         victims = self._of_shards.get(shard)
         if victims is None or victims.participant is not participant:
             victims = self._of_shards[shard] = Victims(participant)

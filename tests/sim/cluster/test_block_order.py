@@ -174,3 +174,15 @@ def test_select_takes_effect_in_a_pipeline_that_times_out() -> None:
     client = world.send(node, "SET a 1", "SELECT 2", "SET b 1")
     world.run(5000)
     assert replies(client)[1] == "OK" and client.session.database == 2
+
+
+def test_an_eviction_is_logged_in_its_turn() -> None:
+    """Not at the next tick, though no request has been for that shard."""
+    world, node = deploy("alone")
+    world.ask(node, "SET victim 1", "CONFIG SET maxmemory-policy allkeys-random")
+    world.run(20)
+    server, log = world.node(node).server, world.leader().group().core.state.log
+    before, eviction = log.last_index, server.eviction
+    world.node(node).deliver(lambda: eviction._evict_from(eviction._victims(1), eviction._policy, 1, 0.0))
+    world.run(3)
+    assert eviction.evicted_count == 1 and log.last_index == before + 1
