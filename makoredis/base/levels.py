@@ -4,7 +4,6 @@ A program supports every level up to `LEVEL_MAX`, and always reads all their mes
 writes only those of the cluster's active level (`cluster.identity.levels`), so that older programs can run beside it.
 """
 
-import os
 from typing import Final
 
 FIRST_LEVEL: Final = 1
@@ -15,5 +14,5 @@ ARCHIVE: Final = 2
 RETRIES: Final = 2
 """Idempotency keys, conditions and rollback in MULTI."""
 
-LEVEL_MAX: Final = int(os.environ.get("MAKOREDIS_UNFINISHED_LEVEL", FIRST_LEVEL))
-"""The forms of level 2 may still change, so only tests turn it on."""
+LEVEL_MAX: Final = 2
+"""CONTRIBUTING.md says how to add a level."""

@@ -1,65 +1,56 @@
-"""Nodes of different versions work together, and on each other's data, where the numbers of protocol and format are the
-same. So nothing of what they say or write may change without its number. The format's may grow while a cluster runs, if
-nothing new is written before all nodes read it (docs/adr/0058).
+"""No message, effect, stored form or data command changes without a new feature level (docs/adr/0058).
 
-The files beside this one tell what each number stands for. ACCEPT_GOLDEN=1 takes over what has changed if the number is
-another one; with the same number only new fields at the end of a record that may be missing. Older nodes drop these
-without a word: that has to be right in a cluster of which half is upgraded, and on the way back. Where nothing but a
-name has changed, change it there by hand.
+`level1.txt` has all forms of the first level, and each later file those that its level adds or extends. ACCEPT_GOLDEN=1
+rewrites the file of the highest level, unless that is released or an earlier form would change. Where only a name or a
+module has changed, edit the files by hand.
 """
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
-from typing import Any
+from pkgutil import walk_packages
 
 import pytest
 
-from makoredis.admin.web.reports import Report
+import makoredis
+from makoredis.admin.member import Member
 from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
-from makoredis.cluster.membership import members
-from makoredis.cluster.net import chunked_stream as lanes
-from makoredis.cluster.net import messages
+from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
+from makoredis.base.record import Wire
+from makoredis.cluster.membership import joining
+from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.state import backup, snapshot_stream
 from makoredis.commands.registry import load
-from makoredis.commands.search.questions import QUESTIONS
-from makoredis.consensus import messages as consensus_messages
 from makoredis.consensus.types import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
-from makoredis.data import slot_goals
 from makoredis.data.encoding import encode_moved, encode_value
 from makoredis.data.values import Document, Hash, List, Set, SortedSet, Stream, TimeSeries, Value
 from makoredis.data.values.stream_group import Consumer, Group, Pending
 from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
-from makoredis.search.definition import Definition
-from makoredis.server.execute import operations
 from makoredis.storage import layout, log, state
-from makoredis.txn import entries
-from makoredis.txn.commit import messages as txn_messages
-from makoredis.txn.shard import slot_migration as handover
-from makoredis.txn.state import checkpoint
-from makoredis.upgrade import format2
-from tests.golden.formats.shapes import are_only_longer, shapes
+from makoredis.storage.directory import Identity
+from makoredis.txn.commit.messages import Fate, Refusal
+from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.storage.conftest import open_test_store
 
-load()
-STATE = [
-    *(entries.EntryPayload, members.Notes, checkpoint.ShardCheckpoint, slot_goals.StoredTable),
-    Definition,
+RELEASED_LEVEL = 1
+"""The files up to this level never change again."""
+
+OTHER_FORMS = [
+    *(Identity, Member, joining.Request, joining.Offer, joining.Roster, joining.Search, joining.Found),
+    *(backup.FrameKind, Refusal, Fate),
 ]
-MESSAGES = [
-    *(messages.PeerMessage, consensus_messages.Message, txn_messages.Message, Report),
-    *(txn_messages.Refusal, txn_messages.Fate),
-    *(operations.Operation, operations.Voted, operations.Fetched, operations.Looked, operations.Surveyed),
-    *(question.found for _, question in sorted(QUESTIONS.items())),
-    *(handover.Operation, handover.Left, handover.Described, snapshot_stream.StreamHeader, lanes.PieceHead),
-]
-FORMATS: dict[str, tuple[object, list[Any]]] = {
-    "protocol": ((messages.PROTOCOL_VERSION, layout.FORMAT_VERSION), MESSAGES + STATE),
-    "disk": (layout.FORMAT_VERSION, [EntryKind, HardState, state.Checkpoint, *STATE]),
-    "backup": (backup.FORMAT_VERSION, [backup.FrameKind, backup.BackupHead]),
-    "format2": (2, [format2.StateBlob, format2.Notes]),
-}
+"""JSON records, and enumerations that are stored as numbers. `Wire` records are found by themselves."""
+
+
+def wire_records(base: type = Wire) -> Iterator[type]:
+    for each in base.__subclasses__():
+        is_inverse = each.__module__.startswith("makoredis.data.effects.") and each.__struct_config__.tag is None
+        if each.__module__.startswith("makoredis.") and not is_inverse:  # those stay in memory
+            yield each
+            yield from wire_records(each)
 
 
 def values() -> dict[str, Value]:
@@ -113,35 +104,66 @@ def stored_rows(folder: Path) -> Iterator[str]:
     rows += next(own_log.truncate_prefix_ops(Index(1)))
     rows.append(log.hard_state_op(shard, HardState(term, NodeId(1), Index(2))))
     rows += writer.finish(SnapshotMetadata(Index(1), term, Configuration((NodeId(1),))), b"blob")
-    for key, row in rows:
-        yield f"row_{key.hex()}, {'deleted' if row is None else row[:100].hex()}"
+    for at, (key, row) in enumerate(rows):
+        yield f"row_{at:02}_{key.hex()}, {'deleted' if row is None else row[:100].hex()}"
 
 
-@pytest.mark.parametrize("name", FORMATS)
-def test_no_format_changes_without_its_number(name: str, tmp_path: Path) -> None:
-    version, roots = FORMATS[name]
-    now = [f"version {version}", *shapes(roots), *encoded_values()]
-    now += stored_rows(tmp_path / "data") if name == "disk" else ()
-    path = Path(__file__).with_name(f"{name}.txt")
-    before = path.read_text("utf-8").splitlines() if path.exists() else [""]
-    if now != before and os.environ.get("ACCEPT_GOLDEN"):
-        assert now[0] != before[0] or are_only_longer(before, now), f"{path.name}: this needs another version"
-        path.write_text("\n".join(now) + "\n", encoding="utf-8")
-    elif now != before:
-        changed = "\n".join(sorted(set(now) ^ set(before)))
-        pytest.fail(f"{path.name} says otherwise; see the top of {Path(__file__).name}:\n{changed}")
+def present_forms(folder: Path) -> dict[str, str]:
+    for module in walk_packages(makoredis.__path__, "makoredis."):
+        with suppress(ModuleNotFoundError):  # an optional dependency; such a module declares no record
+            import_module(module.name)
+    numbers = (
+        f"numbers, peer protocol {PROTOCOL_VERSION}, disk format {layout.FORMAT_VERSION}, "
+        f"backup format {backup.FORMAT_VERSION}, snapshot stream {snapshot_stream.STREAM_VERSION}"
+    )
+    records = shapes([*wire_records(), *OTHER_FORMS])
+    commands = [f"command.{name}" for name in sorted(load())]
+    return by_name([numbers, *records, *encoded_values(), *stored_rows(folder), *commands])
+
+
+def file_of(level: int) -> Path:
+    return Path(__file__).with_name(f"level{level}.txt")
+
+
+def recorded_forms(level: int) -> dict[str, str]:
+    """All that a program of this level knows."""
+    forms: dict[str, str] = {}
+    for path in map(file_of, range(FIRST_LEVEL, level + 1)):
+        forms |= by_name(path.read_text("utf-8").splitlines() if path.exists() else ())
+    return forms
+
+
+def test_no_form_changes_without_a_new_level(tmp_path: Path) -> None:
+    now, recorded = present_forms(tmp_path / "data"), recorded_forms(LEVEL_MAX)
+    if now != recorded and os.environ.get("ACCEPT_GOLDEN"):
+        earlier = recorded_forms(LEVEL_MAX - 1)
+        assert LEVEL_MAX > RELEASED_LEVEL, f"level {LEVEL_MAX} is released; add one as CONTRIBUTING.md says"
+        assert not broken_forms(earlier, now), "a new level may only add records, optional fields and values"
+        added = [f"{line}\n" for name, line in now.items() if earlier.get(name) != line]
+        file_of(LEVEL_MAX).write_text("".join(added), encoding="utf-8")
+    elif now != recorded:
+        changed = "\n".join(sorted({*now.values()} ^ {*recorded.values()}))
+        pytest.fail(f"these differ from level {LEVEL_MAX}; see 'A new feature level' in CONTRIBUTING.md:\n{changed}")
+
+
+@pytest.mark.parametrize("level", range(FIRST_LEVEL + 1, LEVEL_MAX + 1))
+def test_a_level_keeps_the_forms_of_the_one_before(level: int) -> None:
+    assert not broken_forms(recorded_forms(level - 1), recorded_forms(level))
 
 
 @pytest.mark.parametrize(
-    ("line", "is_right"),
+    ("lines", "is_right"),
     [
-        ("a.Beat 7, term int, round int, last? int, more? int", True),
-        ("a.Beat 7, term int, round int, more? int, last? int", False),
-        ("a.Beat 7, term int, round int, last? int, more int", False),
-        ("a.Beat 7, term int, round int", False),
-        ("a.Beat 7, term int, round int, last? int\na.Note, at int", True),
-        ("a.Beat 7, term int, round int, last? int\na.Other 8, at int", False),
+        ("a.Beat 7, term int, last? int, more? int\na.Kind, 0 A", True),
+        ("a.Beat 7, term int, last? int\na.Kind, 0 A, 1 B\na.Other 8, at int", True),
+        ("a.Beat 7, term int, more? int, last? int\na.Kind, 0 A", False),
+        ("a.Beat 7, term int, last? int, more int\na.Kind, 0 A", False),
+        ("a.Beat 7, term int, last? int|none\na.Kind, 0 A", False),
+        ("a.Beat 8, term int, last? int\na.Kind, 0 A", False),
+        ("a.Beat 7, term int\na.Kind, 0 A", False),
+        ("a.Kind, 0 A", False),
     ],
 )
-def test_what_may_change_with_the_same_number(line: str, is_right: bool) -> None:
-    assert are_only_longer(["a.Beat 7, term int, round int, last? int"], line.splitlines()) == is_right
+def test_what_a_new_level_may_change(lines: str, is_right: bool) -> None:
+    before = by_name(["a.Beat 7, term int, last? int", "a.Kind, 0 A"])
+    assert (not broken_forms(before, by_name(lines.splitlines()))) == is_right
