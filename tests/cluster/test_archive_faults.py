@@ -118,11 +118,13 @@ def test_replicas_move_to_another_node_while_the_archiver_is_down(tmp_path: Path
     with cluster.start(), Archiver(tmp_path).start(cluster[1]) as archiver:
         with Bank(cluster, 1) as bank:
             first_ts = archiver.wait()
-            archiver.kill()
-            bank.go_on()
             ctl("-p", cluster[1].port, "add-shard")
+            ctl("-p", cluster[1].port, "balancer", "off")
+            new = cluster.join()
+            wait_for(lambda: new.info("mako")["archives"], "the archiver has reached the new node")
+            archiver.kill()
             ctl("-p", cluster[1].port, "rebalance")
-            cluster.join()
+            ctl("-p", cluster[1].port, "--no-wait", "balancer", "on")
             wait_for(lambda: any("deleted its replica" in node.output() for node in cluster.nodes), "a replica moves")
             bank.go_on()
             archiver.start(cluster[1])
