@@ -56,6 +56,7 @@ RUNS = {
     "commit-when-frozen": Run("WriteAB", "Leaders12", "MayCommit <- Always3", "AcknowledgedIsDurable"),
     "forget-outcomes": Run("WriteAB", "Leaders12", "HasForgotten <- Always1", "AcknowledgedIsDurable"),
     "log-only-writes": Run("Copy", "Leaders21", "IsLogged <- WhereItWrites", "AcknowledgedIsDurable"),
+    "commit-without-effects": Run("Copy", "Leaders21", "IsEnough <- Always3", "AcknowledgedIsDurable"),
     "serve-too-early": Run("WriteAB", "Leaders13", "Serves <- SinceElected", "SnapshotIsConsistent"),
     "max-for-min": Run("WriteAB", "Leaders12", "GlobalWatermark <- LargestWatermark", "SnapshotIsConsistent"),
     "read-without-lease": Run("WriteB_ReadB", "Leaders12", "HasLease <- Always2", "StrictlySerializable"),

@@ -195,8 +195,22 @@ Prepare(s, e, t) ==
           SeenVector(s, e, t) \union {[shard |-> s, epoch |-> e, ts |-> r.ts] : r \in SeenBy(s, e, t)})
   /\ UNCHANGED <<log, chosen, said>>
 
-\* Until the vote is frozen the coordinator's word is enough, then it takes that of another who has committed.
-MayCommit(s, e, t) == Has(s, e, t, "frozen") => \E o \in Parts[t] \ {s} : HasSome(o, t, "committed")
+\* A shard logs only its own effects. Those of a transaction that reads and writes are computed by its coordinator, and
+\* other shards have them only in the memory of a leader that has committed. A later leader knows just the outcome.
+Computed == {t \in Txns : Workload[t].reads # {} /\ Writes[t] # {}}
+Reports(o, f, t) == Has(o, f, t, "committed") \/ (Serves(o, f) /\ \E r \in Range(log[o][f]) : r.txn = t)
+HasEffects(o, f, t) == t \in Computed => Has(o, f, t, "committed")
+IsEnough(o, f, t) == HasEffects(o, f, t)
+
+\* Until the vote is frozen the coordinator's word is enough, then it takes that of another who has committed, with the
+\* effects. Otherwise the participant stays undecided until its epoch ends.
+Reporters(s, t) == {p \in (Parts[t] \ {s}) \X (1..Max(Range(Leaders))) : p[2] <= Epoch(p[1]) /\ Reports(p[1], p[2], t)}
+Believed(s, t) == {p \in Reporters(s, t) : IsEnough(p[1], p[2], t)}
+MayCommit(s, e, t) == Has(s, e, t, "frozen") => Believed(s, t) # {}
+
+\* What the record of a commit may hold: the effects of t, or none of them ("").
+Applied(s, e, t) ==
+  {t} \union {"" : p \in {p \in Believed(s, t) : Has(s, e, t, "frozen") /\ ~ HasEffects(p[1], p[2], t)}}
 
 \* Who takes part logs a record, also one that only reads there.
 IsLogged(s, t) == t \notin ReadOnly
@@ -210,7 +224,8 @@ Commit(s, e, t) ==
               others == Prepared(s, e) \ {t}
           IN  /\ ~ IsBroken(DecidedVector(t), Known(s, e))
               /\ IF IsLogged(s, t)
-                 THEN Log(s, e, Closable(s, e, Max({Clock(s, e), ts}), others), Known(s, e), t, ts, DecidedVector(t))
+                 THEN \E u \in Applied(s, e, t) :
+                        Log(s, e, Closable(s, e, Max({Clock(s, e), ts}), others), Known(s, e), u, ts, DecidedVector(t))
                  ELSE UNCHANGED log
   /\ UNCHANGED <<chosen, begun, votes>>
 
