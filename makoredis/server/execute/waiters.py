@@ -95,6 +95,8 @@ class Waiters:
             awaited.names[name] = None
         if waiter.request is None and is_exact(waiter.queue):
             awaited.ready.update(dict.fromkeys(waiter.names))  # something may have come since its last try
+            if any(self._has_wrong_type(name, waiter.queue) for name in waiter.names):
+                self._wake(waiter)
         elif waiter.request is None and (is_new or (old is not None and old.request is not None)):
             self._wake(waiter)
 
@@ -175,6 +177,10 @@ class Waiters:
         if kind == SORTED_SET:
             return isinstance(value, SortedSet) and len(value) > kept_back
         return kind != READERS or isinstance(value, Stream)
+
+    def _has_wrong_type(self, name: Name, kind: str) -> bool:
+        value = self.participant.space.databases[name[0]].get(name[1])
+        return value is not None and not (isinstance(value, List) if kind == LIST else isinstance(value, SortedSet))
 
     def _wake(self, waiter: Waiter) -> Gate:
         self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))

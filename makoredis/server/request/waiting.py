@@ -4,6 +4,9 @@ A command is tried like any other. If all its keys are in one shard, the leader 
 it. Otherwise this node registers with the leaders of its keys, and tries again when one of them wakes it. Nothing is
 polled.
 
+A try over several shards is a transaction in all their logs. So a worker that had to wait, and asks for the same keys
+again, only registers: the leaders wake it at once if they have something. It is tried before it may time out.
+
 This node keeps the timeout. To end a parked request it retries it with an operation that does nothing: the leader
 answers from its deduplication table if it has served the request, and never serves it afterwards.
 """
@@ -35,6 +38,8 @@ _PAUSED_MS = 100
 """A try that is due during CLIENT PAUSE is put off by so much."""
 _AS_TIMEOUT = b"timeout"
 """For `BlockedClient.ends_with`, since the reply to a timeout is known only after the first try."""
+_POPS = frozenset(("BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"))
+"""Their arguments are keys and a timeout."""
 
 
 @dataclass(slots=True, eq=False)
@@ -57,6 +62,7 @@ class BlockedClient:
     """0: never, or not known yet."""
     is_trying: bool = False
     tried_at: float = 0.0
+    """0: never."""
     is_woken: bool = False
     parked_attempt: int = 0
     """The attempt that its leader has parked; 0: none."""
@@ -90,6 +96,8 @@ class Waiting:
         self.waiters: dict[int, BlockedClient] = {}
         """By session."""
         self.woken: list[BlockedClient] = []
+        self._idle: dict[int, tuple[BlockedClient, int]] = {}
+        """By session, its last command and its protocol then, if that was a pop that waited for several shards."""
         self._trying: dict[int, BlockedClient] = {}
         self._times: list[tuple[int, int, int]] = []
         """A heap of Unix milliseconds, a serial number and a session: when a client may have something due."""
@@ -107,7 +115,24 @@ class Waiting:
         is_caching = session.tracking is not None and session.tracking.is_caching
         waiter = BlockedClient(session, route, argv, argv, self.node.now(), is_silent, is_caching)
         self.waiters[session.id] = waiter
-        self._try(waiter)
+        blocked = self._expected(waiter)
+        if blocked is None:
+            self._try(waiter)
+        else:
+            self.requests.begin(session)
+            self._on_blocked(waiter, blocked)
+
+    def _expected(self, waiter: BlockedClient) -> Blocked | None:
+        """What a try would most likely say, if the command repeats a pop that had to wait; the keys in any order."""
+        session, argv = waiter.session, waiter.argv
+        idle = self._idle.pop(session.id, None)
+        if idle is None or session.tracking is not None or session.has_ended or session.is_ahead:
+            return None
+        last, protocol = idle
+        is_alike = last.route is waiter.route and protocol == session.protocol and last.asked[-1] == argv[-1]
+        if not is_alike or set(last.asked[1:-1]) != set(argv[1:-1]) or lacks_leader(self.shards, waiter.names()):
+            return None
+        return None if last.blocked is None else changed(last.blocked, keys=argv[1:-1])
 
     # -- tries
 
@@ -288,6 +313,9 @@ class Waiting:
         waiter.ends_with = waiter.ends_with or reply
         if waiter.is_trying:
             return
+        if not waiter.tried_at and waiter.ends_with is _AS_TIMEOUT:
+            self._try(waiter)  # the reply says that all keys were empty at one moment
+            return
         if not waiter.parked_attempt:
             self._give_up(waiter)
             return
@@ -324,11 +352,15 @@ class Waiting:
 
     def _end(self, waiter: BlockedClient, reply: bytes) -> None:
         self.forget(waiter.session)
+        has_waited = waiter.tried_at - waiter.began > self.node.now() - waiter.tried_at  # for longer than a try takes
+        if len(waiter.known_by) > 1 and waiter.route.name in _POPS and (has_waited or waiter.ends_with is _AS_TIMEOUT):
+            self._idle[waiter.session.id] = (waiter, waiter.session.protocol)
         self.router.accounts.answered(waiter.session, waiter.route, waiter.asked, reply, waiter.nanos)
         self.clients.reply(waiter.session, b"" if waiter.is_silent else reply)
 
     def forget(self, session: Session) -> None:
         """A client waits no longer, or is gone."""
+        self._idle.pop(session.id, None)
         waiter = self.waiters.pop(session.id, None)
         if waiter is None:
             return
