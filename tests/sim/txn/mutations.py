@@ -294,6 +294,13 @@ class ForgetsOutcomes(TwoPhaseCommit):
         return result
 
 
+class CommitsWithoutEffects(TwoPhaseCommit):
+    """Commits on the word of a leader that knows the outcome, but not this shard's effects."""
+
+    def _has_own_effects(self, answer: Any) -> bool:
+        return True
+
+
 class ShowsRowsAsTheyAre(Participant):
     """Captures rows for a checkpoint as if they were of now, whatever is prepared."""
 
@@ -439,6 +446,7 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "step-down-as-is": lambda: Machines(participant=StepsDownAsItIs),
     "forget-undo": lambda: Machines(participant=ForgetsUndoTooEarly),
     "forget-outcomes": lambda: voting(ForgetsOutcomes),
+    "commit-without-effects": lambda: voting(CommitsWithoutEffects),
     "row-past-vote": lambda: Machines(participant=ShowsRowsAsTheyAre),
     "late-copy": lambda: Machines(participant=ExecutesLateCopies),
     "late-copy-of-gone": lambda: Machines(participant=ForgetsClosedSessions),
@@ -476,6 +484,8 @@ FOCUS: dict[str, dict[str, Any]] = {
         "chosen_us": 1000,
         "is_synchronous": False,
     },
+    # A shard has to miss a commit, and the leader that has it to fail over before it is asked.
+    "commit-without-effects": _FAILOVERS | {"shards": 3, "misses_commits": True, "cut_every_us": 0, "chosen_us": 1000},
     # A session has to go from shard to shard faster than their leaders' clocks differ, and readers to look meanwhile.
     "forget-what-clients-saw": {
         "shards": 3,

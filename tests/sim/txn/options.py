@@ -15,6 +15,8 @@ class Options:
     factor: int = 0
     """How many nodes have a replica of each shard; 0: all (only with real cores)."""
     loss: float = 0.0
+    misses_commits: bool = False
+    """Whether the last participant never gets a commit with effects from its coordinator (only in the model)."""
     duplication: float = 0.0
     delay_us: int = 1000
     skew_us: int = 0

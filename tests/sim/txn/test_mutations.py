@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.sim.txn.mutations import MUTATIONS, is_noticed
+from tests.sim.txn.mutations import MUTATIONS, focus_of, is_noticed
+from tests.sim.txn.run import Simulation
 
 AT_ONCE = [
     "abort-alone",
@@ -10,6 +11,7 @@ AT_ONCE = [
     "apply-stragglers",
     "break-promise",
     "checkpoint-stragglers",
+    "commit-without-effects",
     "final-too-high",
     "in-place-late-copies",
     "in-place-past-locks",
@@ -29,6 +31,7 @@ AT_ONCE = [
 OF_THE_MODEL = {
     "in-place-late-copies": "connections do not repeat messages, and clients of several nodes are not gathered there",
     "commit-in-newer-epoch": "elections take longer than a coordinator hopes",
+    "commit-without-effects": "only the model loses commits on purpose; whole servers have a scenario for it",
     "serve-too-early": "a leader of Raft begins when all before its term is chosen, so it closes that alike",
 }
 """What does not apply to real cores and disks, and why."""
@@ -75,3 +78,8 @@ def test_a_broken_rule_is_noticed_at_once(name: str) -> None:
 @pytest.mark.parametrize("name", AT_ONCE_ON_REAL_CORES)
 def test_a_broken_rule_is_noticed_at_once_on_real_cores(name: str) -> None:
     assert any(is_noticed(name, seed, is_cluster=True) for seed in range(12))
+
+
+@pytest.mark.parametrize("seed", [7, 13, 18, 20])
+def test_missed_commits_do_no_harm_with_the_rule(seed: int) -> None:
+    assert not Simulation(seed, focus=focus_of("commit-without-effects")).run()

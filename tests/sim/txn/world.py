@@ -13,7 +13,7 @@ from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.txn.commit.coordinator import Coordinator, Finished
-from makoredis.txn.commit.messages import Aborted, Committed, Message, Part, Prepared, Refused
+from makoredis.txn.commit.messages import Aborted, Commit, Committed, Message, Part, Prepared, Refused
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.entries import decode_payload
@@ -333,6 +333,9 @@ class World:
         self.transmit(sender, self.nodes[node], self._deliver, self.nodes[node], None, wire_encode(message))
 
     def send_to_leader(self, sender: Node, shard: int, message: Any) -> None:
+        is_computed = self.options.misses_commits and type(message) is Commit and bool(message.effects)
+        if is_computed and shard == message.effects[-1][0] and not self.is_calm:
+            return
         group = self.groups[shard]
         believed = [node.id for node in self.nodes if shard in node.participants]
         target = group.leader
