@@ -296,7 +296,7 @@ def restore_requests(space: Keyspace, deadlines: Deadlines) -> Iterator[tuple[in
             if value is not None and not 0 < deadline <= now_ms:
                 if not (isinstance(value, Hash) and value.deadlines):  # it may go with its last field
                     deadlines[number, deadline // MINUTE_MS] += 1
-                yield number, (b"RESTORE", key, b"%d" % deadline, dump(value, config), b"ABSTTL")
+                yield number, (b"RESTORE", key, b"%d" % deadline, dump(value, config, compressible_bytes=0), b"ABSTTL")
 
 
 def _batches(requests: Iterator[tuple[int, Words]]) -> Iterator[list[tuple[int, Words]]]:

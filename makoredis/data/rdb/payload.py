@@ -11,7 +11,7 @@ from makoredis.data.rdb.decode import read_value
 from makoredis.data.rdb.encode import type_of, write_value
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.reader import Reader
-from makoredis.data.rdb.writer import Writer
+from makoredis.data.rdb.writer import COMPRESSIBLE_BYTES, Writer
 from makoredis.data.values import Value
 
 _VERSION_BYTES = 2
@@ -19,9 +19,9 @@ _CHECKSUM_BYTES = 8
 FOOTER_BYTES = _VERSION_BYTES + _CHECKSUM_BYTES
 
 
-def dump(value: Value, config: DataConfig) -> bytes:
+def dump(value: Value, config: DataConfig, compressible_bytes: int = COMPRESSIBLE_BYTES) -> bytes:
     """The payload of a value."""
-    writer = Writer()
+    writer = Writer(compressible_bytes)
     type = type_of(value, config)
     writer.byte(type)
     write_value(writer, type, value, config)
