@@ -182,6 +182,8 @@ class Page:
             peaks = [best(found, server=server, workload=workload, in_flight=depth) for server in SERVERS]
             name = workload if depth == 1 else f"{workload}, {depth} in flight"
             rows.append([name, *(_cell(peak, peaks[0]) for peak in peaks)])
+        lone = [best(found, server=server, workload="app", clients=1) for server in SERVERS]
+        rows.append(["app, one client", *(_cell(each, lone[0]) for each in lone)])
         app = {server: best(found, server=server, workload="app", in_flight=1) for server in SERVERS}
         return {
             "app_keys": shown(found, lambda each: f"{each.options['keys']:,}"),
