@@ -33,6 +33,8 @@ def extract_release(folder: Path, commit: str = RELEASE) -> Path:
 def _python_in(tree: Path, *words: object) -> dict[str, Any]:
     """Arguments for `subprocess` that run Python on the sources in a tree, whatever is installed."""
     environment = {**os.environ, "PYTHONPATH": str(tree)}
+    if tree != ROOT:  # an extracted tree is temporary, and compiling it takes most of each start
+        environment.pop("PYTHONDONTWRITEBYTECODE", None)
     return {"args": [sys.executable, "-u", *map(str, words)], "cwd": tree, "env": environment}
 
 
