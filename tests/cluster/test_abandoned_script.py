@@ -3,19 +3,10 @@
 import socket
 
 import pytest
-import redis
 
 from tests.cluster.processes import Cluster, wait_for
 
 ENDLESS = b"EVAL \"redis.call('set', KEYS[1], 'lost') while true do end\" 1 k\r\n"
-
-
-def is_busy(node):
-    try:
-        node.client().get("k")
-    except redis.ResponseError as error:
-        return str(error).startswith("BUSY")
-    return False
 
 
 @pytest.mark.parametrize("shards", [1, 3])
@@ -30,7 +21,7 @@ def test_the_next_leader_does_not_run_it(tmp_path, shards):
         leader.client().config_set("busy-reply-threshold", 100)
         with socket.create_connection(("127.0.0.1", follower.port), 60) as connection:
             connection.sendall(ENDLESS)
-            wait_for(lambda: is_busy(leader), "the leader runs the script")
+            wait_for(lambda: "slow script" in leader.output(), "the leader runs the script")
         leader.kill()
         for node in (follower, other):
             assert node.client().append("k", "!")
