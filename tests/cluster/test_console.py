@@ -115,7 +115,7 @@ def test_history_events_and_silence(tmp_path: Path, capsys: pytest.CaptureFixtur
         cluster[4].start("--zone", "west")
         words = ["--port", str(cluster[1].port)]
         assert makoctl.main([*words, "add", "4", f"{cluster[4].host}:{cluster[4].peer_port}"]) == 0
-        zones = [line.split()[-1] for line in capsys.readouterr().out.splitlines()[2:7]]
+        zones = [line.split()[-2] for line in capsys.readouterr().out.splitlines()[2:7]]
         assert zones == ["ZONE", "east", "east", "-", "west"]
         assert makoctl.main([*words, "reshard", "0", "9", "2"]) == 0
         wait_event(http, "node 4 joined the cluster")
