@@ -38,7 +38,7 @@ def test_a_cluster_grows_heals_and_shrinks(tmp_path, capsys):
         assert sorted(nodes_by_shard().values()) == [[1, 2, 3], [2, 3, 4]]
         table = ctl("status", node=4)
         assert "replication factor 3, balancer on" in table
-        assert next(line for line in table.splitlines() if "rack7" in line).split()[-5:-1] == ["eu", "a", "rack7", "1"]
+        assert next(line for line in table.splitlines() if "rack7" in line).split()[-6:-2] == ["eu", "a", "rack7", "1"]
         held, other = sorted(nodes_by_shard(), key=lambda shard: 4 not in nodes_by_shard()[shard])
         assert "whose voters are 1, 2, 3" in ctl("transfer", 4, "--shard", other, status=1)
         ctl("transfer", 4, "--shard", held)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.makoctl import main
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.net.messages import PROTOCOL_VERSION, Clock, Hello, encode_peer_message
 from makoredis.storage.layout import FORMAT_VERSION
 from resp.encode import encode_command
@@ -36,9 +37,8 @@ def test_a_peer_with_a_clock_ahead_is_refused(tmp_path: Path, capsys: pytest.Cap
 
 
 def _call(node: Node, caller: Node, ahead_ms: int) -> socket.socket:
-    hello = Hello(
-        PROTOCOL_VERSION, "makoredis", caller.id, 7, _now_us() + ahead_ms * 1000, format=FORMAT_VERSION
-    )
+    clock_us = _now_us() + ahead_ms * 1000
+    hello = Hello(PROTOCOL_VERSION, "makoredis", caller.id, 7, clock_us, format=FORMAT_VERSION, level_max=LEVEL_MAX)
     sock = socket.create_connection(("127.0.0.1", node.peer_port), 30)
     sock.sendall(encode_command([encode_peer_message(hello)]))
     return sock

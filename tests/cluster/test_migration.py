@@ -107,7 +107,7 @@ def test_a_node_is_killed_at_every_step_and_then_gets_a_second_shard(release: Pa
             assert migrated_rows(path) == rows, f"killed after {path.name} batches"
 
         assert node.start().process.wait(WAIT_SECONDS) == 1
-        assert "format version 3, this makoredis reads up to 2" in node.output()
+        assert "format version 4, this makoredis reads up to 2" in node.output()
         node.kill()
         cluster.use(None).start()
         assert_equal(expected, read_all(node))
