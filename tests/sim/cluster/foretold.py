@@ -107,14 +107,27 @@ class Client:
     def _shut_down(self, connection: Connection) -> None:
         """Its side; it is answered all the same, unless it would have to wait for a leader, and then hung up on."""
 
+        requests, dropped = connection.process.server.requests, []
+        drop = requests._drop_if_abandoned
+
+        def note_drop(session: Any) -> bool:
+            """After CLIENT REPLY OFF, no error says so."""
+            is_dropped = drop(session)
+            dropped.extend([session] * (is_dropped and session is connection.session))
+            return is_dropped
+
         def closed() -> None:
-            if self.connection is connection:
+            if self.connection is connection and dropped:
+                self._give_up()
+                self.connect()
+            elif self.connection is connection:
                 silent = [self.asked.ask(request) for request in self.unanswered]
                 assert not any(silent), f"client {self.requests.name!r} was hung up on: {self.unanswered}"
                 self.unanswered = []
                 self._give_up()
                 self.connect()
 
+        requests._drop_if_abandoned = note_drop
         connection.socket.on_close, self.is_shut_down = closed, True
         connection.say()
 
