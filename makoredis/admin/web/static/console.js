@@ -34,10 +34,10 @@ function showTotals({ nodes, shards, replication_factor, is_balancing, feature_l
     "Shards available": `${data.filter(shard => !shard.outage).length} of ${data.length}`,
     "Under-replicated": format.count(data.filter(shard => shard.voters_up < shard.voters_wanted).length),
     ...(replication_factor && { "Replicas per shard": `${replication_factor}, balancer ${is_balancing ? "on" : "off"}` }),
-    "Feature level": `${feature_level}`,
     "Keys": format.count(sum(data.map(shard => shard.keys))),
     "Commands": format.rate(charts.latest("commands")),
     "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
+    "Feature level": `${feature_level}`,
     ...(archives && { "Restorable up to": archive_restorable_ms ? `${format.duration(archive_age_ms / 1000)} ago` : "nothing yet" }),
   };
   byId("totals").replaceChildren(...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
