@@ -281,13 +281,14 @@ class Leader:
 
     def _admit(self, participant: Participant, batch: Batch) -> list[Request]:
         """Drops late copies. With synchronous execution an earlier group may have locked keys of this one."""
-        in_place, admitted = participant.in_place, list[Request]()
-        for request in batch.requests:
-            if participant.is_synchronous and in_place.locked(request.names(), is_exclusive=request.is_write):
-                self._submit(batch, [request])
-            elif in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
-                admitted.append(request)
-        return admitted
+        in_place, requests = participant.in_place, batch.requests
+        while participant.is_synchronous:  # those that queue for locks may stand in the way of further ones
+            locked = [each for each in requests if in_place.locked(each.names(), is_exclusive=each.is_write)]
+            if not locked:
+                break
+            self._submit(batch, locked)
+            requests = [each for each in requests if each not in locked]
+        return [each for each in requests if in_place.admit(batch.incarnation, each.id, each.sequence, each.attempt)]
 
     def _begin(self, participant: Participant, *, is_write: bool) -> Execution:
         access = participant.in_place.access

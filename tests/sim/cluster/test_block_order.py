@@ -3,6 +3,7 @@ the log, whatever stands between its writes."""
 
 import pytest
 
+from tests.sim.cluster.crowd import Throng
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, replies
 
@@ -186,3 +187,8 @@ def test_an_eviction_is_logged_in_its_turn() -> None:
     world.node(node).deliver(lambda: eviction._evict_from(eviction._victims(1), eviction._policy, 1, 0.0))
     world.run(3)
     assert eviction.evicted_count == 1 and log.last_index == before + 1
+
+
+def test_a_request_that_queues_for_locks_does_not_break_its_batch() -> None:
+    """With synchronous execution, it queued for a key of a request that had been admitted already."""
+    Throng(89387338).run()
