@@ -54,8 +54,8 @@ class Balancer:
         self.is_stopping = False
         """Whether the node is about to stop. It reports like a full one, which gets no leadership and no replica."""
         self._log = log
-        self._at_rest: Cluster | None = None
-        """The last state for which the planner had no step."""
+        self._at_rest: tuple[Cluster, Placement] | None = None
+        """The last state for which the planner had no step, and the placement that was recorded then."""
         self._plan_due = 0.0
         self._overrides: dict[str, int | str] = {}
         """As they were last logged."""
@@ -85,7 +85,7 @@ class Balancer:
 
     def _plan(self, current: Configuration, now: float) -> None:
         cluster = self.cluster(current)
-        if cluster == self._at_rest:
+        if (cluster, placement_of(current)) == self._at_rest:
             return
         self._plan_due = now + PLAN_SECONDS
         steps = plan(cluster)
@@ -94,7 +94,7 @@ class Balancer:
             if not steps and _is_empty(cluster, node):
                 target = leaving(target, NodeId(node))
         if target == current:
-            self._at_rest = cluster
+            self._at_rest = (cluster, placement_of(current))
             return
         self.membership.change(target)
         for step in steps:

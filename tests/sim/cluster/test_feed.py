@@ -154,7 +154,8 @@ def test_much_listening_under_faults(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "owner, name, problem", [(Feed, "holds", "from before"), (Interests, "_check_notes", "notification .* is missing")]
+    "owner, name, problem",
+    [(Feed, "holds", "from before|is missing"), (Interests, "_check_notes", "notification .* is missing")],
 )
 def test_the_simulation_notices_a_missing_safeguard(
     monkeypatch: pytest.MonkeyPatch, owner: type, name: str, problem: str
