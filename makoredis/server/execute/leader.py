@@ -264,13 +264,15 @@ class Leader:
                 is_slow = request.stop != NO_STOP and self._was_slow(request)
                 if is_slow or execution.is_full():
                     break
-            if count == len(requests):
+            if is_slow:  # it runs again, and the others start again behind it
+                for request in requests[count:]:
+                    request.set_result(b"", 0, NO_NANOS, NO_STOP)
+            if is_slow or count == len(requests):
                 self._commit(execution, batch, tries)
                 return
             self._commit(execution, batch.of(requests[:count]), tries)
             batch = batch.of(requests[count:])
-            # Their keys may be locked now; or a slow script runs again, and they are to stay behind it.
-            if (is_write and participant.is_synchronous) or is_slow:
+            if is_write and participant.is_synchronous:  # their keys may be locked now
                 for request in batch.requests:
                     request.set_result(b"", 0, NO_NANOS, NO_STOP)
                 batch.wait_at(None, 0)

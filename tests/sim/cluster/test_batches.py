@@ -75,7 +75,7 @@ def test_a_script_that_takes_long_goes_alone(world: SpreadWorld, node: int, monk
     executed = world.count_transactions(3)
     clients = [world.send(node, ["EVAL", script, "1", "a"]) for script in (COUNT, long, COUNT)]
     world.run(200)
-    assert last_replies(clients) == [1, 3, 2] and executed() == 2
+    assert last_replies(clients) == [1, 2, 3] and executed() == 3
 
 
 @HERE_AND_ELSEWHERE

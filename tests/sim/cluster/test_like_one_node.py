@@ -69,4 +69,5 @@ def test_changes_are_announced_in_order_and_soon(world, node, listens):
         world.ask(1, f"SET {key} 1")
     world.run(20)
     pushes = replies(listener)[before:]
-    assert [push[2].split(":")[1] if len(push) == 4 else push[1][0] for push in pushes] == keys
+    named = [[push[2].split(":")[1]] if len(push) == 4 else push[1] for push in pushes]  # BCAST joins a turn's keys
+    assert [key for each in named for key in sorted(each, key=keys.index)] == keys
