@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.cluster.net.batch_messages import ForgetWaiter
 from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.shard.in_place import InPlace
 from tests.sim.cluster.spread import SpreadWorld
@@ -96,18 +97,38 @@ def test_each_element_is_popped_once(seed):
     Queues(seed).run()
 
 
+def lose_the_end_of_a_wait():
+    """The leader has had the retry that ends a parked pop, but never hears that its client waits no more."""
+    queues = Queues(0)
+    world = queues.world
+    world.node(3).node.inbox.receivers[ForgetWaiter] = lambda sender, message: None
+    queues.consumers[0].say([b"BLPOP", b"a", b"0.02"])
+    world.until(lambda: len(replies(queues.consumers[0])) == 2)
+    queues.pushed.append("job")
+    world.ask(3, "RPUSH a job")
+    world.run(100)
+    queues.check()
+
+
+def run_with_faults():
+    """Seed 2 comes first only to save time."""
+    for seed in (*range(2, SEEDS_MAX), 0, 1):
+        Queues(seed).run()
+
+
+def test_a_pop_that_has_timed_out_gets_nothing():
+    lose_the_end_of_a_wait()
+
+
 MUTATIONS = {
-    "forget-served-waiter": (InPlace, "add_answer", lambda *arguments: None),
-    "serve-recalled-waiter": (AskedLast, "is_last", lambda *arguments: True),
+    "forget-served-waiter": (InPlace, "add_answer", lambda *arguments: None, run_with_faults),
+    "serve-recalled-waiter": (AskedLast, "is_last", lambda *arguments: True, lose_the_end_of_a_wait),
 }
-FIRST_SEEDS = {"forget-served-waiter": 2, "serve-recalled-waiter": 10}
-"""Seeds that catch a mutation. They only save time."""
 
 
 @pytest.mark.parametrize("name", MUTATIONS)
 def test_a_broken_rule_is_noticed(name, monkeypatch):
-    monkeypatch.setattr(*MUTATIONS[name])
-    first = FIRST_SEEDS[name]
+    *mutation, story = MUTATIONS[name]
+    monkeypatch.setattr(*mutation)
     with pytest.raises(AssertionError, match="an element is lost"):
-        for seed in (*range(first, SEEDS_MAX), *range(first)):
-            Queues(seed).run()
+        story()
