@@ -24,6 +24,8 @@ CLIENTS = 100
 """On each of the nodes 1 and 2."""
 QUEUE_MAX = 20
 """Transactions that wait for locks at one leader."""
+RATE_MIN = 550
+"""Per second. Rounds of the two nodes overlap at first; once they take turns, as after a fault, it is 600."""
 
 
 class LoopingClient(Client):
@@ -124,7 +126,7 @@ def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[Sprea
     fault(world, crowd)
     crowd.run(1500)
     rate, attempts = crowd.run(1000)
-    assert rate >= rate_before / 2
+    assert rate_before >= 2 * RATE_MIN and rate >= RATE_MIN
     assert attempts < 0.1
     assert crowd.longest_queue <= QUEUE_MAX
     crowd.stop_and_check()
