@@ -47,7 +47,7 @@ $(VENV)/.ready: $(VENV)/.packages setup.py $(SOURCES)
 	@test setup.py -ot $@ || rm -rf build
 	@echo "Installing makoredis."
 	@test -n "$(MAKOREDIS_PLAIN)" || test "$(PACKAGE)" != . || \
-		echo "Compiling its hot modules takes about two minutes the first time; MAKOREDIS_PLAIN=1 skips that."
+		echo "Compiling its hot modules takes about three minutes the first time; MAKOREDIS_PLAIN=1 skips that."
 	@$(PIP) --no-build-isolation --no-deps --force-reinstall $(PACKAGE)
 	@test -z "$(MAKOREDIS_PLAIN)" || echo "Not compiled, so requests cost a fifth more; 'make clean setup' compiles."
 	@test -n "$(MAKOREDIS_PLAIN)" || $(VENV)/bin/makoredis --version | grep -qw compiled || \
@@ -57,7 +57,7 @@ $(VENV)/.ready: $(VENV)/.packages setup.py $(SOURCES)
 run: $(VENV)/.ready ## Serves on 127.0.0.1:6380 with data in ./makoredis-data (PORT=, DIR=, ARGS=)
 	@exec $(VENV)/bin/makoredis --port $(PORT) --dir $(DIR) $(ARGS)
 
-test: setup ## Runs the tests, in a quarter of an hour (ARGS= for a part; ARGS='-n 0 -s' one at a time, with output)
+test: setup ## Runs the tests, in 15 to 20 minutes (ARGS= for a part; ARGS='-n 0 -s' one at a time, with output)
 ifeq ($(ARGS),)
 	@$(MAKE) --no-print-directory --keep-going --jobs 3 lane-clusters lane-servers lane-simulations
 else
