@@ -1,4 +1,4 @@
-"""Transactions run in place for clients of the leader's node, as in the server (`makoredis.server.batching`)."""
+"""Transactions run in place for clients of the leader's node, as in the server (`makoredis.server.execute`)."""
 
 from collections.abc import Callable, Iterable, Sequence
 
