@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from makoredis.admin import demo, examples, follow, rdb_tool
@@ -40,9 +41,9 @@ from makoredis.base.ids import NodeId
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
 from makoredis.cluster.node import Node
-from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
 from makoredis.server.config.redis_conf import RedisConf, is_redis_conf, split_command_line
+from makoredis.server.server import Server
 from makoredis.storage.directory import MEMBER_FILE, worker_directories
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import FORMAT_VERSION
@@ -123,13 +124,14 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
         raise ConfigError(NEEDS_FACTOR)
     if options.observer and settings.members:
         raise ConfigError("--observer is for a node that joins; add --join HOST:PORT")
-    before_clients = None if new is None else recording(new, directory)
+    prepare = None if new is None else recording(new, directory)
     if options.repair and not options.join:
         with _stopped_by_sigterm():
-            before_clients = _repair(Repair(file, node, config.tls.of_tools()), directory)
+            prepare = _repair(Repair(file, node, config.tls.of_tools()), directory)
         settings = replace(settings, members=(), witnesses=())
-    if len(settings.members) < 2:  # otherwise the file has all addresses, and no node can found a cluster alone
-        before_clients = _with_lookout(before_clients, config, read_seeds(options.join or ()))
+    # With more members the file has all addresses, and no node can found a cluster alone.
+    seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
+    before_clients = partial(_before_clients, prepare, seeds)
     if has_workers:
         return Workers(config, settings, count).run(before_clients, stops_with_stdin=options.stop_with_stdin)
     return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
@@ -153,15 +155,11 @@ def _stopped_by_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, before)
 
 
-def _with_lookout(
-    before_clients: Callable[[Node], None] | None, config: Config, seeds: list[Address]
-) -> Callable[[Node], None]:
-    def attach(node: Node) -> None:
-        node.identity.look_for = Lookout(node, config, seeds).look_for
-        if before_clients is not None:
-            before_clients(node)
-
-    return attach
+def _before_clients(prepare: Callable[[Node], None] | None, seeds: list[Address] | None, server: Server) -> None:
+    if seeds is not None:
+        server.polls.add(Lookout(server.node, server.config, seeds).poll)
+    if prepare is not None:
+        prepare(server.node)
 
 
 def _check_recovery(options: argparse.Namespace) -> None:

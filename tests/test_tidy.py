@@ -65,6 +65,17 @@ LONG_FUNCTIONS = {
 }
 """Functions that may be longer, each with its reason."""
 
+SET_LATER = {
+    "then": "the continuation of one request",
+    "before": "a step of one MULTI block",
+    "bounds": "the bounds of one run",
+    "handler": "a decorator of the FUNCTION commands",
+    "batch": "the batch that one request is in",
+    "on_event": "the handler of one socket",
+    "snapshots": "a replica's snapshot transfers need its checkpointer, which needs the replica",
+}
+"""Attributes that may be given a callback from outside their object, each with its reason."""
+
 _LEFT_UNDONE = re.compile(r"\b(TODO|FIXME|XXX)\b")
 
 CODE = ("makoredis", "makobench", "resp")
@@ -329,3 +340,24 @@ def test_the_folders_of_the_server_import_one_way() -> None:
                 if order.index(folder) < order.index(path.parent.name) and not is_for_types:
                     wrong.append(f"{_name(path)}: {node.module}")
     assert not wrong, "\n".join(wrong)
+
+
+def _callbacks_set_later(path: Path) -> Iterator[tuple[int, str]]:
+    """Line and attribute wherever another object is given `self`, a function of this file, a lambda or a partial."""
+    nodes = list(ast.walk(_tree(path)))
+    methods = {each for node in nodes if isinstance(node, ast.ClassDef) for each in node.body}
+    functions = [node for node in nodes if isinstance(node, ast.FunctionDef) and not node.decorator_list]
+    own = {"self", *(f"self.{each.name}" if each in methods else each.name for each in functions)}
+    for node in nodes:
+        for target in node.targets if isinstance(node, ast.Assign) else ():
+            for slot, value in zip(getattr(target, "elts", [target]), getattr(node.value, "elts", [node.value])):
+                if isinstance(slot, ast.Attribute) and ast.unparse(slot.value) != "self":
+                    text = ast.unparse(value)
+                    if text in own or text.startswith(("lambda", "partial(")):
+                        yield node.lineno, slot.attr
+
+
+def test_collaborators_arrive_through_constructors() -> None:
+    paths = _files("makoredis/cluster", "makoredis/server", "makoredis/admin", "makoredis/library")
+    found = [(f"{_name(path)}:{line}", name) for path in paths for line, name in _callbacks_set_later(path)]
+    assert [each for each in found if each[1] not in SET_LATER] == []

@@ -22,7 +22,7 @@ from makoredis.base.addresses import Address
 from makoredis.base.config import PEER_PORT_OFFSET
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.joining import Found, Search
-from makoredis.cluster.membership.members import Notes
+from makoredis.cluster.membership.members import Notes, notes_of
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
 
@@ -50,8 +50,18 @@ class Lookout:
         self._found: deque[Found] = deque()
         self._due = 0.0
 
-    def look_for(self, missing: Sequence[NodeId], notes: Notes) -> None:
-        """Called by the node while it has no connection from these members."""
+    def poll(self) -> bool:
+        """To be called at each tick. It is never finished."""
+        node = self._node
+        if node.transport is not None and (self._found or node.now() >= self._due):
+            if missing := node.identity.missing():
+                self._look_for(missing, notes_of(node.metadata.core.state.configuration))
+            else:
+                self._found.clear()
+                self._due = node.now() + ROUND_SECONDS
+        return False
+
+    def _look_for(self, missing: Sequence[NodeId], notes: Notes) -> None:
         node, identity = self._node, self._node.identity
         while self._found:
             found = self._found.popleft()

@@ -31,13 +31,12 @@ from makoredis.base.config import (
 from makoredis.base.errors import Fatal
 from makoredis.base.record import record
 from makoredis.cluster.net.names import wait_for_own_name
-from makoredis.cluster.net.own_address import OwnAddress
-from makoredis.cluster.node import Node, open_node
+from makoredis.cluster.node import Clients, Node, open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.info.cluster import warnings
-from makoredis.server.memory.meter import MemoryMeter, release_free_pages
+from makoredis.server.memory.meter import release_free_pages
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.server import Server
@@ -100,17 +99,16 @@ def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
     if server.node.settings.listen is None:
         return
     host, port = server.node.settings.listen
-    OwnAddress(server.node, server.config.table.values).attach(server.config.table.joint_hooks)
     wait_for_own_name(host, progress)
     try:
-        server.node.connect(server.reactor)
+        server.connect()
     except OSError as error:
         raise ConfigError(f"cannot listen for other nodes on {host} port {port}: {error.strerror}") from None
 
 
 def start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[Node], None] | None = None
-) -> tuple[Server, "Web | None"]:
+    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None = None
+) -> tuple[Server, Recorder, "Web | None"]:
     """Listens, then loads the data while `Loading` answers. It changes no setting of the process, and after an error
     it holds no port and no directory, because the library calls it too.
 
@@ -118,6 +116,12 @@ def start(
     """
     directory, loading = Path(config.directory), Loading(config)
     listeners = listen_for_clients(config, loading)
+
+    def load(clients: Clients) -> Node:
+        node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings, clients)
+        undo.callback(node.close, saves=False)
+        return node
+
     with ExitStack() as undo:
         undo.callback(listeners.move, Places((), 0))
         undo.callback(listeners.close_unix)
@@ -127,27 +131,25 @@ def start(
         with loading:
             if settings.members:  # a node that joins gets its data from the cluster
                 first_start.load_redis_files(config, settings, loading.report)
-            memory = MemoryMeter()
-            node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings)
-            undo.callback(node.close, saves=False)
-            server = Server(config, node, memory)
+            server = Server(config, load, Recorder)
             _listen_for_peers(server, loading.report)
             if before_clients is not None:
-                before_clients(node)
+                before_clients(server)
         undo.pop_all()
     server.listeners.take_over(listeners)
     loading.hand_over(server.reactor.doors)
-    return server, web
+    assert isinstance(server.reporter, Recorder)
+    return server, server.reporter, web
 
 
 def _start(
-    config: Config, settings: NodeSettings, before_clients: Callable[[Node], None] | None
-) -> tuple[Server, "Web | None"]:
+    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None
+) -> tuple[Server, Recorder, "Web | None"]:
     """`start`, for a node that has the process to itself."""
 
-    def loaded(node: Node) -> None:
+    def loaded(server: Server) -> None:
         if before_clients is not None:
-            before_clients(node)
+            before_clients(server)
         gc.freeze()  # what was loaded stays
         release_free_pages()
 
@@ -156,17 +158,17 @@ def _start(
     if address_file := os.environ.get(ADDRESS_FILE):
         tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
     collector.tame()
-    server, web = start(config, settings, loaded)
+    server, recorder, web = start(config, settings, loaded)
     if address_file:
         host, port, has_tls = server.listeners.bound_address()
         tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")
-    return server, web
+    return server, recorder, web
 
 
 def serve(
     config: Config,
     settings: NodeSettings,
-    before_clients: Callable[[Node], None] | None = None,
+    before_clients: Callable[[Server], None] | None = None,
     *,
     stops_with_stdin: bool = False,
     supervision: Supervision | None = None,
@@ -184,14 +186,13 @@ def serve(
     _raise_open_files(config)
     if supervision is not None:
         config.places = replace(config.places, workers=supervision.workers)
-    server, web = _start(config, settings, before_clients)
+    server, recorder, web = _start(config, settings, before_clients)
     addresses = ", ".join(_addresses(config, server))
     recovered = _recovered(server.node, time.monotonic() - started)
     banner = (
         f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
         f"{recovered}"
     )
-    recorder = Recorder(server)
     if web is not None:
         web.attach(server, recorder)
         banner += f"; watch it on http://{web.address}/"

@@ -56,6 +56,7 @@ from makoredis.cluster.start_checks import check_members
 from makoredis.placement.model import Labels
 from makoredis.server.config.config import Config
 from makoredis.server.net.listeners import Endpoint, open_listeners, open_shared
+from makoredis.server.server import Server
 from makoredis.storage.directory import WORKER_PREFIX, DataDirectory, worker_directories
 from makoredis.version import VERSION
 
@@ -156,7 +157,7 @@ class Workers:
         """The exit status, once the workers are being stopped."""
         self._kill_at = 0.0
         self._is_daemon = False
-        self._before_first: Callable[[Node], None] | None = None
+        self._before_first: Callable[[Server], None] | None = None
 
     # -- what `WorkerSetup` needs
 
@@ -272,7 +273,7 @@ class Workers:
 
     # -- the supervisor
 
-    def run(self, before_first: Callable[[Node], None] | None, *, stops_with_stdin: bool) -> int:
+    def run(self, before_first: Callable[[Server], None] | None, *, stops_with_stdin: bool) -> int:
         """Supervises until all workers have stopped. Returns the exit status. Raises: ConfigError, Fatal, OSError.
 
         Args:

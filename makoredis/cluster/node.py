@@ -21,9 +21,10 @@ from makoredis.cluster.full_disk import FullDisk
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.loader import GroupLoader, initialise, stored_shards
 from makoredis.cluster.group.local_replicas import LocalReplicas
-from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.group.log_owner import Host, Written
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.identity.driver import NodeIdentity
 from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.membership.connectivity import Connectivity
@@ -83,11 +84,17 @@ class Clients(Protocol):
         ...
 
 
-class Node:
+class Node(Host):
     """The replicas that this process hosts."""
 
     def __init__(
-        self, store: Store, durability: Durability, databases: int, config: DataConfig, settings: NodeSettings
+        self,
+        store: Store,
+        durability: Durability,
+        databases: int,
+        config: DataConfig,
+        settings: NodeSettings,
+        clients: Clients,
     ) -> None:
         self.store = store
         self.durability = durability
@@ -99,15 +106,18 @@ class Node:
         self.catching_up = CatchingUp(uptime_seconds())
         self.quiescence = Quiescence(settings.id, settings.max_staleness_seconds)
         self.clocks = PeerClocks(settings.max_clock_offset_ms, _wall_us)
-        self.clients: Clients
-        """Set by the server, before anything is heard of peers."""
+        self.clients = clients
+        """It is not called before `load` has returned."""
         self.now = uptime_seconds
         self.inbox = Inbox(self)
         self._ticked_at = self.now()
         self._look_due = 0.0
+        self._replay_progress: Progress | None = None
+        """While a standalone node replays its logs."""
+        self._progress_due = 0.0
         self.disk: DiskThread[Written] = DiskThread(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
-        self.outbox = Outbox(settings, self.now, self.disk)
+        self.outbox = Outbox(settings, self.now, self.disk, {})
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
@@ -142,21 +152,21 @@ class Node:
         shards = self.shards = self._make_shards(len(stored) or settings.shards, disk)
         self.summaries = ShardSummaries(shards)
         loader = GroupLoader(
-            self.store, disk, self.durability, settings, self.outbox.send_group, shards, self.keepers, self._make_space,
-            self._run_part,
+            self.store, disk, self.durability, settings, self.outbox.send_group, self, shards, self.keepers,
+            self._make_space, self.clients.run_part,
         )  # fmt: skip
         checkpointer = loader.start(METADATA, progress)
         self.metadata = checkpointer.replica
         status, first = self.metadata.core.status(), {*settings.members, *settings.witnesses}
         check_members(status.configuration, settings.id, first, is_alone=not self.is_replicated)
-        self.membership = Membership(settings, shards, self._dial)
+        self.membership = Membership(settings, shards, AddressBook(settings, self.outbox), self._dial)
         self.balancer = Balancer(settings, shards, self.keepers, self.membership, self.connectivity, console.log)
         replicas = LocalReplicas(loader)
         self.resizer = Resizer(settings, shards, self.membership, replicas, self._has_caught_up)
         self.resizer.start(progress)
         self.slot_gossip = SlotGossip(shards)
         self.inbox.add_receivers()
-        self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.rng)
+        self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
         if not self.is_replicated:
             self._replay(progress)
@@ -177,13 +187,12 @@ class Node:
         slots = SlotMap(count, settings.first_shards)  # until a recorded set is known
         outbox = self.outbox
         outside = Outside(
-            outbox.send, self.inbox.take, outbox.flush, self._peers, self.is_connected, disk, self.long_values,
-            self._replay_records,
+            outbox.send, self.inbox.take, outbox.flush, outbox.groups, self._peers, self.is_connected, disk,
+            self.long_values, self.clients.replay,
         )  # fmt: skip
         # Without a lease, and with synchronous execution, a leader accepts nothing on the fast path.
         uses_fast_path = settings.fast_path != "never" and settings.lease_reads and not settings.is_synchronous
         shards = Shards(settings.id, self.incarnation, slots, outside, self.rng, uses_fast_path=uses_fast_path)
-        outbox.groups = shards.groups
         shards.sessions.close_processes(self.store.directory.begin_process(self.incarnation))
         heartbeat_us = int(settings.tick_seconds * 1e6)
         shards.set_patience(heartbeat_us, settings.election_ticks * heartbeat_us)
@@ -201,15 +210,7 @@ class Node:
         return self._has_caught_up() and not self.shards.definitions.local[METADATA].waiting_count()
 
     def _make_space(self) -> Keyspace:
-        space = Keyspace(self._databases, self._config)
-        space.begins_long = self.outbox.begin_long_command
-        return space
-
-    def _run_part(self, access: Access, operation: bytes) -> bytes:
-        return self.clients.run_part(access, operation)
-
-    def _replay_records(self, participant: Participant, records: list[Record]) -> int:
-        return self.clients.replay(participant, records)
+        return Keyspace(self._databases, self._config, self.outbox.begin_long_command)
 
     def _peers(self) -> list[NodeId]:
         return [] if self.transport is None else list(self.transport.links)
@@ -217,26 +218,27 @@ class Node:
     def _replay(self, progress: Progress) -> None:
         """Elects this node in all groups, which applies their logs."""
         groups = [group for group in self.shards.groups.values() if not group.is_silent]
-        next_report = time.monotonic() + PROGRESS_SECONDS
-
-        def followed() -> None:
-            nonlocal next_report
-            while self.shards.snapshot.advance():  # what is left over takes memory, and is applied with inverses
-                continue
-            if time.monotonic() > next_report:
-                next_report = time.monotonic() + PROGRESS_SECONDS
-                applied = sum(group.applied_index for group in groups)
-                last = sum(group.core.status().last_index for group in groups)
-                progress(f"replaying the log: entry {applied:,} of {last:,}")
-
+        self._replay_progress, self._progress_due = progress, time.monotonic() + PROGRESS_SECONDS
         for group in groups:
-            group.on_followed = followed
             group.core.state.heard_at = LONG_AGO  # no other node is left that could hold a lease
             group.core.campaign()
         while not all(group.is_serving() and not group.has_work() and not group.is_unchosen() for group in groups):
             self._drive()
-        for group in groups:
-            group.on_followed = nothing
+        self._replay_progress = None
+
+    def followed(self) -> None:
+        """A replay applies each portion at once: what is left over takes memory, and is applied with inverses."""
+        progress = self._replay_progress
+        if progress is None:
+            return
+        while self.shards.snapshot.advance():
+            continue
+        if time.monotonic() > self._progress_due:
+            self._progress_due = time.monotonic() + PROGRESS_SECONDS
+            groups = [group for group in self.shards.groups.values() if not group.is_silent]
+            applied = sum(group.applied_index for group in groups)
+            last = sum(group.core.status().last_index for group in groups)
+            progress(f"replaying the log: entry {applied:,} of {last:,}")
 
     def _drive(self) -> None:
         """One turn without clients, at the start and at the end. Raises: DiskFull."""
@@ -278,10 +280,10 @@ class Node:
             software=VERSION,
         )
         self.transport = self.outbox.transport = Transport(
-            hello, poller, self.inbox, self.now, self.clocks, settings.tls, is_tls_optional=settings.is_tls_optional
-        )
-        self.transport.delay_to = settings.delay_seconds_to
-        self.identity.attach(self.transport)
+            hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
+            is_tls_optional=settings.is_tls_optional, delay_to=settings.delay_seconds_to,
+        )  # fmt: skip
+        self.identity.begin(self.transport)
         self.transport.callers.listen(*settings.listen)
         self.membership.tick()
 
@@ -394,6 +396,11 @@ class Node:
     def is_gathering(self) -> bool:
         """Whether an entry waits for something that no event may end: turns have to go on."""
         return self.shards.is_gathering()
+
+    def before_sync(self, shard: ShardId) -> None:
+        """Followers write while this node does. If other shards are led here, their entries leave together instead."""
+        if not any(each.is_leader and each.shard != shard for each in self.shards.replicas.values()):
+            self.outbox.flush()
 
     def disk_written(self) -> None:
         """Tells the cores what the disk thread has written.
@@ -535,13 +542,13 @@ def open_node(
     databases: int,
     config: DataConfig,
     progress: Progress,
-    settings: NodeSettings | None = None,
+    settings: NodeSettings,
+    clients: Clients,
 ) -> Node:
     """Opens the data directory, migrates it if an earlier release wrote it, and loads what is in it.
 
     Raises: StorageError (DirectoryRefused, Damaged) with one line that says what to do.
     """
-    settings = settings or NodeSettings()
     store = open_store(
         directory,
         cluster=settings.cluster,
@@ -551,7 +558,7 @@ def open_node(
         ballast_bytes=settings.disk_ballast_bytes,
     )
     migrate(store, config, progress, has_peers=settings.is_replicated)
-    node = Node(store, Durability(durability), databases, config, settings)
+    node = Node(store, Durability(durability), databases, config, settings, clients)
     try:
         node.load(progress)
     except BaseException:  # a program that embeds the node goes on, and may open the directory again

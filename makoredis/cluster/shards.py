@@ -11,7 +11,6 @@ The pure machines in `makoredis.txn` say what to do; here it is done. Invariants
 """
 
 from collections.abc import Callable
-from functools import partial
 from random import Random
 from typing import Any
 
@@ -119,6 +118,7 @@ class Outside:
         send: Callable[[NodeId, PeerMessage], None],
         receive: Callable[[NodeId, PeerMessage], None],
         flush: Callable[[], None],
+        groups: dict[ShardId, ShardReplica],
         peers: Callable[[], list[NodeId]],
         is_connected: Callable[[NodeId], bool],
         disk: JointDisk,
@@ -131,6 +131,8 @@ class Outside:
         """Handles a message here."""
         self.flush = flush
         """Has messages leave before the turn's end."""
+        self.groups = groups
+        """The table of replicas, which the shards fill and the outbox reads."""
         self.peers = peers
         self.is_connected = is_connected
         self.disk = disk
@@ -159,7 +161,7 @@ class Shards:
         self.coordinator = Coordinator(node, incarnation, self.knowledge)
         self.replicas: dict[ShardId, ShardReplica] = {}
         """Of the shards with keys that are placed on this node."""
-        self.groups: dict[ShardId, ShardReplica] = {}
+        self.groups = outside.groups
         """These and the metadata group's."""
         self.roster = Roster()
         self._active: list[ShardReplica] = []
@@ -195,7 +197,6 @@ class Shards:
         """A group's replica is loaded."""
         self.groups[replica.shard] = replica
         replica.announce()
-        replica.flush_peers = partial(self._flush_early, replica)
         if replica.shard != METADATA:
             self.replicas[replica.shard] = replica
             replica.gathering.keeps_clients = len(self.slots.shards) == 1
@@ -574,11 +575,6 @@ class Shards:
             self._has_written = False
             if not self._follow() and not (has_written and any(replica.has_work() for replica in self._active)):
                 return
-
-    def _flush_early(self, replica: ShardReplica) -> None:
-        """An entry is about to be written. If no other shard is led here, it need not leave together with theirs."""
-        if replica.is_leader and not any(each.is_leader and each is not replica for each in self.replicas.values()):
-            self._outside.flush()
 
     def _perform(self) -> bool:
         """One round: what the cores have ready, then what follows from it.

@@ -495,6 +495,10 @@ class Database:
         return listing.keys(chain.from_iterable([range(start, start + BLOCK_SLOTS) for start in starts]))
 
 
+def _nobody_waits(elements: int) -> None:
+    """Unless somebody does."""
+
+
 class Keyspace:
     """All databases of one shard."""
 
@@ -514,7 +518,12 @@ class Keyspace:
         "slot_table",
     )
 
-    def __init__(self, database_count: int = DATABASE_COUNT_DEFAULT, config: DataConfig | None = None) -> None:
+    def __init__(
+        self,
+        database_count: int = DATABASE_COUNT_DEFAULT,
+        config: DataConfig | None = None,
+        begins_long: Callable[[int], None] = _nobody_waits,
+    ) -> None:
         self.by_id: list[Database] = [Database(id) for id in range(database_count)]
         for first in self.by_id[:1]:
             first.make_room()
@@ -537,7 +546,7 @@ class Keyspace:
         """The indexes of the keys that are here (a `SearchEngine`); no part of the state either."""
         self.scripting: object | None = None
         """What this node has compiled of scripts and libraries (a `ScriptEngine`); no part of the state."""
-        self.begins_long: Callable[[int], None] = _nobody_waits
+        self.begins_long = begins_long
         """Called before a command goes over so many elements; no part of the state either."""
         self.slot_table: SlotTable | None = None
         """Which keys belong here and where others went, where there are several shards."""
@@ -572,7 +581,3 @@ class Keyspace:
 
     def is_empty(self) -> bool:
         return not any(database.size for database in self.by_id)
-
-
-def _nobody_waits(elements: int) -> None:
-    """Unless somebody does."""

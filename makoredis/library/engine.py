@@ -46,7 +46,6 @@ from makoredis.library.transport import CommandTransport
 from makoredis.library.views import Stored
 from makoredis.server.config.config import Config
 from makoredis.server.config.config_file import understood
-from makoredis.server.config.parameters import BadValue
 from makoredis.server.config.places import Places
 from makoredis.server.config.redis_conf import RedisConf
 from makoredis.server.net.admission import room_for_clients
@@ -105,6 +104,7 @@ def configured(
         config.places = Places((), 0)
     if ignored := [name for name in _OF_THE_PROCESS if name in file.parameters]:
         _LOG.warning("without effect in a database that a program has opened: %s", ", ".join(ignored))
+    config.is_embedded = True
     config.maxclients = room_for_clients(config.maxclients, may_raise_limit=False)
     config.table.set_at_start("maxclients", str(config.maxclients))
     return config, settings
@@ -265,12 +265,11 @@ class Engine(CommandTransport):
                 if self._is_temporary:
                     stack.callback(shutil.rmtree, self._directory, ignore_errors=True)
                 DataDirectory(Path(config.directory)).close()
-                server, web = start(config, settings)
+                server, recorder, web = start(config, settings)
                 self._web = web
                 if self._is_temporary:
                     server.saves_at_stop = False
                 stack.callback(server.close)
-                recorder = Recorder(server)
                 if web is not None:
                     stack.callback(web.close)
                     web.attach(server, recorder)
@@ -289,7 +288,6 @@ class Engine(CommandTransport):
 
     async def _serve(self, server: Server, recorder: Recorder) -> None:
         server.reactor.visit_seconds = 0  # else it would wait for requests with the lock held
-        server.config.table.hooks["maxclients"] = _check_room
         host, port, has_tls = server.listeners.bound_address()
         self.url = f"{'rediss' if has_tls else 'redis'}://{address_text(host, port)}" if port else None
         self._server = server
@@ -350,13 +348,6 @@ def _read_in_place(server: Server, key: bytes) -> object:
         route.calls += 1
         route.missed += value is None
     return value
-
-
-def _check_room(maxclients: str) -> None:
-    """CONFIG SET maxclients. Raises: BadValue."""
-    possible = room_for_clients(int(maxclients), may_raise_limit=False)
-    if possible < int(maxclients):
-        raise BadValue(f"The program's limit on open files allows only {possible} clients")
 
 
 @contextmanager

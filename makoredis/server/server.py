@@ -7,7 +7,7 @@ way are the callbacks here. Only command handlers and INFO take the `Server`.
 import secrets
 import socket
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 import trio
 
@@ -39,14 +39,14 @@ from makoredis.cluster.net.messages import (
     SettingsRequest,
 )
 from makoredis.cluster.net.messages import Listeners as ListenersMessage
-from makoredis.cluster.node import Node
+from makoredis.cluster.net.own_address import OwnAddress
+from makoredis.cluster.node import Clients, Node
 from makoredis.cluster.state.snapshots import INSTALL_PAUSE_MS
 from makoredis.data.access import Access
 from makoredis.fastpath.pool import Record
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
 from makoredis.server.config.config import Config
-from makoredis.server.config.persistence import Persistence
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.scheduler import Scheduler
 from makoredis.server.execute.handlers import Handlers
@@ -61,7 +61,7 @@ from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
 from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.reclaimer import Reclaimer
-from makoredis.server.net.hooks import install_hooks
+from makoredis.server.net.hooks import make_hooks
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.net.reactor import Reactor, Stages
 from makoredis.server.notify.feed import Feed
@@ -87,6 +87,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.settings.admission import Admission
+from makoredis.server.settings.local import LocalSettings
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
@@ -109,17 +110,31 @@ from makoredis.txn.shard.participant import Participant
 from resp.replies import Reply
 
 
+class Reporter(Protocol):
+    """Exchanges reports on the cluster with the other nodes (`makoredis.admin.web.recorder`)."""
+
+    def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
+        """Its entries in the table of peer messages."""
+        ...
+
+    def judge_health(self, reply: Callable[[Reply], None]) -> None:
+        """Passes the verdict on the cluster to `reply`, now or later."""
+        ...
+
+
 class Server(Stages):
     """One node and its clients."""
 
-    def __init__(self, config: Config, node: Node, memory: MemoryMeter | None = None) -> None:
-        """
-        Args:
-            memory: made before the node was opened, so that it counts what was recovered as data.
-        """
+    def __init__(
+        self,
+        config: Config,
+        open_node: Callable[[Clients], Node],
+        make_reporter: Callable[["Server"], Reporter] | None = None,
+    ) -> None:
+        """The node and the reporter call the server, so it builds them too. Raises: what `open_node` raises."""
         self.config = config
-        self.node = node
-        self.memory = MemoryMeter() if memory is None else memory
+        self.memory = MemoryMeter()  # first, so that it counts what is recovered as data
+        self.node = node = open_node(self)
         loaded_bytes = self.memory.used()
         self.run_id = secrets.token_hex(20)
         self.keys_loaded = sum(database.size for space in node.spaces() for database in space.by_id)
@@ -130,13 +145,12 @@ class Server(Stages):
         """Under way."""
         self.copies = FullCopies()
         self.polls = Polls()
-        self.judge_health: Callable[[Callable[[Reply], None]], None] | None = None
-        """Passes the verdict on the cluster to a callback. The console's survey sets it."""
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
         self._build_shared(config, node)
         self._build_request_path(config, node)
         self._build_background(config, node)
+        self.reporter = None if make_reporter is None else make_reporter(self)
         self._add_receivers(node)
         self._configure(loaded_bytes)
 
@@ -152,8 +166,7 @@ class Server(Stages):
         self.by_id = self.clients.by_id
         self.monitors = Monitors()
         self.conditions = Conditions(node, config, self.clock, self.monitors)
-        self.routes = Routes(config.renamed, config.databases)
-        self.routes.bind(self)
+        self.routes = Routes(config.renamed, config.databases, self)
 
     def _build_request_path(self, config: Config, node: Node) -> None:
         """From the last stage to the first."""
@@ -164,7 +177,8 @@ class Server(Stages):
         self.feed = feed = Feed(node, config, agenda, clock, timer, routes, clients, pubsub, tracking)
         acl_log = AclLog(config, clock, stats, self._describe)
         self.acl = acl = AccessControl(node, config, clients, acl_log, self._user_changed)
-        self.settings = settings = SharedSettings(node, config, agenda, acl, clients, self._settings_answered)
+        local = LocalSettings(node, config, acl, self.config_changed)
+        self.settings = settings = SharedSettings(node, config, agenda, local, clients, self._settings_answered)
         self.admission = admission = Admission(node, config, clients, acl, settings)
         self.scripting = scripting = Scripting(
             node, config, clock, stats, routes, acl, conditions, tracking, self.stop_event, self._serve_others
@@ -229,8 +243,9 @@ class Server(Stages):
             **dict.fromkeys((SettingsRequest, SettingsNews), of_settings),
             **dict.fromkeys((AwaitMetadata, HasMetadata, Definitions), of_propagation),
         }
+        if self.reporter is not None:
+            receivers.update(self.reporter.receivers())
         node.inbox.receivers.update(receivers)
-        node.clients = self
 
     def _announcing(self, stage: int, receiver: Callable[[NodeId, Any], None]) -> Callable[[NodeId, Any], None]:
         def receive(sender: NodeId, message: Any) -> None:
@@ -242,13 +257,22 @@ class Server(Stages):
     def _configure(self, loaded_bytes: int) -> None:
         """Applies the parameters. What the server has allocated since the data was loaded does not count as data."""
         config = self.config
-        install_hooks(config, self.node, self.listeners)
-        Persistence(self.node, config).attach()
+        self._address = OwnAddress(self.node, config.table.values)
+        self._hooks = make_hooks(config, self.node, self.listeners, self._address)
         config.name_unused(config.stated)
-        config.on_change = self.config_changed
         self.memory.leave_out_since(loaded_bytes)
         self.config_changed()
         self.settings.start()
+
+    def connect(self) -> None:
+        """Listens for the peers, and dials them. Raises: OSError when the address is taken."""
+        self._address.refresh()
+        self.node.connect(self.reactor)
+
+    def set_parameters(self, pairs: list[tuple[str, str]]) -> None:
+        """CONFIG SET on this node. Raises: ClientError."""
+        self.config.set_many(pairs, self._hooks)
+        self.config_changed()
 
     def config_changed(self) -> None:
         """Has the stages take over the parameters."""

@@ -20,10 +20,10 @@ from tools.ports import free_ports
 SLOW_LOAD = """
 from makoredis.admin import serving
 open_node = serving.open_node
-def slowly(directory, durability, databases, config, progress, settings):
+def slowly(directory, durability, databases, config, progress, settings, clients):
     progress("loading the checkpoint: 4,096 keys")
     sys.stdin.readline()
-    return open_node(directory, durability, databases, config, progress, settings)
+    return open_node(directory, durability, databases, config, progress, settings, clients)
 serving.open_node = slowly
 """
 LATE_NAME = """

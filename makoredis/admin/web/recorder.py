@@ -6,8 +6,9 @@ Once a second it reads counters that exist anyway. It sends nothing unless a pee
 import time
 import traceback
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from typing import Any
 
 import trio
 
@@ -22,6 +23,7 @@ from makoredis.base.record import wire_encode
 from makoredis.cluster.net.messages import ReportRequest, ReportResponse
 from makoredis.server.memory.meter import resident_bytes
 from makoredis.server.server import Server
+from resp.replies import Reply
 
 
 class Recorder:
@@ -42,9 +44,16 @@ class Recorder:
         self._memory_bytes = 0
         self._has_failed = False
         self._events["start"].append(Event(time.time(), "start", f"node {server.node.settings.id} started"))
-        server.node.inbox.receivers[ReportRequest] = self._respond
         self.survey = Survey(server, self.report)
         self.readiness = Readiness(server)
+
+    def receivers(self) -> dict[type, Callable[[NodeId, Any], None]]:
+        """Its entries in the table of peer messages."""
+        return {ReportRequest: self._respond, ReportResponse: self.survey.receive}
+
+    def judge_health(self, reply: Callable[[Reply], None]) -> None:
+        """MAKO HEALTH."""
+        self.survey.judge(reply)
 
     async def run(self) -> None:
         """Until cancelled."""

@@ -58,8 +58,6 @@ class Survey:
         self._states: dict[int, tuple[float, NodeState]] = {}
         """The last of each peer, and when it came."""
         self._rounds: list[_Round] = []
-        server.node.inbox.receivers[ReportResponse] = self._receive
-        server.judge_health = self._judge
 
     def gather(self, since: Callable[[int], int], done: Done) -> None:
         """Requests each node's report, with its history from `since(node)` on. `done` may be called at once."""
@@ -74,10 +72,10 @@ class Survey:
         if not self._end_if_due(round):
             self._server.polls.add(partial(self._end_if_due, round))
 
-    def _judge(self, reply: Callable[[Reply], None]) -> None:
+    def judge(self, reply: Callable[[Reply], None]) -> None:
         self.gather(lambda node: NO_HISTORY, lambda facts, reports: reply(_as_reply(summary(facts))))
 
-    def _receive(self, peer: NodeId, response: ReportResponse) -> None:
+    def receive(self, peer: NodeId, response: ReportResponse) -> None:
         try:
             report = decode_report(response.encoded)
         except msgspec.DecodeError as error:

@@ -1,6 +1,7 @@
 """From a node's disk to the groups that it takes part in: their cores as of their logs, and what drives them."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random, SystemRandom
 from zlib import crc32
 
@@ -9,7 +10,7 @@ from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, decode_set, first_set
 from makoredis.cluster.group.batched_disk import JointDisk
 from makoredis.cluster.group.fast_path import FastReplica
-from makoredis.cluster.group.log_owner import Written, nothing
+from makoredis.cluster.group.log_owner import Host, Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.membership.members import (
     first_group,
@@ -98,6 +99,7 @@ class GroupLoader:
         durability: Durability,
         settings: NodeSettings,
         send: Callable[[ShardId, list[Outgoing]], None],
+        host: Host,
         shards: Shards,
         keepers: Keepers,
         make_space: Callable[[], Keyspace],
@@ -108,6 +110,7 @@ class GroupLoader:
         self.durability = durability
         self.settings = settings
         self.send = send
+        self.host = host
         self.shards = shards
         self.keepers = keepers
         self.make_space = make_space
@@ -137,13 +140,23 @@ class GroupLoader:
         assert metadata is not None, "the first start has written one"
         preferred = preferred_leader(metadata.configuration, shard, is_spread=settings.spreads_leaders)
         core, log, entries = self._core(shard, table, preferred)
+        fast = None if shard == METADATA else partial(FastReplica, shared=shards.fast_path, reader=engine)
         replica = ShardReplica(
-            shard, core, log, self.disk, self.send, shards.roster, snapshot, self.program, shards.rng, 0
+            shard,
+            core,
+            log,
+            self.disk,
+            self.send,
+            self.host,
+            shards.roster,
+            snapshot,
+            self.program,
+            shards.rng,
+            0,
+            fast,
         )
         configure(replica, settings, self.durability)
         replica.note_configuration(metadata.configuration)
-        if shard != METADATA:
-            replica.fast = FastReplica(replica, shards.fast_path, engine)
         replica.note_log(entries, table.checkpoint.index)
         replica.applied_index = table.checkpoint.index
         checkpointer = ShardCheckpointer(replica, self.store, table)

@@ -66,6 +66,16 @@ class SnapshotTransfer(Protocol):
     def perform(self, ready: Ready) -> None: ...
 
 
+class Host:
+    """The events of a replica that concern its node."""
+
+    def before_sync(self, shard: ShardId) -> None:
+        """A leader is about to write to its log."""
+
+    def followed(self) -> None:
+        """A replica has taken in a portion of its log."""
+
+
 class LogOwner:
     """One replica of one shard, as far as it concerns its log: carries out what the core asks of disk and peers."""
 
@@ -76,14 +86,14 @@ class LogOwner:
         log: ShardLog,
         disk: Disk,
         send: Callable[[ShardId, list[Outgoing]], None],
+        host: Host,
     ) -> None:
         self.shard = shard
         self.core = core
         self.log = log
         self.disk = disk
         self.send = send
-        self.flush_peers: Callable[[], None] = nothing
-        """Has messages leave before the turn's end."""
+        self.host = host
         self.snapshots: SnapshotTransfer | None = None
         self.now: Callable[[], float] = time.monotonic
         self.term = Term(0)
@@ -158,8 +168,8 @@ class LogOwner:
             self.snapshots.perform(ready)
 
     def _write(self, ready: Ready) -> None:
-        if ready.must_sync:
-            self.flush_peers()  # they write while this node does
+        if ready.must_sync and self.is_leader:
+            self.host.before_sync(self.shard)
         ops: Ops = []
         last, messages = None, ready.messages_after_persist
         if ready.hard_state is not None:

@@ -15,7 +15,7 @@ from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.fast_path import FastReplica
-from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, LogOwner, nothing
+from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, Host, LogOwner
 from makoredis.cluster.membership.members import set_version_of
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.consensus.core import Outgoing, RoleChange
@@ -59,18 +59,20 @@ class ShardReplica(LogOwner):
         log: ShardLog,
         disk: Disk,
         send: Callable[[ShardId, list[Outgoing]], None],
+        host: Host,
         roster: Roster,
         snapshot: Snapshot,
         program: Program,
         rng: Random,
         clock_offset_us: int,
+        make_fast: Callable[[LogOwner], FastReplica] | None = None,
     ) -> None:
         """
         Args:
             clock_offset_us: how far two nodes' clocks may differ. A new leader begins so far ahead of its own, because
                 an orderly hand-over takes no time in which its predecessor's promises could pass.
         """
-        super().__init__(shard, core, log, disk, send)
+        super().__init__(shard, core, log, disk, send, host)
         self.roster = roster
         self.is_listed = False
         """Whether it is on the roster."""
@@ -102,8 +104,6 @@ class ShardReplica(LogOwner):
         """Whether it ignores its group: it is stopped, or must not take part yet (`hosting`)."""
         self.is_active = False
         """Whether the end of this turn includes it (`Shards.end_turn`)."""
-        self.on_followed: Callable[[], None] = nothing
-        """Called behind each portion of the log that `follow` has taken in."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
         """By number, whose rounds a quorum was asked for (`makoredis.txn.shard.held`)."""
         self._round_count = 0
@@ -111,6 +111,8 @@ class ShardReplica(LogOwner):
         """An entry that the core would not take yet."""
         self._chosen: list[Entry] = []
         """What a follower is still to take in."""
+        if make_fast is not None:
+            self.fast = make_fast(self)
 
     def announce(self) -> None:
         """Puts it on the roster. To be called before anything is asked of its core or its participant."""
@@ -483,5 +485,5 @@ class ShardReplica(LogOwner):
                 self.snapshot.knowledge.advance(self.shard, payload.epoch, payload.closed_ts)
         replica.index = self.applied_index = chosen[-1].index
         self.core.applied(self.applied_index)
-        self.on_followed()
+        self.host.followed()
         return self.core.has_ready()

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import Address, Notes
+from makoredis.cluster.net.outbox import Outbox
 from makoredis.cluster.net.transport import Transport
 from makoredis.cluster.settings import NodeSettings
 
@@ -18,11 +19,16 @@ FAILURES_MAX = 4
 class AddressBook:
     """Of one node."""
 
-    def __init__(self, settings: NodeSettings, transport: Transport) -> None:
+    def __init__(self, settings: NodeSettings, outbox: Outbox) -> None:
         self._settings = settings
-        self._transport = transport
+        self._outbox = outbox
         self._found: dict[NodeId, Address] = {}
         self._turns: dict[NodeId, int] = {}
+
+    @property
+    def _transport(self) -> Transport:
+        assert self._outbox.transport is not None
+        return self._outbox.transport
 
     def find(self, node: NodeId, address: Address) -> None:
         """Another node, or this member's client port, has named its peer address."""
@@ -40,6 +46,8 @@ class AddressBook:
 
     def choose(self, noted: Mapping[NodeId, Address], notes: Notes) -> dict[NodeId, Address]:
         """The addresses to dial now for these nodes."""
+        if self._outbox.transport is None:
+            return dict(noted)
         settings = self._settings
         for number, address in self.moved(notes).items():
             self.find(NodeId(number), address)

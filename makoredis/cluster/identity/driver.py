@@ -8,7 +8,6 @@ An EMPTY or REPLACING node takes part in no group, and a FOUNDING one only in th
 disk before the node acts on it. A sole first member, and a directory that an earlier release has used, begin as MEMBER.
 """
 
-from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
@@ -21,7 +20,6 @@ from makoredis.base.record import changed
 from makoredis.cluster.directory.hosting import Hosting
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.identity import registry
-from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.identity.levels import Levels
 from makoredis.cluster.identity.screening import Screening
 from makoredis.cluster.membership.driver import Membership
@@ -38,6 +36,7 @@ from makoredis.cluster.net.messages import (
     SettingsNews,
     Standing,
 )
+from makoredis.cluster.net.outbox import Outbox
 from makoredis.cluster.net.transport import SHORT_SECONDS, Transport
 from makoredis.consensus.quorum import has_quorum
 from makoredis.consensus.types import Configuration
@@ -61,7 +60,7 @@ def new_id(rng: Random) -> str:
 class NodeIdentity:
     """One node's standing in its cluster."""
 
-    def __init__(self, store: Store, membership: Membership, hosting: Hosting, rng: Random) -> None:
+    def __init__(self, store: Store, membership: Membership, hosting: Hosting, outbox: Outbox, rng: Random) -> None:
         """Gives the directory an id at its first start with this release. Raises: StorageError."""
         self._store = store
         self._membership = membership
@@ -69,13 +68,10 @@ class NodeIdentity:
         self._shards = membership.shards
         self._hosting = hosting
         self._rng = rng
-        self._transport: Transport | None = None
-        self.book: AddressBook
-        """From `attach` on."""
+        self._outbox = outbox
+        self.book = membership.book
         self.refusal: str | None = None
         """The error for every write, once a cluster has claimed this node's address for a member."""
-        self.look_for: Callable[[Sequence[NodeId], Notes], None] | None = None
-        """Is given the members that have not called (`admin.lookout`)."""
         self._busy_until = 0.0
         self._quorum_since: float | None = None
         self._has_met_data = False
@@ -85,21 +81,19 @@ class NodeIdentity:
             is_member = has_run or self._latest().members() == {self._settings.id}
             self._save(directory_id=new_id(rng), standing=int(Standing.MEMBER if is_member else Standing.EMPTY))
         self._enforce()
-        self.levels = Levels(store, membership)
+        self.levels = Levels(store, membership, outbox)
 
-    def attach(self, transport: Transport) -> None:
+    def begin(self, transport: Transport) -> None:
         """To be called before the transport listens or dials."""
-        self._transport = self.levels.transport = transport
         self._attached_at = transport.now()
-        self.book = AddressBook(self._settings, transport)
         self._screening = Screening(self._settings, transport.callers)
-        self._membership.locate = lambda noted: self.book.choose(noted, notes_of(self._latest()))
-        transport.credentials = self._credentials_for
-        transport.on_refusal = self._refused
-        transport.callers.screen = self._screen
         self._enforce()
 
     # -- facts
+
+    @property
+    def _transport(self) -> Transport | None:
+        return self._outbox.transport
 
     @property
     def standing(self) -> Standing:
@@ -176,6 +170,11 @@ class NodeIdentity:
         callers = self._transport.callers
         return [hello for node, hello in sorted(callers.hellos.items()) if callers.has(node)]
 
+    def missing(self) -> list[NodeId]:
+        """The members that have not called. A node that is not admitted misses none."""
+        present = {self._settings.id, *(hello.node for hello in self.callers())}
+        return sorted(self._latest().members().difference(present)) if self.is_admitted else []
+
     def _records(self) -> list[Directory]:
         """What this node and its callers know of its directory. A record of the present one is committed."""
         found = [self._committed().directories.get(self._settings.id)]
@@ -193,7 +192,7 @@ class NodeIdentity:
             self.cluster_id, stored.directory_id, self.standing, stored.admitted, stored.former_cluster_id
         )
 
-    def _credentials_for(self, node: NodeId) -> Credentials:
+    def credentials_for(self, node: NodeId) -> Credentials:
         assert self._transport is not None
         callers, known = self._transport.callers, self._committed().directories.get(node)
         latest = notes_of(self._latest()).directories.get(node)
@@ -209,7 +208,7 @@ class NodeIdentity:
             level=self.levels.active,
         )
 
-    def _screen(self, hello: Hello) -> Refusal | None:
+    def screen(self, hello: Hello) -> Refusal | None:
         refusal = self._refusal_of(hello)
         if refusal is None:
             assert self._transport is not None
@@ -226,7 +225,7 @@ class NodeIdentity:
         known = notes_of(self._latest()).directories.get(hello.node)
         return self._screening.refusal(hello, self._credentials(), known, self.lost()) or self.levels.refusal(hello)
 
-    def _refused(self, node: NodeId, refusal: Refusal) -> None:
+    def refused(self, node: NodeId, refusal: Refusal) -> None:
         """Raises: Fatal for a lost node. Several that return together could serve their old data as a majority."""
         self._quorum_since = None  # that node may have data, and may still hear this one's predecessor
         if refusal.is_lost:
@@ -235,7 +234,7 @@ class NodeIdentity:
                 "rejoin as a new replica"
             )
 
-    def _passes(self, message: PeerMessage) -> bool:
+    def passes(self, message: PeerMessage) -> bool:
         """Whether a node that is not admitted handles a message."""
         if type(message) is Consensus and message.shard == METADATA:
             return self.standing is Standing.FOUNDING
@@ -252,7 +251,7 @@ class NodeIdentity:
         if not state.term:  # the first checkpoint may list this node as a voter, which it was with another directory
             state.forgotten_index = Index(self._store.identity.forgotten_index)
         if self._transport is not None:
-            self._transport.callers.passes = None if self.is_admitted else self._passes
+            self._transport.callers.is_admitted = self.is_admitted
 
     # -- steps
 
@@ -274,9 +273,6 @@ class NodeIdentity:
         transport.update_credentials()
         if self.is_busy():
             self._campaign_first()
-        missing = sorted(self._latest().members().difference([self._settings.id], (h.node for h in self.callers())))
-        if missing and self.look_for is not None and self.is_admitted:
-            self.look_for(missing, notes_of(self._latest()))
 
     def _save(self, **fields: Any) -> None:
         self._store.change_identity(replace(self._store.identity, **fields))

@@ -17,7 +17,7 @@ from makoredis.base.record import changed, record
 from makoredis.cluster.membership.driver import Membership
 from makoredis.cluster.membership.members import notes_of, placement_of, with_notes
 from makoredis.cluster.net.messages import Hello, Refusal
-from makoredis.cluster.net.transport import Transport
+from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
 from makoredis.storage.store import Store
 from makoredis.version import VERSION
@@ -37,13 +37,13 @@ class Program:
 class Levels:
     """Keeps the active level, and as metadata leader raises it."""
 
-    def __init__(self, store: Store, membership: Membership) -> None:
+    def __init__(self, store: Store, membership: Membership, outbox: Outbox) -> None:
         self._store = store
         self._membership = membership
         self._node = membership.node
         self.highest = membership.settings.level_max
         """The highest level that this node supports."""
-        self.transport: Transport | None = None
+        self._outbox = outbox
         self._is_alone_at_start = membership.metadata.core.state.configuration.members() == {self._node}
         self.tick()
 
@@ -63,10 +63,10 @@ class Levels:
     def programs(self) -> dict[NodeId, Program]:
         """Of this node, and of the others that have called since its start."""
         known = {self._node: Program(VERSION, self.highest, self.active, True)}
-        if self.transport is not None:
-            callers = self.transport.callers
+        if self._outbox.transport is not None:
+            callers = self._outbox.transport.callers
             for node, hello in callers.hellos.items():
-                is_connected = callers.has(node) and self.transport.is_alive(node)
+                is_connected = callers.has(node) and self._outbox.transport.is_alive(node)
                 known[node] = Program(hello.software, hello.level_max, hello.credentials.level, is_connected)
         return known
 
@@ -96,8 +96,8 @@ class Levels:
                 self._store.change_identity(replace(self._store.identity, level=level))
             except StorageError:  # the disk is full
                 return False
-            if self.transport is not None:
-                self.transport.update_credentials()
+            if self._outbox.transport is not None:
+                self._outbox.transport.update_credentials()
                 console.log("info", f"feature level {level} is active")
         return True
 

@@ -16,6 +16,7 @@ from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.identity.addresses import AddressBook
 from makoredis.cluster.membership.members import (
     Address,
     completed,
@@ -40,7 +41,9 @@ from makoredis.consensus.types import Configuration
 class Membership:
     """Acts on the configurations of a node's groups, and dials their members."""
 
-    def __init__(self, settings: NodeSettings, shards: Shards, dial: Callable[[dict[NodeId, Address]], None]) -> None:
+    def __init__(
+        self, settings: NodeSettings, shards: Shards, book: AddressBook, dial: Callable[[dict[NodeId, Address]], None]
+    ) -> None:
         """
         Args:
             settings: has the addresses and labels of nodes that are not in the cluster's own book.
@@ -51,8 +54,7 @@ class Membership:
         self.shards = shards
         self.metadata = shards.groups[METADATA]
         self.dial = dial
-        self.locate: Callable[[dict[NodeId, Address]], dict[NodeId, Address]] = dict
-        """From the recorded addresses to those that are dialled (`identity.addresses`)."""
+        self.book = book
         self.statuses: dict[ShardId, Status] = {}
         """Of every group, as of the last tick."""
         self.avoided: set[NodeId] = set()
@@ -170,7 +172,7 @@ class Membership:
             # It waits to be added, or was removed, perhaps without having heard of it: others know who leads.
             wanted = {**self.settings.addresses, **wanted}
         wanted.pop(self.node, None)
-        wanted = self.locate(wanted)
+        wanted = self.book.choose(wanted, notes_of(self.metadata.core.state.configuration))
         if wanted != self._dialled:
             self._dialled = wanted
             self.dial(wanted)

@@ -6,7 +6,7 @@ is left unread of its older connection is dropped.
 
 import errno
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from hmac import compare_digest
@@ -85,6 +85,24 @@ class Receiver(Protocol):
     def log(self, level: str, text: str) -> None: ...
 
 
+class Identity(Protocol):
+    """Shows who this node is, and judges who the others are (`makoredis.cluster.identity.driver`)."""
+
+    def credentials_for(self, node: NodeId) -> Credentials: ...
+
+    def screen(self, hello: Hello) -> Refusal | None:
+        """Why a caller is refused, if it is."""
+        ...
+
+    def refused(self, node: NodeId, refusal: Refusal) -> None:
+        """A peer has refused this node."""
+        ...
+
+    def passes(self, message: PeerMessage) -> bool:
+        """Whether a node that is not admitted handles a message."""
+        ...
+
+
 class _Caller:
     """A connection that a peer dialled."""
 
@@ -117,10 +135,9 @@ class Callers:
         """Those that have said hello."""
         self.hellos: dict[NodeId, Hello] = {}
         """The last one of each node, also of those that have hung up."""
-        self.screen: Callable[[Hello], Refusal | None] = _take_all
-        """Judges who a caller is (`identity.screening`)."""
-        self.passes: Callable[[PeerMessage], bool] | None = None
-        """Which messages are handled; None: all."""
+        self.identity = transport.identity
+        self.is_admitted = True
+        """Whether this node is, so that it handles all messages."""
         self._refusals: dict[tuple[int, str], None] = {}
         """Those that were logged, by incarnation and reason."""
         self.came_since = 0.0
@@ -307,14 +324,14 @@ class Callers:
             hello = changed(self.hellos[caller.node], credentials=message)
             self._screen(caller, hello)
             self.hellos[caller.node] = hello
-        elif self.passes is None or self.passes(message):
+        elif self.is_admitted or self.identity.passes(message):
             self.receiver.peer_message(caller.node, message, borrowed)
 
     def _welcome(self, caller: _Caller, hello: Hello) -> None:
         if caller.node is not None:
             raise _BadPeer(f"node {caller.node} says hello twice")
         node = NodeId(hello.node)
-        cluster_ids = (hello.credentials.cluster_id, self.transport.credentials(node).cluster_id)
+        cluster_ids = (hello.credentials.cluster_id, self.identity.credentials_for(node).cluster_id)
         if all(cluster_ids) and cluster_ids[0] != cluster_ids[1] and hello.cluster == self.transport.hello.cluster:
             self._screen(caller, hello)  # whatever else differs follows from that
         self._check_hello(hello)
@@ -332,7 +349,7 @@ class Callers:
 
     def _screen(self, caller: _Caller, hello: Hello) -> None:
         """Raises: _Refused."""
-        refusal = self.screen(hello)
+        refusal = self.identity.screen(hello)
         if refusal is not None:
             self._refuse(caller, hello, refusal)
 
@@ -350,7 +367,7 @@ class Callers:
 
     def _is_first_start(self, hello: Hello) -> bool:
         """Whether both nodes may go by the first placement that their files gave them: neither has replaced a disk."""
-        shown, own = hello.credentials, self.transport.credentials(NodeId(hello.node))
+        shown, own = hello.credentials, self.identity.credentials_for(NodeId(hello.node))
         for one, other in ((shown, own), (own, shown)):
             known = other.known
             if one.standing is Standing.REPLACING:
@@ -397,10 +414,6 @@ class Callers:
                 del self._by_node[node]
                 self.receiver.peer_gone(node)
                 self.transport.forget_guest(node)
-
-
-def _take_all(hello: Hello) -> Refusal | None:
-    return None
 
 
 class _Refused(Exception):

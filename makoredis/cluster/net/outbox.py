@@ -37,9 +37,15 @@ _APPEND: Final = AppendRequest
 class Outbox:
     """What leaves this node for its peers; nothing does before there is a `transport`, and after it is gone."""
 
-    def __init__(self, settings: NodeSettings, now: Callable[[], float], disk: DiskThread[Written]) -> None:
+    def __init__(
+        self,
+        settings: NodeSettings,
+        now: Callable[[], float],
+        disk: DiskThread[Written],
+        groups: dict[ShardId, ShardReplica],
+    ) -> None:
         self.transport: Transport | None = None
-        self.groups: dict[ShardId, ShardReplica] = {}
+        self.groups = groups
         """The node's replicas."""
         self._settings = settings
         self._now = now

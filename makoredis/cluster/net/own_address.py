@@ -4,7 +4,7 @@ The node's keys in the file give it, and Redis's `cluster-announce-*` and `repli
 run time. The other nodes learn it from the hello of each connection.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 from makoredis.base.record import changed
 from makoredis.cluster.node import Node
@@ -27,15 +27,13 @@ class OwnAddress:
     def __init__(self, node: Node, table: Mapping[str, str]) -> None:
         self._node = node
         self._table = table
-        self._in_file = node.settings.clients.get(node.settings.id)
-
-    def attach(self, hooks: dict[str, Callable[[], None]]) -> None:
-        """To be called before the node connects. The hooks run after a parameter has changed."""
-        self.refresh()
-        hooks.update((name, self.refresh) for name in self._table if "-announce-" in name)
+        self._in_file: tuple[str, int] | None = None
 
     def refresh(self) -> None:
+        """To be called before the node connects, and after a parameter has changed."""
         settings, transport = self._node.settings, self._node.transport
+        if self._in_file is None and settings.listen is not None:
+            self._in_file = settings.clients.get(settings.id)
         if self._in_file is None:
             return  # a single node has no entry
         own = announced(settings, self._table)

@@ -25,7 +25,7 @@ from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, 
 from makoredis.cluster.net.batch_messages import Submit
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES, Bytes, Lanes
 from makoredis.cluster.net.clocks import PeerClocks
-from makoredis.cluster.net.inbound import CLOSED, Callers, Receiver
+from makoredis.cluster.net.inbound import CLOSED, Callers, Identity, Receiver
 from makoredis.cluster.net.messages import (
     LONG_BYTES,
     Clock,
@@ -108,12 +108,8 @@ def _ignore(event: int) -> None:
     """Nothing is watched yet."""
 
 
-def _no_credentials(node: NodeId) -> Credentials:
-    return Credentials()
-
-
-def _ignore_refusal(node: NodeId, refusal: Refusal) -> None:
-    """It is logged in any case."""
+def _no_delay(node: NodeId) -> float:
+    return 0.0
 
 
 def _refusal_on(link: _Link, sock: socket.socket) -> Refusal | None:
@@ -133,11 +129,13 @@ class Transport:
         hello: Hello,
         poller: Poller,
         receiver: Receiver,
+        identity: Identity,
         now: Callable[[], float],
         clocks: PeerClocks,
         tls: Tls | None = None,
         *,
         is_tls_optional: bool = False,
+        delay_to: Callable[[NodeId], float] = _no_delay,
     ) -> None:
         """
         Args:
@@ -148,16 +146,15 @@ class Transport:
         self.hello = hello
         self.poller = poller
         self.receiver = receiver
+        self.identity = identity
         self.now = now
         self.clocks = clocks
         self.tls = tls
         self.is_tls_optional = is_tls_optional
         self.greetings = Greetings(poller, now)
         self._clock_due = 0.0
-        self.delay_to: Callable[[NodeId], float] = lambda node: 0.0
+        self.delay_to = delay_to
         """How many seconds later every frame for a peer leaves; for tests and benchmarks."""
-        self.credentials: Callable[[NodeId], Credentials] = _no_credentials
-        self.on_refusal: Callable[[NodeId, Refusal], None] = _ignore_refusal
         self.links: dict[NodeId, _Link] = {}
         self._unflushed: dict[NodeId, _Link] = {}
         """Those that may have something in `out`, so that a turn does not cost more with more peers."""
@@ -207,7 +204,7 @@ class Transport:
     def update_credentials(self) -> None:
         """Sends them to the peers for which they have changed."""
         for link in list(self.links.values()):
-            if link.state == "up" and (credentials := self.credentials(link.node)) != link.credentials:
+            if link.state == "up" and (credentials := self.identity.credentials_for(link.node)) != link.credentials:
                 link.credentials = credentials
                 self.send(link.node, credentials)
 
@@ -583,7 +580,7 @@ class Transport:
         link.state = "up"
         link.up_at = self.now()
         link.delay_seconds = self.delay_to(link.node)
-        link.credentials, link.response = self.credentials(link.node), b""
+        link.credentials, link.response = self.identity.credentials_for(link.node), b""
         hello = changed(self.hello, clock_us=self.clocks.wall_us(), called=link.node, credentials=link.credentials)
         link.queue.append((0.0, encode_command([encode_peer_message(hello)])))
         is_on_trial = link.address in self._refusals.get(link.node, ())
@@ -637,7 +634,7 @@ class Transport:
             self._refusals.setdefault(link.node, {})[link.address] = refusal.reason
             place, reason = address_text(*link.address), "".join(filter(str.isprintable, refusal.reason[:300]))
             self.receiver.log("warning", f"the node at {place}, dialled as node {link.node}, refuses: {reason}")
-        self.on_refusal(link.node, refusal)
+        self.identity.refused(link.node, refusal)
 
     def say(self, what: str, subject: str = "") -> None:
         """Logs why a call was in vain, now and then: the next one comes soon, and is in vain too.

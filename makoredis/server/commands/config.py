@@ -28,7 +28,7 @@ def config_set(server: "Server", session: Session, *pairs: bytes) -> Reply:
     if len(pairs) % 2:
         raise wrong_arity("CONFIG|SET")
     changes = [(printable(name), _text(value)) for name, value in zip(pairs[::2], pairs[1::2])]
-    server.config.set_many(changes)
+    server.set_parameters(changes)
     local = server.settings.local
     return server.settings.replicate(session, local.edits(local.parameters(name for name, _ in changes)), OK)
 

@@ -107,10 +107,10 @@ def _is_committed(status: Status) -> bool:
 
 @session_command("MAKO|HEALTH", "Returns whether the cluster is healthy, degraded or unavailable, and why.")
 def mako_health(server: "Server", session: Session) -> Reply:
-    if server.judge_health is None:
+    if server.reporter is None:
         raise ClientError("ERR this node keeps no reports on the cluster")
     server.clients.hold(session)
-    server.judge_health(lambda verdict: server.clients.reply(session, encode(verdict, session.protocol)))
+    server.reporter.judge_health(lambda verdict: server.clients.reply(session, encode(verdict, session.protocol)))
     return NO_REPLY
 
 

@@ -28,7 +28,6 @@ from makoredis.cluster.identity.plan import Order
 from makoredis.cluster.membership.growth import grow
 from makoredis.cluster.membership.joining import Found, Offer, Request, Roster, Search, founded, joined, proof, roster
 from makoredis.cluster.net.messages import PROTOCOL_VERSION
-from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node
 from makoredis.consensus.core import ChangeRefused
 from makoredis.consensus.types import Configuration
@@ -159,9 +158,8 @@ def _open_peer_port(server: "Server", session: Session) -> None:
         host = "127.0.0.1"
     settings = as_member(host, server.listeners.bound_port())
     grow(node, settings)
-    OwnAddress(node, server.config.table.values).attach(server.config.table.joint_hooks)
     try:
-        node.connect(server.reactor)
+        server.connect()
     except OSError as error:  # taken since `as_member` has tried it
         raise ClientError(f"ERR cannot listen for other nodes: {error.strerror}; restart the member") from None
     console.log("info", f"a node is joining; listening for peers on {address_text(*settings.addresses[settings.id])}")

@@ -82,5 +82,5 @@ def _set(server: "Server", name: bytes, values: list[bytes]) -> Simple:
             value = b"%d" % _UNLIMITED
         elif not parameter.low <= number <= parameter.high:
             raise ClientError(OUT_OF_BOUNDS)
-    server.config.set_many([(parameter.name, value.decode())])
+    server.set_parameters([(parameter.name, value.decode())])
     return Simple(b"OK" if len(values) == 1 else b"EXCESSARGS")

@@ -1,6 +1,6 @@
 """What the parameters with a meaning here do when they are set."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from makoredis.commands.arguments import unsigned
 from makoredis.commands.time_series.options import POLICIES, parse_compactions
 from makoredis.data import events
 from makoredis.data.config import DataConfig, FilterConfig
-from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, ParameterTable, memory_bytes
+from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, Hooks, ParameterTable, memory_bytes
 from makoredis.server.config.places import Places
 from resp.parser import RequestLimits
 
@@ -46,7 +46,8 @@ class Config:
         self.request_limits = RequestLimits()
         """Shared by the parsers of all clients."""
         self.tls = Tls()
-        self.on_change: Callable[[], None] = lambda: None
+        self.is_embedded = False
+        """Whether the process belongs to another program, whose limits must stay as they are."""
         self.notify_events = 0
         """Which keyspace notifications this node's clients hear: a mask of `makoredis.data.events` classes."""
         self._notify_elsewhere = 0
@@ -130,19 +131,19 @@ class Config:
         if unused:
             console.log("warning", f"without effect in makoredis: {', '.join(unused)}")
 
-    def set_many(self, pairs: list[tuple[str, str]]) -> None:
+    def set_many(self, pairs: list[tuple[str, str]], hooks: Hooks) -> None:
         """CONFIG SET. Raises: ClientError."""
-        self.table.set_many(pairs)
+        self.table.set_many(pairs, hooks)
         self.name_unused(name for name, _ in pairs)
         self._refresh()
-        self.on_change()
 
-    def adopt(self, values: dict[str, str]) -> None:
-        """Takes over parameters that a node of the cluster has checked."""
-        if not values.items() <= self.table.values.items():
-            self.table.values.update(values)
-            self._refresh()
-            self.on_change()
+    def adopt(self, values: dict[str, str]) -> bool:
+        """Takes over parameters that a node of the cluster has checked. Returns whether any has changed."""
+        if values.items() <= self.table.values.items():
+            return False
+        self.table.values.update(values)
+        self._refresh()
+        return True
 
     @property
     def has_tls_peers(self) -> bool:

@@ -7,13 +7,14 @@ it, and the log names it as having no effect.
 
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from importlib.resources import files
 
 import msgspec
 
 from makoredis.base.errors import ClientError
+from makoredis.base.record import record
 from makoredis.commands.arguments import unsigned
 from makoredis.commands.glob import matches
 from makoredis.commands.time_series.options import parse_compactions
@@ -211,15 +212,21 @@ Hook = Callable[[str], str | None]
 """Puts a new value into effect. May return the value to be shown instead. Raises: BadValue."""
 
 
+@record
+class Hooks:
+    """What CONFIG SET does to a running server, by parameter."""
+
+    single: Mapping[str, Hook]
+    joint: Mapping[str, Callable[[], None]]
+    """For parameters that only make sense together: called once when all of them have their new values. Raises
+    (the function): BadValue."""
+
+
 class ParameterTable:
     """The present values of all parameters."""
 
     def __init__(self) -> None:
         self.values: dict[str, str] = {name: parameter.default for name, parameter in PARAMETERS.items()}
-        self.hooks: dict[str, Hook] = {}
-        self.joint_hooks: dict[str, Callable[[], None]] = {}
-        """For parameters that only make sense together: called once when all of them have their new values. Raises
-        (the function): BadValue."""
 
     def __getitem__(self, name: str) -> str:
         return self.values[name]
@@ -236,7 +243,7 @@ class ParameterTable:
         name = ALIASES.get(name, name)
         self.values[name] = PARAMETERS[name].normalise(value)
 
-    def set_many(self, pairs: list[tuple[str, str]]) -> None:
+    def set_many(self, pairs: list[tuple[str, str]], hooks: Hooks) -> None:
         """CONFIG SET: all or nothing.
 
         Raises: ClientError with Redis's texts.
@@ -261,24 +268,24 @@ class ParameterTable:
                 raise _failed(given, str(error)) from None
             if parameter.access == "fixed" and changes[name][1] != self.values[name]:
                 raise _failed(given, "it can only change at start")
-        self._apply(changes)
+        self._apply(changes, hooks)
 
-    def _apply(self, changes: dict[str, tuple[str, str]]) -> None:
+    def _apply(self, changes: dict[str, tuple[str, str]], hooks: Hooks) -> None:
         before = {name: self.values[name] for name in changes}
-        joint = {self.joint_hooks[name]: given for name, (given, _) in changes.items() if name in self.joint_hooks}
+        joint = {hooks.joint[name]: given for name, (given, _) in changes.items() if name in hooks.joint}
         steps: list[tuple[str, Callable[[], None]]]
-        steps = [(given, partial(self._put, name, value)) for name, (given, value) in changes.items()]
+        steps = [(given, partial(self._put, name, value, hooks)) for name, (given, value) in changes.items()]
         for given, step in [*steps, *((given, hook) for hook, given in joint.items())]:
             try:
                 step()
             except BadValue as error:
                 for name, value in reversed(before.items()):
                     if self.values[name] != value:
-                        self._put(name, value)
+                        self._put(name, value, hooks)
                 raise _failed(given, str(error)) from None
 
-    def _put(self, name: str, value: str) -> None:
-        hook = self.hooks.get(name)
+    def _put(self, name: str, value: str, hooks: Hooks) -> None:
+        hook = hooks.single.get(name)
         shown = hook(value) if hook is not None else None
         self.values[name] = value if shown is None else shown
 

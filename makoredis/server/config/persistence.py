@@ -7,7 +7,7 @@ for without it, so CONFIG SET never makes a server less durable than that.
 from makoredis.base import console
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config
-from makoredis.server.config.parameters import BadValue
+from makoredis.server.config.parameters import BadValue, Hook
 from makoredis.storage.disk import Durability
 
 
@@ -21,18 +21,18 @@ class Persistence:
         is_derived = is_always and config.redis_directory is not None and node.durability is Durability.SYNC
         self._relaxed = Durability.INTERVAL if is_derived else node.durability
         """The durability without `appendfsync always`."""
-
-    def attach(self) -> None:
-        """Installs the hooks."""
-        table = self._config.table
-        table.hooks["appendfsync"] = self._set_fsync
-        table.hooks["appendonly"] = self._set_append_only
-        table.hooks["dir"] = self._set_directory
-        table.hooks["dbfilename"] = self._set_dump_name
-        table.hooks["save"] = self._set_save_points
-        is_alone = not self._node.is_replicated
-        if table["appendfsync"] == "always" and self._config.redis_directory is None and is_alone:
+        if config.table["appendfsync"] == "always" and config.redis_directory is None and not node.is_replicated:
             self._set_fsync("always")  # among the parameters of a YAML file, where CONFIG REWRITE puts it
+
+    def hooks(self) -> dict[str, Hook]:
+        """By parameter."""
+        return {
+            "appendfsync": self._set_fsync,
+            "appendonly": self._set_append_only,
+            "dir": self._set_directory,
+            "dbfilename": self._set_dump_name,
+            "save": self._set_save_points,
+        }
 
     def _set_fsync(self, value: str) -> None:
         node, table = self._node, self._config.table

@@ -133,10 +133,13 @@ def session_command(name: str, summary: str) -> Callable[[_Bound], _Bound]:
 class Routes:
     """All routes of a server, by name in any case. Counters are per server, so that tests can run several."""
 
-    def __init__(self, renamed: Mapping[str, str] | None = None, databases: int = DATABASE_COUNT_DEFAULT) -> None:
+    def __init__(
+        self, renamed: Mapping[str, str] | None = None, databases: int = DATABASE_COUNT_DEFAULT, server: object = None
+    ) -> None:
         """
         Args:
             renamed: `rename-command`: names of commands → what clients call them instead; empty = they may not.
+            server: the first argument of the handlers of session routes.
         """
         load()
         handlers = import_module(_SESSION_PACKAGE)
@@ -148,7 +151,7 @@ class Routes:
         }
         for name, (handler, summary) in _SESSION_COMMANDS.items():
             assert name not in self.by_name, name
-            self.by_name[name] = Route(TABLE[name], handler, summary, databases, is_data=False)
+            self.by_name[name] = Route(TABLE[name], partial(handler, server), summary, databases, is_data=False)
         plain = self.by_name["EXEC"]
         self.conditional_exec = Route(plain.row, plain.handler, plain.summary, databases, is_data=False)
         """A route of its own, so that a request's kinds show whether it has conditions."""
@@ -170,12 +173,6 @@ class Routes:
                 self._meant[other] = name
             self.direct.pop(name.encode(), None)
             self.direct.pop(name.lower().encode(), None)
-
-    def bind(self, server: object) -> None:
-        """Gives the handlers of session routes their first argument."""
-        for route in self.by_name.values():
-            if not route.is_data:
-                route.handler = partial(route.handler, server)
 
     def find(self, argv: Sequence[bytes]) -> Route:
         """The route of a request.

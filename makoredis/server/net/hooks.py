@@ -1,13 +1,16 @@
 """What CONFIG SET does to the running server, for the parameters that have to act before they count."""
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
 from makoredis.base import console
 from makoredis.base.tls import BadTls
+from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Node
 from makoredis.server.config.config import Config, format_notify, parse_notify, set_log_level
-from makoredis.server.config.parameters import BadValue
+from makoredis.server.config.parameters import PARAMETERS, BadValue, Hooks
+from makoredis.server.config.persistence import Persistence
 from makoredis.server.config.places import Places
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
@@ -18,19 +21,21 @@ _BIND_REFUSED = "Failed to bind to specified addresses."
 _PORT_REFUSED = "Unable to listen on this port. Check server logs."
 
 
-def install_hooks(config: Config, node: Node, listeners: Listeners) -> None:
+def make_hooks(config: Config, node: Node, listeners: Listeners, address: OwnAddress) -> Hooks:
     """Each hook may refuse a value with `BadValue`, or return it in its canonical form."""
-    hooks = config.table.hooks
+    hooks = Persistence(node, config).hooks()
     hooks["client-output-buffer-limit"] = config.set_output_limits
     hooks["notify-keyspace-events"] = lambda value: format_notify(parse_notify(value))
     hooks["bind"] = lambda value: _listen(listeners, replace(listeners.places, hosts=value.split()))
     hooks["port"] = lambda value: _listen(listeners, replace(listeners.places, port=int(value)))
-    hooks["maxclients"] = _make_room
+    hooks["maxclients"] = _check_room if config.is_embedded else _make_room
     hooks["loglevel"] = set_log_level
     hooks["masterauth"] = lambda value: node.set_secret(value.encode("utf-8", "surrogateescape"))
     hooks["hz"] = lambda value: str(min(max(int(value), 1), HZ_MAX))
     refresh_tls = partial(_refresh_tls, config, listeners)
-    config.table.joint_hooks.update((name, refresh_tls) for name in config.table.values if name.startswith("tls-"))
+    joint: dict[str, Callable[[], None]] = {name: refresh_tls for name in PARAMETERS if name.startswith("tls-")}
+    joint.update((name, address.refresh) for name in PARAMETERS if "-announce-" in name)
+    return Hooks(hooks, joint)
 
 
 def _refresh_tls(config: Config, listeners: Listeners) -> None:
@@ -67,3 +72,10 @@ def _make_room(maxclients: str) -> None:
         raise BadValue(
             f"The operating system is not able to handle the specified number of clients, try with {possible}"
         )
+
+
+def _check_room(maxclients: str) -> None:
+    """Raises: BadValue."""
+    possible = room_for_clients(int(maxclients), may_raise_limit=False)
+    if possible < int(maxclients):
+        raise BadValue(f"The program's limit on open files allows only {possible} clients")

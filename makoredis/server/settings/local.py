@@ -5,7 +5,7 @@ The last two are in a file of the data directory. A restart therefore begins wit
 metadata group's log is applied, and with durability `memory`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from math import inf
 from zlib import crc32
 
@@ -55,7 +55,8 @@ _decode_stored = wire_decoder(Stored)
 class LocalSettings:
     """Those of one node."""
 
-    def __init__(self, node: Node, config: Config, acl: AccessControl) -> None:
+    def __init__(self, node: Node, config: Config, acl: AccessControl, on_change: Callable[[], None]) -> None:
+        self._on_change = on_change
         self._node = node
         self._config = config
         self._acl = acl
@@ -148,8 +149,8 @@ class LocalSettings:
             if key.startswith(USER) and key != DEFAULT_USER:
                 self._acl.put_user(key.removeprefix(USER), None)
         self._in_force = entries
-        if parameters:
-            self._config.adopt(parameters)
+        if self._config.adopt(parameters):
+            self._on_change()
 
     # -- changes
 

@@ -20,7 +20,6 @@ from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.net.messages import SettingsNews, SettingsRequest
 from makoredis.cluster.node import Node
 from makoredis.data.effects import SetString
-from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import NO_REPLY
 from makoredis.server.sessions.clients import ClientTable
@@ -71,7 +70,7 @@ class SharedSettings:
         node: Node,
         config: Config,
         agenda: Agenda,
-        acl: AccessControl,
+        local: LocalSettings,
         clients: ClientTable,
         on_answer: Callable[[], None],
     ) -> None:
@@ -79,7 +78,7 @@ class SharedSettings:
         self._config = config
         self._agenda = agenda
         self._clients = clients
-        self.local = LocalSettings(node, config, acl)
+        self.local = local
         self.propagation = Propagation(node, agenda, self.local)
         self.on_answer = on_answer
         self.asked = 0

@@ -5,6 +5,7 @@ import sys
 import tempfile
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from math import ceil, inf
 from pathlib import Path
@@ -15,6 +16,7 @@ from makoredis.base.ids import NodeId
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import Hooks
 from makoredis.server.server import Server
 from tests.sim.cluster.disk import SimulatedDisk
 from tests.sim.cluster.sockets import READABLE, Idle, PeerSocket
@@ -79,9 +81,10 @@ class Process:
         System.current = self
         System.install()
         config = Config()
-        config.set_many(list(self.parameters.items()))
-        self.node: Any = open_node(self.folder, "sync", config.databases, config.data, self.lines.append, self.settings)
-        self.server: Any = Server(config, self.node)
+        config.set_many(list(self.parameters.items()), Hooks({}, {}))
+        load = partial(open_node, self.folder, "sync", config.databases, config.data, self.lines.append, self.settings)
+        self.server: Any = Server(config, load)
+        self.node: Any = self.server.node
         System.install()
         self.is_up = True
         self.node.connect(self.server.reactor)

@@ -104,7 +104,7 @@ def test_listeners_outlive_a_failover(world: ShardsWorld) -> None:
 
 def test_notifications_that_one_node_alone_wants_end_with_its_connections(world: ShardsWorld) -> None:
     process = world.member(leads=False)
-    process.deliver(lambda: process.server.config.set_many([("notify-keyspace-events", "E$")]))  # as by its file
+    process.deliver(lambda: process.server.set_parameters([("notify-keyspace-events", "E$")]))  # as by its file
     world.run(100)
     notified = connect(world, process, "PSUBSCRIBE __key*")
     other = connect(world, process, "PSUBSCRIBE news*")

@@ -33,7 +33,7 @@ def heap_bytes(process: Any) -> int:
 
 def limit(world: World, process: Any, keys: float) -> None:
     """As in that node's file."""
-    process.deliver(lambda: process.server.config.set_many([("maxmemory", str(int(keys * KEY_BYTES)))]))
+    process.deliver(lambda: process.server.set_parameters([("maxmemory", str(int(keys * KEY_BYTES)))]))
     world.run(500)
 
 
@@ -54,7 +54,7 @@ def test_a_full_follower_gets_relief_from_the_leader() -> None:
     leader, followers = world.leader(1), [each for each in world.holders(1) if each is not world.leader(1)]
     fill(world, 1, 60)
     for follower in followers:
-        follower.deliver(lambda p=follower: p.server.config.set_many([("maxmemory", str(40 * KEY_BYTES))]))
+        follower.deliver(lambda p=follower: p.server.set_parameters([("maxmemory", str(40 * KEY_BYTES))]))
     world.run(3000)
     assert 37 <= world.ask(1, "DBSIZE") <= KEYS_MAX, "what two followers want is evicted once"
     fill(world, 1, 80)

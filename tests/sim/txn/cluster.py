@@ -14,7 +14,7 @@ from makoredis.base.errors import ClientError, Retryable
 from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.group.batched_disk import JointDisk
-from makoredis.cluster.group.log_owner import nothing
+from makoredis.cluster.group.log_owner import Host, nothing
 from makoredis.cluster.group.quiescence import Quiescence
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.net.batch_messages import BatchedRequest, RequestOptions, Submit
@@ -157,7 +157,8 @@ class Process:
         self.said = 0
         """Messages."""
         outside = Outside(
-            self._send, self.receive, nothing, lambda: [NodeId(node.id) for node in world.nodes if node is not self],
+            self._send, self.receive, nothing, {},
+            lambda: [NodeId(node.id) for node in world.nodes if node is not self],
             lambda node: True, self.joint_disk, NO_LONG_VALUES, lambda participant, records: 0,
         )  # fmt: skip
         self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, outside, Random(0), uses_fast_path=False)
@@ -210,6 +211,7 @@ class Process:
             loaded.log,
             self.joint_disk,
             self._send_consensus,
+            Host(),
             self.shards.roster,
             self.shards.snapshot,
             program,

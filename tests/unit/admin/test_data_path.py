@@ -1,6 +1,7 @@
 """A node keeps using the directory that has its data, and no two example files meet in one."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -25,7 +26,7 @@ def example(name: str) -> FileConfig:
 
 
 def initialise(file: FileConfig, directory: str) -> None:
-    open_node(Path(directory), "sync", 16, DataConfig(), print, node_settings(file, file.nodes[0])).close()
+    open_node(Path(directory), "sync", 16, DataConfig(), print, node_settings(file, file.nodes[0]), Mock()).close()
 
 
 def test_the_examples_start_one_after_the_other() -> None:

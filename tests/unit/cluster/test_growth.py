@@ -1,5 +1,7 @@
 """A standalone node that becomes a member while it runs."""
 
+from unittest.mock import Mock
+
 from makoredis.base.ids import ShardId
 from makoredis.cluster.group.loader import GATHER_SECONDS
 from makoredis.cluster.membership.growth import grow
@@ -10,7 +12,7 @@ from makoredis.data.config import DataConfig
 
 
 def test_old_and_new_replicas_follow_the_settings_of_a_member(tmp_path):
-    node = open_node(tmp_path / "data", "sync", 16, DataConfig(), lambda text: None)
+    node = open_node(tmp_path / "data", "sync", 16, DataConfig(), lambda text: None, NodeSettings(), Mock())
     try:
         grow(node, NodeSettings(listen=("127.0.0.1", 0), lease_reads=False, max_clock_offset_ms=7))
         node.resizer.hosting._replicas.create(ShardId(2), Configuration())

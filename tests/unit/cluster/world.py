@@ -14,7 +14,7 @@ from sortedcontainers import SortedDict
 
 from makoredis.base.errors import ClientError
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
-from makoredis.cluster.group.log_owner import Written
+from makoredis.cluster.group.log_owner import Host, Written
 from makoredis.cluster.group.replica import Roster, ShardReplica
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import leftovers, load_replica
@@ -131,7 +131,7 @@ class World:
         self.history = {index: state for index, state in self.history.items() if index <= self.found_index}
         core = self._core(table, loaded.entries)
         self.replica = ShardReplica(
-            SHARD, core, loaded.log, self.disk, _unused, Roster(), self.snapshot, _unused, Random(1), 0
+            SHARD, core, loaded.log, self.disk, _unused, Host(), Roster(), self.snapshot, _unused, Random(1), 0
         )
         self.replica.is_volatile = not self.is_durable
         self.replica.applied_index = table.checkpoint.index

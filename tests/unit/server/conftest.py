@@ -2,6 +2,7 @@
 
 import select
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,9 @@ def server(tmp_path: Path) -> Iterator[Server]:
     table.set_at_start("dir", str(tmp_path))
     table.set_at_start("durability", "memory")
     config = Config(table)
-    server = Server(config, open_node(tmp_path / "data", "memory", 16, config.data, lambda text: None))
+    server = Server(
+        config, partial(open_node, tmp_path / "data", "memory", 16, config.data, lambda text: None, NodeSettings())
+    )
     yield server
     server.saves_at_stop = False
     server.close()
@@ -30,7 +33,7 @@ def server_with_shards(tmp_path: Path) -> Iterator[Server]:
     """One node with three shards, which has turns only when it is asked to."""
     config = Config()
     settings = NodeSettings(listen=("127.0.0.1", 0), tick_seconds=0.01, shards=3)
-    server = Server(config, open_node(tmp_path / "data", "sync", 16, config.data, lambda text: None, settings))
+    server = Server(config, partial(open_node, tmp_path / "data", "sync", 16, config.data, lambda text: None, settings))
     server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
     assert server.node.shards is not None
     while not all(server.node.shards.serving(shard) for shard in server.node.shards.slots.shards):

@@ -6,6 +6,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -44,9 +45,9 @@ def make_server(tmp_path: Path) -> Iterator[MakeServer]:
             table.set_at_start(name.replace("_", "-"), value)
         config = Config(table)
         path = tmp_path / (directory or f"data{len(servers)}")
-        settings = REPLICATED if durability == "replicated" else None
-        node = open_node(path, "sync" if settings else durability, 16, config.data, lambda text: None, settings)
-        server = Server(config, node)
+        durability, settings = ("sync", REPLICATED) if durability == "replicated" else (durability, NodeSettings())
+        server = Server(config, partial(open_node, path, durability, 16, config.data, lambda text: None, settings))
+        node = server.node
         if server.node.disk_fd is not None:
             server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
         servers.append(server)

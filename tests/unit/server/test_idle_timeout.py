@@ -7,7 +7,7 @@ from tests.unit.server.test_reactor import connect
 
 
 def test_the_servers_own_sessions_are_not_closed_as_idle(server: Server) -> None:
-    server.config.set_many([("timeout", "1")])
+    server.set_parameters([("timeout", "1")])
     _, client = connect(server)
     ours, theirs = socket.socketpair()
     with theirs:

@@ -3,11 +3,13 @@
 import select
 import socket
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from makoredis.cluster.node import open_node
+from makoredis.cluster.settings import NodeSettings
 from makoredis.consensus.core import Limits
 from makoredis.server.config.config import Config
 from makoredis.server.server import Server
@@ -17,7 +19,9 @@ from resp.encode import encode_command
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
     config = Config()
-    server = Server(config, open_node(tmp_path / "data", "sync", 16, config.data, lambda text: None))
+    server = Server(
+        config, partial(open_node, tmp_path / "data", "sync", 16, config.data, lambda text: None, NodeSettings())
+    )
     server.reactor.epoll.register(server.node.disk_fd, select.EPOLLIN)
     for core in server.node.cores().values():
         core.state.limits = Limits(entry_bytes_max=10_000)

@@ -14,14 +14,14 @@ def test_one_of_several_workers_refuses_save_points(server: Server, tmp_path: Pa
     config.redis_directory, config.places = tmp_path, replace(config.places, workers=2)
     for _ in range(2):
         with pytest.raises(ClientError, match=r"'save'\) - several workers cannot write dump\.rdb"):
-            config.set_many([("timeout", "7"), ("save", "60 1")])
+            server.set_parameters([("timeout", "7"), ("save", "60 1")])
         assert (config.table["timeout"], config.table["save"]) == ("0", "")
-        config.set_many([("save", "")])
+        server.set_parameters([("save", "")])
 
 
 @pytest.mark.parametrize("workers, has_dump", [(1, True), (2, False)])
 def test_other_servers_accept_them(server: Server, tmp_path: Path, workers: int, has_dump: bool) -> None:
     config = server.config
     config.redis_directory, config.places = tmp_path if has_dump else None, replace(config.places, workers=workers)
-    config.set_many([("save", "60 1")])
+    server.set_parameters([("save", "60 1")])
     assert config.table["save"] == "60 1"

@@ -4,11 +4,13 @@ import re
 import select
 import socket
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from makoredis.cluster import node
+from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.state import loading
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ParameterTable
@@ -21,7 +23,7 @@ VALUE = b"x" * (1 << 20)
 
 def start(path: Path, said: list[str], durability: str = "interval") -> Server:
     config = Config(ParameterTable())
-    return Server(config, node.open_node(path, durability, 16, config.data, said.append))
+    return Server(config, partial(node.open_node, path, durability, 16, config.data, said.append, NodeSettings()))
 
 
 def fill(server: Server) -> None:

@@ -10,7 +10,7 @@ from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.server.config.parameters import PARAMETERS
 from tools import gen_configuration
 
-_TABLES = ("table", "table.integer", "table.hooks", "self.values")
+_TABLES = ("table", "table.integer", "self.values")
 _WITHOUT_LITERAL_NAMES = {"enable-debug-command", "enable-module-command", "availability-zone"}
 """`Server.allows_protected` makes the first two from the command's name. The third is read from the file."""
 
