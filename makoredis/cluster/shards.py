@@ -32,6 +32,7 @@ from makoredis.cluster.net.messages import (
     AskReplicas,
     CloseSessions,
     Consensus,
+    LastPromise,
     PeerMessage,
     ReplicaCount,
     SessionsClosed,
@@ -163,7 +164,7 @@ class Shards:
         """Of the shards with keys that are placed on this node."""
         self.groups = outside.groups
         """These and the metadata group's."""
-        self.roster = Roster()
+        self.roster = Roster(send)
         self._active: list[ShardReplica] = []
         """Those that have had work since the last turn's end. The rounds of `end_turn` go over these only."""
         self.leaders = Leaders(node, self.groups, self.roster, outside.is_connected)
@@ -439,6 +440,7 @@ class Shards:
             ToShard: self._to_shard,
             ToCoordinator: self._from_shard,
             Advance: self._advance,
+            LastPromise: self._note_promise,
             AskReplicas: self.replicated.asked,
             ReplicaCount: lambda sender, message: self.replicated.answered(message),
             CloseSessions: self.sessions.asked,
@@ -459,6 +461,11 @@ class Shards:
     def _advance(self, sender: NodeId, message: Advance) -> None:
         self._is_stirred = True
         self.announcer.asked(sender, message)
+
+    def _note_promise(self, sender: NodeId, message: LastPromise) -> None:
+        replica = self.groups.get(ShardId(message.shard))
+        if replica is not None:
+            replica.succession.hear(sender, message, self.time_us)
 
     def _note_set(self, sender: NodeId, message: ShardSetNews) -> None:
         self.set_news[sender] = message

@@ -228,7 +228,7 @@ class Server(Stages):
         of_settings = self._announcing(SETTINGS, self.settings.peer_message)
         of_propagation = self._announcing(SETTINGS, self.settings.propagation.peer_message)
         receivers: dict[type, Callable[[NodeId, Any], None]] = {
-            Submit: self.leader.take,
+            Submit: self._take_batch,
             BatchAnswered: self.router.batch_answered,
             BatchRecorded: self.router.batch_recorded,
             AwaitKeys: self.leader.register,
@@ -246,6 +246,11 @@ class Server(Stages):
         if self.reporter is not None:
             receivers.update(self.reporter.receivers())
         node.inbox.receivers.update(receivers)
+
+    def _take_batch(self, sender: NodeId, message: Submit) -> None:
+        if self.node.shards.roster.is_archived:
+            self.clock.advance()  # its requests may have begun after this turn did
+        self.leader.take(sender, message)
 
     def _announcing(self, stage: int, receiver: Callable[[NodeId, Any], None]) -> Callable[[NodeId, Any], None]:
         def receive(sender: NodeId, message: Any) -> None:
@@ -447,7 +452,9 @@ class Server(Stages):
 
     def next_deadline_ms(self) -> int | None:
         """When a stage next has something to do, Unix milliseconds."""
+        take_over_us = self.node.shards.roster.take_over_us
         deadlines = [
+            take_over_us // 1000 + 1 if take_over_us > self.clock.wall_us else None,
             self.waiting.next_deadline_ms(),
             self.waits.next_deadline_ms(),
             self.eviction.next_deadline_ms(),

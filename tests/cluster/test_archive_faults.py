@@ -3,7 +3,7 @@
 import time
 from collections import Counter
 from dataclasses import dataclass
-from itertools import count
+from itertools import chain, count
 from math import inf
 from pathlib import Path
 from random import Random
@@ -11,20 +11,17 @@ from random import Random
 import pytest
 import redis
 
+from makoredis.admin.archive.archive import Archive, open_store
+from makoredis.admin.archive.format import decode_segment
+from makoredis.data.effects import SetString
+from makoredis.txn.entries import decode_payload
 from tests.cluster.archiving import Archiver, ctl, now_ts, ts_of
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.threads import Threads
 
 ACCOUNTS = 24
 BALANCE = 1000
-CLOCK_OFFSET_MS = 20
-"""A new leader's timestamps are ahead of the wall clock by so much, until the clock has caught up."""
-SETTINGS = {
-    "shards": 3,
-    "disk_ballast_bytes": 0,
-    "checkpoint_log_bytes": 20_000,
-    "max_clock_offset_ms": CLOCK_OFFSET_MS,
-}
+SETTINGS = {"shards": 3, "disk_ballast_bytes": 0, "checkpoint_log_bytes": 20_000}
 
 
 @dataclass
@@ -71,15 +68,28 @@ class Bank(Threads):
         received = Counter(self.transfers[number].target for number in numbers)
         received.subtract(self.transfers[number].source for number in numbers)
         assert balances == [BALANCE + received[number] for number in range(ACCOUNTS)]
-        due_ts = ts - CLOCK_OFFSET_MS * 1000
-        assert not {number for number, each in self.transfers.items() if each.acknowledged_ts < due_ts} - numbers
+        assert not {number for number, each in self.transfers.items() if each.acknowledged_ts < ts} - numbers
         assert not [number for number in numbers if self.transfers[number].begun_ts > ts]
+
+    def check_timestamps(self, archiver: Archiver) -> None:
+        """The same for all moments at once: random ones seldom fall just behind a leader change."""
+        archive = Archive(open_store(archiver.place[0]), None, 0)
+        manifest, found = archive.manifest(), dict[bytes | None, int]()
+        for number in range(manifest.backups[0].first_segment, manifest.next_segment):
+            for _, payload in chain(*decode_segment(archive.read(manifest.segment_name(number))).entries.values()):
+                for record in decode_payload(payload).transactions:
+                    for key in (effect.key for effect in record.effects if isinstance(effect, SetString)):
+                        found[key] = max(record.ts, found.get(key, 0))  # an earlier attempt is void
+        for number, each in self.transfers.items():
+            if manifest.backups[0].ts < each.begun_ts and each.acknowledged_ts < inf:
+                assert each.begun_ts <= found[b"receipt:%d" % number] <= each.acknowledged_ts
 
 
 def restore_random_moments(tmp_path: Path, archiver: Archiver, bank: Bank, first_ts: int, rng: Random) -> None:
     last_ts = archiver.wait()
     shown = archiver.status("--verify")
     assert not shown["gaps"] and ts_of(shown["periods"][0]["from"]) <= first_ts
+    bank.check_timestamps(archiver)
     with Cluster(tmp_path / "target", 1, disk_ballast_bytes=0).start() as target:
         for ts in [last_ts, *(rng.randrange(first_ts, last_ts) for _ in range(20))]:
             archiver.restore(target[1], ts)

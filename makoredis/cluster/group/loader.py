@@ -85,6 +85,7 @@ def configure(replica: ShardReplica, settings: NodeSettings, durability: Durabil
     replica.is_synchronous = settings.is_synchronous and replica.shard != METADATA
     replica.reads_by_quorum = not settings.lease_reads
     replica.clock_offset_us = settings.max_clock_offset_ms * 1000 if settings.is_replicated else 0
+    replica.succession.tick_seconds = settings.tick_seconds
     if durability is Durability.SYNC:
         replica.gathering.seconds = GATHER_SECONDS if settings.is_replicated else GATHER_SECONDS_ALONE
 

@@ -16,7 +16,9 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.fast_path import FastReplica
 from makoredis.cluster.group.log_owner import ENTRY_TRANSACTIONS_WAIT, Disk, Host, LogOwner
+from makoredis.cluster.group.succession import Succession
 from makoredis.cluster.membership.members import set_version_of
+from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.consensus.core import Outgoing, RoleChange
 from makoredis.consensus.messages import Message
@@ -40,13 +42,26 @@ _CONFIGURATION: Final = EntryKind.CONFIGURATION
 class Roster:
     """The replicas of one node that may have work. A turn looks at these and no others."""
 
-    def __init__(self) -> None:
+    def __init__(self, send: Callable[[NodeId, PeerMessage], None]) -> None:
+        self.send = send
         self.replicas: list[ShardReplica] = []
         self.time_us = 0
         """The wall clock as it would be had nobody set it since the start."""
         self.wall_us = 0
         self.role_changes = 0
         """Of all replicas, since the start."""
+        self.is_archived = False
+        """Whether timestamps have to follow real time closely. It implies the feature level `ARCHIVE`."""
+        self.take_over_us = 0
+        """The wall clock at which a new leader that waits may take over."""
+
+    def advance_wall(self, wall_us: int) -> None:
+        """Within a turn: a request that came after its start must not get an earlier timestamp."""
+        self.wall_us = wall_us
+        for replica in self.replicas:
+            participant = replica.participant
+            if participant is not None:
+                participant.wall_ahead_us = wall_us - participant.now_us
 
 
 class ShardReplica(LogOwner):
@@ -71,6 +86,7 @@ class ShardReplica(LogOwner):
         Args:
             clock_offset_us: how far two nodes' clocks may differ. A new leader begins so far ahead of its own, because
                 an orderly hand-over takes no time in which its predecessor's promises could pass.
+                In an archived cluster, `succession` takes the place of that.
         """
         super().__init__(shard, core, log, disk, send, host)
         self.roster = roster
@@ -80,6 +96,7 @@ class ShardReplica(LogOwner):
         self.program = with_handovers(program)
         self.rng = rng
         self.clock_offset_us = clock_offset_us
+        self.succession = Succession(self, roster.send)
         self.is_synchronous = False
         self.logs_singly = False
         """Whether each transaction gets an entry of its own, because several were too large for one lately."""
@@ -235,6 +252,9 @@ class ShardReplica(LogOwner):
         """So many ticks of the core have passed."""
         self.serving = None
         self.announce()
+        state = self.core.state
+        if state.heard_at >= state.now or not state.now:
+            self.succession.silent_since = self.now()
         self.core.tick(elapsed)
         if self.fast is not None:
             self.fast.tick()
@@ -274,7 +294,7 @@ class ShardReplica(LogOwner):
             return False
         participant = self.participant
         if participant is None:
-            return not self.is_commit_deferred
+            return not self.is_commit_deferred and not (self.is_leader and self.roster.is_archived)
         if participant.held.is_wanted or not participant.output.is_empty():
             return False
         if self.gathering.is_on:
@@ -303,8 +323,17 @@ class ShardReplica(LogOwner):
         if fast is not None:
             fast.is_stirred = False
         is_due = self.is_leader and self.participant is None and self.applied_index >= self._serves_from
-        if is_due and (fast is None or fast.is_prepared()):
+        if is_due and (fast is None or fast.is_prepared()) and self._may_take_over():
             self._take_over()
+
+    def _may_take_over(self) -> bool:
+        roster = self.roster
+        if not roster.is_archived:
+            return True
+        wait_us = self.succession.due_us(self._following(), self.clock_offset_us) - roster.time_us
+        if wait_us > 0 and not roster.wall_us < roster.take_over_us < roster.wall_us + wait_us:
+            roster.take_over_us = roster.wall_us + wait_us
+        return wait_us <= 0
 
     def defer_commit(self) -> None:
         """At the end of a turn, before anything else: among several clients the next entry is near, and followers hear
@@ -410,12 +439,16 @@ class ShardReplica(LogOwner):
         if self.is_leader and (not was_leader or self.term != old_term):
             self._serves_from = self.core.status().last_index
             self.elections_won += 1
+            self.succession.elected_us = self.roster.time_us
+        if self.roster.is_archived and (was_leader or self.term != old_term):
+            self.succession.report(self.clock_offset_us, self.roster.time_us)
         if self.fast is not None:
             self.fast.change_role()
 
     def _stand_down(self) -> None:
         """What was executed and not chosen is forgotten; whether it is chosen after all, the next leader finds out."""
         if self.participant is not None:
+            self.succession.led = (self.participant.epoch, self.participant.clock.last)
             self.undone_count += self.participant.pending.request_count
             self.snapshot.local[self.shard], tickets = self.participant.step_down()
             output, left = self.participant.take_output(), self.left or Output()
@@ -425,10 +458,15 @@ class ShardReplica(LogOwner):
         self.participant = None
         self._payload = None
 
+    def _first_ts(self) -> int:
+        """For a new leader's clock: at least what its predecessors have promised."""
+        if self.roster.is_archived:
+            return max(self.roster.wall_us, self.succession.clock_ts())
+        return self.roster.wall_us + self.clock_offset_us
+
     def _recover(self) -> Participant:
-        wall_us = self.roster.wall_us + self.clock_offset_us
         knowledge = self.snapshot.knowledge
-        return recover(self._following(), self.term, knowledge, self.program, self.rng, wall_us)
+        return recover(self._following(), self.term, knowledge, self.program, self.rng, self._first_ts())
 
     def _take_over(self) -> None:
         participant = self._recover()

@@ -244,6 +244,20 @@ class Advance(Wire, tag=41):
     """By shard, a timestamp."""
 
 
+class LastPromise(Wire, tag=130):
+    """For a group's next leader: what earlier ones may have promised with the sender's help (`group.succession`)."""
+
+    shard: int
+    term: int
+    """The sender supports no leader below this one any more."""
+    epoch: int
+    """The last that the sender has led since its start; 0: none."""
+    clock_ts: int
+    """At the end of that epoch."""
+    wait_us: int
+    """After so long, every wall clock is above the promises of the other leaders that the sender has supported."""
+
+
 class AskReplicas(Wire, tag=42):
     """For a shard's leader: how many replicas beside it have its log up to here (`cluster.watermark.replicated`)?"""
 
@@ -396,6 +410,7 @@ ShardPeerMessage = (
     | Submitted
     | TurnedAway
     | Advance
+    | LastPromise
     | AskReplicas
     | ReplicaCount
     | CloseSessions

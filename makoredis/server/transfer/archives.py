@@ -112,6 +112,7 @@ class Archives:
         self._path = node.store.directory.path / HOLDS_FILE
         self._look_due = self._save_due = 0.0
         self._load()
+        node.shards.roster.is_archived = bool(self._retention.holds)
         self._saved = self._state()
 
     def info(self) -> dict[str, int]:
@@ -217,6 +218,7 @@ class Archives:
 
     def tick(self) -> None:
         retention, now = self._retention, self._node.now()
+        self._node.shards.roster.is_archived = bool(retention.holds)
         if now < self._look_due or not (retention.holds or self._saved.holds):
             return
         self._look_due = now + LOOK_SECONDS

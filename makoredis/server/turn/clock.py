@@ -13,6 +13,7 @@ class TurnClock:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._roster = node.shards.roster
         self._checked_us = 0
         self.now = 0.0
         self.now_ms = 0
@@ -28,3 +29,5 @@ class TurnClock:
         self.now = now_us / 1e6
         self.now_ms = now_us // 1000
         self.wall_us = now_us
+        if self._roster.is_archived:
+            self._roster.advance_wall(now_us)

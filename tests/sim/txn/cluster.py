@@ -78,7 +78,7 @@ class Replica(ShardReplica):
         self.machines = machines
 
     def _recover(self) -> Participant:
-        wall_us = self.roster.wall_us + self.clock_offset_us
+        wall_us = self._first_ts()
         machines, knowledge = self.machines, self.snapshot.knowledge
         leader = machines.participant
         return machines.recover(self._following(), self.term, knowledge, self.program, self.rng, wall_us, leader)
@@ -163,6 +163,7 @@ class Process:
         )  # fmt: skip
         self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, outside, Random(0), uses_fast_path=False)
         self.shards.world = world
+        self.shards.roster.is_archived = world.options.is_archived
         self.held = [shard for shard in slots.shards if self.id in world.members(shard)]
         self._use(world.machines)
         self.shards.resolve_after_us = world.options.resolve_after_us
@@ -219,6 +220,9 @@ class Process:
             offset_us,
         )
         replica.writes_directly = True
+        if options.is_archived:
+            replica.now = lambda: self.world.now_us / 1e6
+        replica.succession.tick_seconds = CORE_TICK_US / 1e6
         replica.is_synchronous = self.world.options.is_synchronous
         replica.note_log(loaded.entries, table.checkpoint.index)
         replica.applied_index = table.checkpoint.index

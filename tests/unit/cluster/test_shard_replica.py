@@ -30,7 +30,9 @@ def test_a_snapshot_of_the_leader_shows_what_the_other_shards_show() -> None:
         knowledge.hear(Watermark(shard, 1, 90, []))
     snapshot.advance()
     unused: Any = None
-    replica = ShardReplica(SHARD, unused, unused, unused, unused, Host(), Roster(), snapshot, unused, Random(1), 0)
+    replica = ShardReplica(
+        SHARD, unused, unused, unused, unused, Host(), Roster(unused), snapshot, unused, Random(1), 0
+    )
     records = [(7, TransactionRecord(ts, [SetString(0, b"key", b"%d" % ts)])) for ts in (80, 95)]
     saved = ShardCheckpoint(7, 50, 50, 100, 100, records, [], [], [], [])
     metadata = SnapshotMetadata(Index(7), Term(1), Configuration(voters=(NodeId(1),)))
@@ -62,7 +64,7 @@ def test_a_follower_takes_in_what_is_chosen_behind_what_its_leader_waits_for() -
     knowledge = Knowledge([SHARD])
     snapshot = Snapshot([Replica(SHARD, Keyspace())], knowledge)
     core, unused = Core(), None
-    replica = ShardReplica(SHARD, core, *[unused] * 3, Host(), Roster(), snapshot, unused, Random(1), 0)
+    replica = ShardReplica(SHARD, core, *[unused] * 3, Host(), Roster(unused), snapshot, unused, Random(1), 0)
     replica.perform()
     assert not core.has_ready() and (core.applied_index, replica.applied_index) == (0, 0)
     replica.follow()
