@@ -112,7 +112,8 @@ class Contention:
         may_mix = not is_outage and not is_far and self._coordinator.is_prompt()
         if self._queue and not self._round:
             members, self._queue = self._queue[: self._round_size], self._queue[self._round_size :]
-            self._round = set(self._pack(members, is_ordered=True, are_apart=is_outage, may_mix=may_mix))
+            is_ordered = not may_mix or any(self._should_wait(each) for each in members)
+            self._round = set(self._pack(members, is_ordered=is_ordered, are_apart=is_outage, may_mix=may_mix))
             self._round_began = self._node.now()
             if self._round and self._queue:
                 self._round_size *= 2
@@ -130,7 +131,16 @@ class Contention:
         self._pack(free, is_ordered=False, are_apart=False, may_mix=may_mix)
         self._pack(contended, is_ordered=True, are_apart=True, may_mix=False)
         due, self._due = self._due, []
+        for group in due:
+            group.began = self._shards.turn_began
         return due
+
+    def _should_wait(self, member: Member) -> bool:
+        """Whether a request's round takes its locks shard by shard. One that fetches can do without some, so it tries
+        all at once, in one round trip, unless a conflict is likely."""
+        if member.needs is None or member.has_met_locks:
+            return True
+        return self._rivals(member) > 0 or not self._contended.isdisjoint(member.names)
 
     def _rivals(self, member: Member) -> int:
         """How many requests of this node are in the way at the most wanted of a request's keys."""
@@ -211,15 +221,20 @@ class Contention:
                 else:
                     del counts[name]
 
-    def ran_out_of_time(self, count: int) -> None:
-        """A group had time for only so many of its requests."""
+    def ran_out_of_time(self, count: int, rest: list[Member]) -> None:
+        """A group had time for only so many of its requests. The rest are older than those in the queue."""
+        self._queue[:0] = rest
         self._round_size = max(ROUND_SIZE_MIN, 2 * count)
 
-    def declined(self, group: Group, members: list[Member], blocked: Blocked) -> None:
-        """A group came to nothing, perhaps because others have locked these keys. Its requests go again."""
+    def note_locked(self, blocked: Blocked) -> None:
+        """Others have locked these keys."""
         if blocked and not self._contended:
             self._contended_until = self._node.now() + CONTENDED_SECONDS
         self._contended |= blocked
+
+    def declined(self, group: Group, members: list[Member], blocked: Blocked) -> None:
+        """A group came to nothing, perhaps because others have locked these keys. Its requests go again."""
+        self.note_locked(blocked)
         for member in members:
             member.setbacks += 1
             if blocked and (member.setbacks >= CONFLICTS_MAX or not blocked.isdisjoint(member.names)):

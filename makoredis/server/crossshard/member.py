@@ -117,6 +117,8 @@ class Group:
         """Those that a request of its own keeps busy."""
         self.growths = 0
         """How many groups have passed their locks on to this one."""
+        self.began = 0.0
+        """When the first of them asked for its locks, in monotonic seconds."""
         self.is_locking = False
         """From its beginning until it has all votes, or is refused."""
         self.may_repeat = False

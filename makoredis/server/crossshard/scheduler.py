@@ -35,6 +35,9 @@ from resp.replies import NULL_ARRAY
 
 SECONDS_MAX = 0.02
 """After running for so long, a group that fetches leaves its other members to the next one."""
+STRETCH_MAX: Final = 5
+"""It may run for as long as it has waited for its locks, up to so many times that. Otherwise the longer the turns of
+busy leaders, the smaller would be the share of time for requests over several shards."""
 GROWTHS_MAX: Final = 3
 """So often in a row a group passes its locks on, while others wait for them."""
 PIPELINE_NAMES_MAX: Final = 2000
@@ -159,6 +162,7 @@ class Scheduler:
 
     def _leave_out(self, group: Group, blocked: set[tuple[int, bytes | None]]) -> None:
         """A group has not got these keys. The members that want one wait for it in another group."""
+        self.contention.note_locked(blocked)
         members, group.members = group.members, []
         for member in members:
             if blocked.isdisjoint(member.names):
@@ -171,17 +175,18 @@ class Scheduler:
     def _run(self, group: Group, is_in_round: bool, scratch: Scratch) -> None:
         """Runs the members that there is time for. The others leave."""
         now, missing, members = self.node.now, scratch.missing, group.members
-        latest = now() + SECONDS_MAX
+        latest = now() + min(max(SECONDS_MAX, now() - group.began), STRETCH_MAX * SECONDS_MAX)
         for count, member in enumerate(members, 1):
             self.fetching.run(member, scratch)
-            is_late = count < len(members) and now() > latest
-            if is_late:
-                self.contention.ran_out_of_time(count)
-            if is_late or missing.needs_all_shards():
+            if count < len(members) and now() > latest:
+                self.contention.ran_out_of_time(count, members[count:])
+            elif missing.needs_all_shards():
                 for each in members[count:]:
                     self.contention.add(each)
-                group.members = members[:count]
-                break
+            else:
+                continue
+            group.members = members[:count]
+            break
         if missing and group.is_shared:
             group.may_repeat = True
             self._grow(group, missing, is_in_round=is_in_round)
@@ -195,6 +200,7 @@ class Scheduler:
         heir = Group(group.members[0])
         heir.members, group.members = group.members, []
         heir.owners, heir.growths, heir.is_mixed = group.owners | more, group.growths + 1, group.is_mixed
+        heir.began = group.began
         self.contention.lock(heir, is_in_round=is_in_round)
         self._prepare(heir, self.coordinator.combined)
 

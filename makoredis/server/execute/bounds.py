@@ -6,7 +6,8 @@ them. As soon as it wants others, its run is void, and it runs on its client's n
 (`workspace`). That is also where it runs from the start if its caller matters: for users who may not do everything, and
 clients that are told of changes to what they have read.
 
-It is first tried in a batch (`leader`), within narrower bounds.
+It is first tried in a batch (`leader`), within narrower bounds. Outside a batch it waits at the leader for a lock that
+it meets, a few times (`Participant.submit`).
 """
 
 from collections.abc import Sequence
@@ -51,6 +52,8 @@ class Bounds(Limits):
         """What was used, or may be: nobody else has locked these keys."""
         self.added: list[Name] = []
         """The keys that were used without being named."""
+        self.locked: list[Name] = []
+        """The key whose lock has ended a run."""
         self._request: Request | None = None
         self._few: list[Name] = []
         """The keys that it names, unless they are in `names`."""
@@ -128,6 +131,7 @@ class Bounds(Limits):
             return True
         in_place = self.participant.in_place
         if not in_place.is_free([name], is_exclusive=True):
+            self.locked = in_place.locked([name], is_exclusive=True)
             return False
         if self.is_shared and in_place.awaited_shards([name]):
             return False

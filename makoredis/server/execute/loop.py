@@ -99,6 +99,10 @@ class Execution:
         """Whether further requests belong in another transaction."""
         return self._reply_bytes > self._total_bytes_max or self._clock > self._deadline
 
+    def locked(self) -> list[Name]:
+        """The unnamed key whose lock has made a step decline, if any."""
+        return [] if self._bounds is None else self._bounds.locked
+
     def leader(self) -> Participant:
         """`participant`, where it is known to have one."""
         assert self.participant is not None

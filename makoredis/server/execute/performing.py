@@ -158,7 +158,7 @@ class Performer:
             self._run_on_all(execution, request, is_local)
         else:
             execution.run(request)
-            access.unnamed = set(execution.unnamed or ())
+            access.unnamed = set(execution.unnamed or ()).union(() if request.count else execution.locked())
         if execution.watching is not None:
             execution.watching.end()
         return wire_encode(request.result())

@@ -26,6 +26,9 @@ class Submission:
         self.part = part
         self.request = request
         """Without the answer."""
+        self.attempt = 1
+        self.rerun_count = 0
+        """How often its program has met the lock of a key that it had not named."""
 
 
 class Waiting:

@@ -9,7 +9,7 @@ takes no locks, so it costs those in the queues nothing, and waits for holders o
 """
 
 from collections.abc import Hashable, Iterable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.commit.messages import KeyLock
@@ -21,32 +21,43 @@ Name = tuple[int, bytes]
 class _Claim:
     """Who wants what, numbered in order of arrival."""
 
-    __slots__ = ("is_brief", "keys", "number", "owner", "wanted")
+    __slots__ = ("has_area", "is_brief", "keys", "modes", "number", "owner", "wanted")
 
-    def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock], keys: "list[_Key]") -> None:
+    def __init__(self, number: int, owner: Hashable, wanted: Sequence[KeyLock]) -> None:
         self.number = number
         self.owner = owner
         self.wanted = list(wanted)
-        self.keys = keys
+        self.keys: list[_Key] = []
         """One for each of `wanted`."""
+        self.modes: list[bool] = []
+        """Whether each is exclusive."""
+        self.has_area = False
         self.is_brief = False
 
 
+_NOBODY: Final[dict[_Claim, bool]] = {}
+"""The queue of most keys. It is shared, and never changed."""
+
+
 class _Key:
-    """One key, or a run of positions: who holds it and who waits for it, with how they want it."""
+    """One key, or a run of positions: how many hold it, and who waits for it and how."""
 
-    __slots__ = ("exclusive_waiters", "holders", "waiters")
+    __slots__ = ("exclusive_holders", "exclusive_waiters", "holders", "name", "table", "waiters")
 
-    def __init__(self) -> None:
-        self.holders: dict[_Claim, bool] = {}
-        self.waiters: dict[_Claim, bool] = {}
+    def __init__(self, table: "dict[Any, _Key]", name: object) -> None:
+        self.table = table
+        """It is in there under `name` for as long as anybody wants it."""
+        self.name = name
+        """None afterwards."""
+        self.holders = 0
+        self.exclusive_holders = 0
+        self.waiters = _NOBODY
         """In order of arrival."""
         self.exclusive_waiters = 0
 
     def is_taken(self, is_exclusive: bool) -> bool:
         """Whether a holder is in the way."""
-        holders = self.holders
-        return len(holders) > 0 and (is_exclusive or True in holders.values())
+        return (self.holders if is_exclusive else self.exclusive_holders) > 0
 
     def has_queue(self, is_exclusive: bool) -> bool:
         """Whether somebody who waits would be passed."""
@@ -80,19 +91,22 @@ class _Key:
 class LockTable:
     """Who holds what, and who waits.
 
-    Invariant: two held claims never conflict, no waiting claim could be granted (`release` returns those that
-    have become grantable, and they hold their locks then), and a holder is in the way of each brief one that waits.
+    Invariant: two held claims never conflict, no waiting claim could be granted (except between `release` and
+    `grant`), and a holder is in the way of each brief one that waits.
     """
 
     def __init__(self) -> None:
         self._held: dict[Hashable, _Claim] = {}
         self._waiting: dict[Hashable, _Claim] = {}
-        self._keys: dict[Name, _Key] = {}
+        self._keys: dict[int, dict[bytes, _Key]] = {}
+        """By database."""
         self._areas: dict[tuple[int, int], _Key] = {}
         """Runs of positions; few, and most of the time none."""
         self._arrivals = 0
         self._brief_count = 0
         """Of those that wait."""
+        self._gone: list[_Claim] = []
+        """Released since the last `grant`, while others waited."""
 
     def __len__(self) -> int:
         return len(self._held) + len(self._waiting)
@@ -121,40 +135,40 @@ class LockTable:
 
     def is_blocked(self, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> bool:
         """Whether a newcomer would have to wait."""
-        return len(self) > 0 and any(self._is_blocked(lock, is_brief) for lock in wanted)
+        return not self.is_empty() and any(self._is_blocked(lock, is_brief) for lock in wanted)
 
-    def blocked(self, wanted: Iterable[KeyLock]) -> list[KeyLock]:
-        """Those for which `try_lock` would fail."""
-        return [lock for lock in wanted if self._is_blocked(lock, False)]
+    def blocked(self, wanted: Iterable[KeyLock], *, is_brief: bool = False) -> list[KeyLock]:
+        """Those for which a newcomer would have to wait."""
+        return [lock for lock in wanted if self._is_blocked(lock, is_brief)]
 
     def blocked_keys(self, names: Sequence[Name], *, is_exclusive: bool, is_brief: bool) -> list[Name]:
         """The keys that a newcomer would have to wait for, without a lock's being made for each."""
         if self._areas:
             return [name for name in names if self._is_blocked(KeyLock(*name, is_exclusive), is_brief)]
-        keys = self._keys
-        return [name for name in names if name in keys and keys[name].is_blocked(is_exclusive, is_brief)]
+        return [name for name in names if self._is_key_blocked(name[0], name[1], is_exclusive, is_brief)]
 
     def wait(self, owner: Hashable, wanted: Sequence[KeyLock], *, is_brief: bool = False) -> None:
-        """Queues; a later `release` returns the owner."""
+        """Queues; a later `release` or `grant` returns the owner."""
         claim = self._waiting[owner] = self._claim(owner, wanted)
         claim.is_brief = is_brief
         self._brief_count += is_brief
-        for lock, key in zip(claim.wanted, claim.keys):
+        for is_exclusive, key in zip(claim.modes, claim.keys):
+            if key.waiters is _NOBODY:
+                key.waiters = {}
             was_exclusive = key.waiters.get(claim, False)
-            key.waiters[claim] = was_exclusive or lock.is_exclusive
-            key.exclusive_waiters += lock.is_exclusive and not was_exclusive
+            key.waiters[claim] = was_exclusive or is_exclusive
+            key.exclusive_waiters += is_exclusive and not was_exclusive
 
     def waiting(self) -> list[Hashable]:
         """Who waits, in order."""
         return list(self._waiting)
 
     def release(self, owner: Hashable) -> list[Hashable]:
-        """Gives up locks, or the place in the queue. Returns who is to go on, in this order: brief ones, which get no
-        locks and have to be run at once; then those that have got theirs."""
+        """Gives up locks, or the place in the queue. Returns the brief ones that are free now, in order. They have to
+        run at once, and then `grant` has to follow: so the next holders are not in the way of their unnamed keys."""
         claim = self._held.pop(owner, None)
         if claim is not None:
-            for key in claim.keys:
-                key.holders.pop(claim, None)
+            _count_holder(claim, -1)
         else:
             claim = self._waiting.get(owner)
             if claim is None:
@@ -166,30 +180,42 @@ class LockTable:
         brief = [other for other in self._brief_behind(claim) if self._is_free(other)]
         for other in brief:
             self._leave_queues(other)
-        granted = self._grant_waiting([claim, *brief])
         for other in (claim, *brief):
             self._drop(other)
-        return [other.owner for other in brief] + granted
+            self._gone.append(other)
+        return [other.owner for other in brief]
+
+    def grant(self) -> list[Hashable]:
+        """Hands on the locks that were released. Returns who has got them, in order."""
+        granted: list[Hashable] = []
+        if not self._gone:
+            return granted
+        gone, self._gone = self._gone, []
+        for claim in self._candidates(gone):
+            if self._is_free(claim) and self._is_next(claim):
+                self._leave_queues(claim)
+                self._grant(claim)
+                granted.append(claim.owner)
+        return granted
 
     def _claim(self, owner: Hashable, wanted: Sequence[KeyLock]) -> _Claim:
         assert owner not in self._held and owner not in self._waiting, "all locks are taken at once"
         self._arrivals += 1
-        return _Claim(self._arrivals, owner, wanted, [self._key(lock) for lock in wanted])
-
-    def _key(self, lock: KeyLock) -> _Key:
-        word = lock.key
-        if word is None:
-            return self._areas.setdefault((lock.first, lock.last), _Key())
-        name: Any = (lock.db, word)  # boxed once
-        key = self._keys.get(name)
-        if key is None:
-            key = self._keys[name] = _Key()
-        return key
+        claim = _Claim(self._arrivals, owner, wanted)
+        for lock in claim.wanted:
+            word = lock.key
+            if word is None:
+                claim.has_area = True
+                claim.keys.append(_key_in(self._areas, (lock.first, lock.last)))
+            else:
+                table = self._keys.get(lock.db)
+                claim.keys.append(_key_in(self._keys.setdefault(lock.db, {}) if table is None else table, word))
+            claim.modes.append(lock.is_exclusive)
+        return claim
 
     def _grant(self, claim: _Claim) -> None:
         self._held[claim.owner] = claim
-        for lock, key in zip(claim.wanted, claim.keys):
-            key.holders[claim] = lock.is_exclusive or key.holders.get(claim, False)
+        _count_holder(claim, 1)
 
     def _leave_queues(self, claim: _Claim) -> None:
         del self._waiting[claim.owner]
@@ -199,13 +225,10 @@ class LockTable:
 
     def _drop(self, claim: _Claim) -> None:
         """Forgets those of its keys that nobody wants any more."""
-        for lock, key in zip(claim.wanted, claim.keys):
-            if not key.holders and not key.waiters:
-                word = lock.key
-                if word is None:
-                    self._areas.pop((lock.first, lock.last), None)
-                else:
-                    self._keys.pop((lock.db, word), None)
+        for key in claim.keys:
+            if not key.holders and not key.waiters and key.name is not None:
+                del key.table[key.name]
+                key.name = None
 
     def _brief_behind(self, released: _Claim) -> list[_Claim]:
         """The brief ones that it may have been in the way of, in order of arrival."""
@@ -214,15 +237,6 @@ class LockTable:
         if self._concerns_all([released]):
             return [claim for claim in self._waiting.values() if claim.is_brief]
         return sorted({claim for key in released.keys for claim in key.waiters if claim.is_brief}, key=_number)
-
-    def _grant_waiting(self, gone: list[_Claim]) -> list[Hashable]:
-        granted: list[Hashable] = []
-        for claim in self._candidates(gone):
-            if self._is_free(claim) and self._is_next(claim):
-                self._leave_queues(claim)
-                self._grant(claim)
-                granted.append(claim.owner)
-        return granted
 
     def _candidates(self, gone: list[_Claim]) -> list[_Claim]:
         """Who may have something from it that these are gone, in order of arrival."""
@@ -233,10 +247,7 @@ class LockTable:
 
     def _concerns_all(self, gone: list[_Claim]) -> bool:
         """Whether who has waited for these need not be in the queues of their keys."""
-        return bool(self._areas) and (
-            any(lock.key is None for claim in gone for lock in claim.wanted)
-            or any(area.waiters for area in self._areas.values())
-        )
+        return any(claim.has_area for claim in gone) or any(area.waiters for area in self._areas.values())
 
     def _is_free(self, claim: _Claim) -> bool:
         """Whether no holder is in its way."""
@@ -263,19 +274,25 @@ class LockTable:
         """Whether a newcomer with this lock would have to wait."""
         word = lock.key
         if word is not None:
-            key = self._keys.get((lock.db, word))
-            if key is not None and key.is_blocked(lock.is_exclusive, is_brief):
+            if self._is_key_blocked(lock.db, word, lock.is_exclusive, is_brief):
                 return True
             if not self._areas:
                 return False
         return any(other.is_blocked(lock.is_exclusive, is_brief) for other in self._overlapping(lock))
+
+    def _is_key_blocked(self, db: int, word: bytes, is_exclusive: bool, is_brief: bool) -> bool:
+        table = self._keys.get(db)
+        key = None if table is None else table.get(word)
+        return key is not None and key.is_blocked(is_exclusive, is_brief)
 
     def _overlapping(self, lock: KeyLock) -> list[_Key]:
         """The runs of positions that share keys with a lock; and, if that is of such a run, the keys in it."""
         word = lock.key
         if word is None:
             areas = [area for (first, last), area in self._areas.items() if first <= lock.last and last >= lock.first]
-            return areas + [key for name, key in self._keys.items() if lock.covers(*name)]
+            for db, table in self._keys.items():
+                areas += [key for name, key in table.items() if lock.covers(db, name)]
+            return areas
         if not self._areas:
             return []
         is_in_run = lock.db != SLOT_TABLE_DB
@@ -285,6 +302,20 @@ class LockTable:
             for (first, last), area in self._areas.items()
             if (first == 0 and last == POSITION_MAX) or (is_in_run and first <= position <= last)
         ]
+
+
+def _key_in(table: dict[Any, _Key], name: object) -> _Key:
+    key = table.get(name)
+    if key is None:
+        key = table[name] = _Key(table, name)
+    return key
+
+
+def _count_holder(claim: _Claim, step: int) -> None:
+    for is_exclusive, key in zip(claim.modes, claim.keys):
+        key.holders += step
+        if is_exclusive:
+            key.exclusive_holders += step
 
 
 def _number(claim: _Claim) -> int:

@@ -24,11 +24,11 @@ an entry that names it is chosen, and all locks of what writes are held until it
 is final: its watermark may wait for somebody prepared beside it, who waits for its locks elsewhere.
 """
 
-from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from random import Random
 
 from makoredis.base.clock import HybridClock
+from makoredis.base.record import changed
 from makoredis.data.access import Access
 from makoredis.data.effects import Effect, PutSlotTable, Undo
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
@@ -59,6 +59,8 @@ RESOLVE_AFTER_US = 300_000
 IDLE_ADVANCE_US = 1_000_000
 """How often an idle shard follows the others' watermarks by itself, which costs every node a write each time. Whoever
 wants it sooner asks (`want`)."""
+RERUNS_MAX = 4
+"""So often a program waits for the lock of a key that it has not named. Then its result stands."""
 
 
 class Participant:
@@ -138,7 +140,8 @@ class Participant:
         Args:
             request: what the client calls it, if it may come again; its answer will be filled in.
             attempt: numbers how often it was asked, whomever. The client goes by the answer to the last one alone.
-            program: runs in place of the part's operation.
+            program: runs in place of the part's operation. If it changes nothing and leaves a locked key in
+                `Access.unnamed`, it waits for that key and runs again.
         Returns: False for a late copy, to which there is no answer.
         """
         if not self.is_serving:
@@ -146,7 +149,9 @@ class Participant:
             return True
         if request is not None and not self.asked.note(request.incarnation, request.session, request.sequence, attempt):
             return False
-        self._start(Submission(ticket, part, request, program))
+        submission = Submission(ticket, part, request, program)
+        submission.attempt = attempt
+        self._start(submission)
         return True
 
     @staticmethod
@@ -438,7 +443,7 @@ class Participant:
         request, part = submission.request, submission.part
         if request is not None and self._answer_again(submission, request):
             return
-        if self.is_stuck(part.locks):
+        if self.is_stuck(part.locks) or self._is_overtaken(submission):
             self.output.replies.append(Turned(submission.ticket))
             return
         redirection = elsewhere(self.space, self.shard, part.locks)
@@ -455,8 +460,29 @@ class Participant:
         results = self.program(access, part.operation) if submission.program is None else submission.program(access)
         locks = part.locks
         if access.unnamed:
-            locks = [*locks, *(KeyLock(*name, True) for name in access.unnamed)]
+            unnamed = [KeyLock(db, key, True) for db, key in access.unnamed]
+            if not access.effects and not access.notices and self._wait_for_unnamed(submission, unnamed):
+                return
+            locks = locks + unnamed
         self._conclude(submission, access, self.pending.seen_by(locks), results)
+
+    def _wait_for_unnamed(self, submission: Submission, unnamed: list[KeyLock]) -> bool:
+        """Queues a submission again if its program has met a lock. It holds none, so this adds no cycle of waiters."""
+        if submission.program is None or self.is_synchronous or submission.rerun_count >= RERUNS_MAX:
+            return False
+        held = self.locks.blocked(unnamed, is_brief=True)
+        if held:
+            submission.rerun_count += 1
+            submission.part = changed(submission.part, locks=submission.part.locks + held)
+            self.locks.wait(submission, submission.part.locks, is_brief=True)
+        return bool(held)
+
+    def _is_overtaken(self, submission: Submission) -> bool:
+        """Whether a later attempt has come, which may not have had to wait for the same unnamed keys."""
+        request = submission.request
+        if request is None or not submission.rerun_count:
+            return False
+        return not self.asked.is_last(request.incarnation, request.session, request.sequence, submission.attempt)
 
     def _conclude(self, submission: Submission, access: Access, seen: list[PendingTransaction], results: bytes) -> None:
         if not access.effects and not access.notices and not submission.part.is_logged:
@@ -622,15 +648,21 @@ class Participant:
 
     def unlock(self, id: Hashable) -> None:
         """Gives up somebody's locks, and runs who waited for them."""
-        granted = deque(self.locks.release(id))
-        while granted:
-            owner = granted.popleft()
+        granted = self._release(id)
+        for owner in granted:  # it may grow meanwhile
             if isinstance(owner, Submission):
                 self._run_single(owner)
                 if self._is_done_with_locks(owner):
-                    granted.extend(self.locks.release(owner))
+                    granted.extend(self._release(owner))
             else:
                 self.two_phase.granted(owner)
+
+    def _release(self, id: Hashable) -> list[Hashable]:
+        """Returns who holds the locks next."""
+        for brief in self.locks.release(id):
+            assert isinstance(brief, Submission)
+            self._run_single(brief)
+        return self.locks.grant()
 
     def _is_done_with_locks(self, submission: Submission) -> bool:
         """Synchronous execution: whether a submission that has just run has logged nothing that keeps its locks."""

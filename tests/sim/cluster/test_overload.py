@@ -148,6 +148,7 @@ def test_the_work_per_job_does_not_grow_with_the_backlog(world: SpreadWorld, mon
     now, run, add = node.now, combining.run, Group.add
     ran, packed = [], []
     monkeypatch.setattr(scheduler, "SECONDS_MAX", 49.5e-6)
+    monkeypatch.setattr(scheduler, "STRETCH_MAX", 1)
     monkeypatch.setattr(node, "now", lambda: now() + 1e-6 * len(ran))
     monkeypatch.setattr(combining, "run", lambda job, scratch: (ran.append(job), run(job, scratch)))
     monkeypatch.setattr(Group, "add", lambda bundle, member: (packed.append(member), add(bundle, member)))

@@ -19,6 +19,10 @@ def exclusive(key: bytes | None) -> list[KeyLock]:
     return [KeyLock(0, key, True)]
 
 
+def release(table: LockTable, owner: object) -> list[object]:
+    return [*table.release(owner), *table.grant()]
+
+
 @pytest.mark.parametrize(
     ("held", "wanted", "is_free"),
     [
@@ -39,8 +43,8 @@ def test_conflicts(held: list[KeyLock], wanted: list[KeyLock], is_free: bool) ->
     assert table.try_lock(1, held)
     assert table.is_blocked(wanted) is not is_free
     assert table.try_lock(2, wanted) is is_free
-    table.release(1)
-    table.release(2)
+    release(table, 1)
+    release(table, 2)
     assert len(table) == 0 and table.try_lock(3, exclusive(None))
 
 
@@ -57,8 +61,8 @@ def test_waiters_get_their_locks_in_order_and_are_not_passed() -> None:
     assert not table.try_lock(3, shared(b"a"))
     table.wait(4, shared(b"a"))
     table.wait(5, shared(b"b"))
-    assert table.release(1) == [2, 5]
-    assert table.release(2) == [4]
+    assert release(table, 1) == [2, 5]
+    assert release(table, 2) == [4]
 
 
 def test_leaving_the_queue_lets_the_next_through() -> None:
@@ -66,7 +70,7 @@ def test_leaving_the_queue_lets_the_next_through() -> None:
     table.try_lock(1, shared(b"a"))
     table.wait(2, exclusive(b"a"))
     table.wait(3, shared(b"a"))
-    assert table.release(2) == [3]
+    assert release(table, 2) == [3]
 
 
 def test_what_is_brief_waits_for_holders_only() -> None:
@@ -77,7 +81,7 @@ def test_what_is_brief_waits_for_holders_only() -> None:
     table.wait(3, [*exclusive(b"a"), *exclusive(b"c")], is_brief=True)
     table.wait(4, exclusive(b"a"), is_brief=True)
     table.wait(5, exclusive(b"c"))
-    assert table.release(1) == [3, 4, 2, 5]
+    assert release(table, 1) == [3, 4, 2, 5]
     assert 3 not in table and 4 not in table and 2 in table
 
 
@@ -95,7 +99,7 @@ def test_random_claims_never_conflict_and_nobody_waits_for_nothing(seed: int) ->
             gone = rng.choice([*held, *waiting])
             held.pop(gone, None)
             waiting.pop(gone, None)
-            granted = table.release(gone)
+            granted = release(table, gone)
             passing = [one for one in waiting if one in brief and not _is_held(waiting[one], held)]
             waiting = {one: wanted for one, wanted in waiting.items() if one not in passing}
             assert granted == passing + [one for one in list(waiting) if _is_grantable(one, held, waiting)]
@@ -157,5 +161,5 @@ def test_an_heir_passes_those_who_wait_only_for_what_it_inherits() -> None:
     table.wait("waiter", [own])
     assert not table.try_inherit("heir", [own, taken], "holder")
     assert table.try_inherit("heir", [own, free], "holder")
-    assert table.release("holder") == []
-    assert table.release("heir") == ["waiter"]
+    assert release(table, "holder") == []
+    assert release(table, "heir") == ["waiter"]
