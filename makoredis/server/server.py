@@ -35,6 +35,7 @@ from makoredis.cluster.net.messages import (
     EvictRequest,
     FullShards,
     HasMetadata,
+    Holds,
     SettingsNews,
     SettingsRequest,
 )
@@ -239,6 +240,7 @@ class Server(Stages):
             FullShards: self.eviction.pressure.peer_message,
             BackupRequest: self.backups.serve,
             BackupResponse: self.backups.take,
+            Holds: self.archives.adopt,
             **dict.fromkeys((FetchChanges, Changes, BarrierRequest, BarrierResponse), of_feed),
             **dict.fromkeys((SettingsRequest, SettingsNews), of_settings),
             **dict.fromkeys((AwaitMetadata, HasMetadata, Definitions), of_propagation),
@@ -326,6 +328,7 @@ class Server(Stages):
         self.settings.peer_connected(node)
         self.eviction.pressure.peer_connected(node)
         self.backups.peer_connected(node)
+        self.archives.tell(node)
 
     def peer_gone(self, node: NodeId) -> None:
         """Nothing is heard from a node any more."""

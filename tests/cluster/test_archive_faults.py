@@ -122,21 +122,53 @@ def test_random_moments_under_kills_and_resharding(tmp_path: Path, seed: int) ->
         restore_random_moments(tmp_path, archiver, bank, first_ts, rng)
 
 
-def test_replicas_move_to_another_node_while_the_archiver_is_down(tmp_path: Path) -> None:
-    """Each shard has one replica, so only the node that gave it away has the log."""
+def test_replicas_move_to_a_new_node_while_the_archiver_is_down(tmp_path: Path) -> None:
+    """Each shard has one replica, so only the node that gave it away has the log, and then only the new node."""
     cluster = Cluster(tmp_path, replication_factor=1, **SETTINGS)
     with cluster.start(), Archiver(tmp_path).start(cluster[1]) as archiver:
         with Bank(cluster, 1) as bank:
             first_ts = archiver.wait()
             ctl("-p", cluster[1].port, "add-shard")
             ctl("-p", cluster[1].port, "balancer", "off")
-            new = cluster.join()
-            wait_for(lambda: new.info("mako")["archives"], "the archiver has reached the new node")
             archiver.kill()
+            new = cluster.join()
             ctl("-p", cluster[1].port, "rebalance")
             ctl("-p", cluster[1].port, "--no-wait", "balancer", "on")
             wait_for(lambda: any("deleted its replica" in node.output() for node in cluster.nodes), "a replica moves")
             bank.go_on()
+            ctl("-p", new.port, "snapshot")
             archiver.start(cluster[1])
         restore_random_moments(tmp_path, archiver, bank, first_ts, Random(1))
         wait_for(lambda: not any(node.info("mako")["archive_kept_log_bytes"] for node in cluster.nodes), "logs go")
+
+
+def test_a_snapshot_does_not_replace_the_kept_log(tmp_path: Path) -> None:
+    """Each node in turn misses so much that it needs one."""
+    cluster = Cluster(tmp_path, disk_ballast_bytes=0)
+    with cluster.start(), Archiver(tmp_path).start(cluster[1]) as archiver:
+        archiver.wait()
+        archiver.kill()
+        for node in cluster.nodes:
+            node.stop()
+            with cluster.leader().client() as client:
+                client.set(f"without:{node.id}", 1)
+            others = cluster.running()
+            cluster.wait_equal(*others)
+            for other in others:
+                ctl("-p", other.port, "snapshot")
+            for other in others:
+                other.kill()  # with the log in its memory
+            cluster.start(*others).leader()
+            cluster.start(node)
+            wait_for(lambda node=node: "shard 1: installed a snapshot" in node.output(), "a snapshot")  # type: ignore[misc]
+        ts = archiver.start(cluster[1]).wait()
+        assert not archiver.status()["gaps"]
+        wait_for(lambda: not any(node.info("mako")["archive_kept_log_bytes"] for node in cluster.nodes), "logs go")
+        archiver.stop()
+        assert archiver.restore(cluster[1], ts)["keys"] == 3
+
+        cluster[3].kill()  # it must not bring the hold back
+        with cluster[1].client() as client:
+            assert client.execute_command("MAKO", "ARCHIVE", "FORGET", archiver.place[0]) == 1
+        cluster.start(cluster[3])
+        wait_for(lambda: not any(node.info("mako")["archives"] for node in cluster.nodes), "all nodes forget")

@@ -74,7 +74,9 @@ class Follower:
                 round_.take(shard, entries)
                 queue.extend([shard] if entries.has_more else [])
         round_.finish_removed(known)
-        self._check_gaps(positions, known, answers)
+        # A node describes only the part of its log that follows the position at the round's start.
+        stuck = {shard: at for shard, at in positions.items() if at == cursor.positions.get(shard)}
+        self._check_gaps(stuck, known, answers)
         version = max(round_.set_version, known.version)
         if version == known.version:
             end_ts = max(end_ts, min(position.closed_ts for position in positions.values()))

@@ -13,6 +13,7 @@ from makoredis.cluster.membership.members import Directory
 from makoredis.cluster.net.batch_messages import BatchMessage
 from makoredis.cluster.net.chunked_stream import LONG_BEGINS
 from makoredis.cluster.net.feed_messages import FeedMessage
+from makoredis.cluster.state.log_retention import Hold
 from makoredis.consensus.messages import AppendRequest, encode_message
 from makoredis.consensus.types import Entry
 from makoredis.placement.reports import NodeReport
@@ -258,6 +259,13 @@ class LastPromise(Wire, tag=130):
     """After so long, every wall clock is above the promises of the other leaders that the sender has supported."""
 
 
+class Holds(Wire, tag=131):
+    """The archives that the sender knows of, by their locations (`server.transfer.archives`)."""
+
+    holds: dict[str, Hold]
+    forgotten_us: dict[str, int]
+
+
 class AskReplicas(Wire, tag=42):
     """For a shard's leader: how many replicas beside it have its log up to here (`cluster.watermark.replicated`)?"""
 
@@ -427,6 +435,7 @@ PeerMessage = (
     | SettingsNews
     | BackupRequest
     | BackupResponse
+    | Holds
     | EvictRequest
     | FullShards
     | Listeners

@@ -5,8 +5,12 @@ only what every hold has, and a destroyed replica leaves its log behind until th
 `server.transfer.archives` lets a hold lapse when it costs too much.
 """
 
+from makoredis.base import console
+from makoredis.base.errors import StorageError
 from makoredis.base.record import Wire, field
 from makoredis.cluster.state.budget import UNLIMITED
+from makoredis.cluster.state.log_files import LogFiles
+from makoredis.storage.engine import Reader
 
 
 class Hold(Wire):
@@ -22,6 +26,8 @@ class Hold(Wire):
     """The newest restorable moment; 0: none yet."""
     has_lapsed: bool = False
     """Whether this node has stopped keeping the log for it."""
+    placed_us: int = 0
+    """When a node got it from the archiver. Nodes pass their holds on, and the latest counts."""
 
     def fetched_index(self, shard: int) -> int:
         return self.fetched.get(shard, 0 if shard > self.last_shard else UNLIMITED)
@@ -44,6 +50,8 @@ class LogRetention:
         """By the archive's location."""
         self.orphans: dict[int, KeptLog] = {}
         """By shard. `LocalReplicas` deletes such a log when it is no longer listed."""
+        self.files: LogFiles | None = None
+        """Loaded with the holds."""
 
     def fetched_index(self, shard: int) -> int:
         """Up to where a group's log may be deleted."""
@@ -55,6 +63,19 @@ class LogRetention:
         if log.last_index > max(log.base_index, self.fetched_index(shard)):
             self.orphans[shard] = log
 
-    def release_orphans(self) -> None:
-        """Gives up those that no archiver needs any more."""
+    def make_way(self, reader: Reader, shard: int, log: KeptLog | None) -> bool:
+        """A log is to be replaced: moves the next unfetched entries to a file. Returns whether it may go now."""
+        if log is None or self.files is None:
+            return True
+        try:
+            return self.files.copy(reader, shard, max(log.base_index, self.fetched_index(shard)), log.last_index)
+        except (OSError, StorageError) as error:
+            console.log("warning", f"shard {shard}: its log cannot be kept for the archive: {error}")
+            return True
+
+    def release(self) -> None:
+        """Gives up the logs and files that no archiver needs any more."""
         self.orphans = {shard: log for shard, log in self.orphans.items() if log.last_index > self.fetched_index(shard)}
+        if self.files is not None:
+            for file in [each for each in self.files.sizes if each[2] <= self.fetched_index(each[0])]:
+                self.files.delete(file)

@@ -253,7 +253,7 @@ class SnapshotReceiver:
     def _steps(self, file: BinaryIO, metadata: SnapshotMetadata) -> Iterator[None]:
         """Builds the new state, with a pause whenever the time is over, and has the disk switch to it."""
         host = self.host
-        while not self.store.is_open:  # after a full disk, until it can be opened again
+        while not (self.store.is_open and self.checkpoints.make_way()):  # a full disk closes the store for a while
             yield
         self.checkpoints.stop_for_snapshot()
         file.seek(0)

@@ -4,6 +4,7 @@ The archiver (`makoredis.admin.archive`) is a client. It sends `MAKO ARCHIVE HOL
 and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records.
 
 A hold lapses, until the archiver's next request, when the kept log exceeds its bound or the disk runs short.
+Nodes pass their holds on, so one that joins while the archiver is down keeps the log too.
 """
 
 from collections.abc import Callable
@@ -14,18 +15,19 @@ import msgspec
 from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
-from makoredis.base.ids import Index, ShardId
+from makoredis.base.ids import NodeId, ShardId
 from makoredis.base.levels import ARCHIVE
-from makoredis.base.record import Wire, changed, wire_decoder, wire_encode
+from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
-from makoredis.cluster.net.messages import Advance
+from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
+from makoredis.cluster.state.log_files import LogFiles, Range, read_rows
 from makoredis.cluster.state.log_retention import Hold, KeptLog
 from makoredis.consensus.types import EntryKind
 from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
-from makoredis.storage.log import decode_record, read_entries
+from makoredis.storage.log import decode_record
 from resp.replies import Reply
 
 HOLDS_FILE = "archives"
@@ -33,6 +35,8 @@ SAVE_SECONDS = 30.0
 """How old the positions in that file may be. After a restart, old positions only keep more of the log."""
 LOOK_SECONDS = 0.2
 HOLDS_MAX = 8
+FORGOTTEN_MAX = 64
+"""So many retired archives are remembered, or a node that was down would bring their holds back."""
 READ_BYTES = 512 * 1024
 """Read and sent within one turn: about a millisecond."""
 PART_BYTES = 256 << 20
@@ -40,6 +44,7 @@ PART_BYTES = 256 << 20
 OTHER_HISTORY = "ERR this node belongs to another cluster than the archive"
 DIVERGED = "ERR this log does not continue the archive's"
 
+_NORMAL = EntryKind.NORMAL
 _Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
@@ -91,6 +96,7 @@ class _Saved(Wire):
 
     holds: dict[str, Hold]
     orphans: dict[int, KeptLog]
+    forgotten_us: dict[str, int] = field(default_factory=dict)
 
 
 _decode_hold: Callable[[bytes], HoldRequest] = wire_decoder(HoldRequest)
@@ -111,6 +117,8 @@ class Archives:
         self._retention = node.keepers.retention
         self._path = node.store.directory.path / HOLDS_FILE
         self._look_due = self._save_due = 0.0
+        self._forgotten_us: dict[str, int] = {}
+        self._files = self._retention.files = LogFiles(node.store.directory.path)
         self._load()
         node.shards.roster.is_archived = bool(self._retention.holds)
         self._saved = self._state()
@@ -129,7 +137,10 @@ class Archives:
     def _kept_bytes(self) -> int:
         """Of the log that is on the disk only for archivers."""
         orphaned = sum(log.bytes for log in self._retention.orphans.values())
-        return orphaned + sum(each.kept_bytes() for each in self._node.keepers.checkpointers())
+        logs = {shard: self._log(shard) for shard in {file[0] for file in self._files.sizes}}
+        # While a log is being copied, it counts once.
+        moved = sum(size for (shard, base, _), size in self._files.sizes.items() if not _goes_on(logs[shard], base))
+        return orphaned + moved + sum(each.kept_bytes() for each in self._node.keepers.checkpointers())
 
     # -- the archiver's requests
 
@@ -142,7 +153,7 @@ class Archives:
             if action == b"READ":
                 return _in_parts(self._read(_decode_read(argument)))
             if action == b"FORGET":
-                return int(self._retention.holds.pop(argument.decode(), None) is not None)
+                return int(self._forget(argument.decode()))
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise ClientError("ERR invalid archive request") from None
         raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET location")
@@ -154,9 +165,13 @@ class Archives:
         if request.hold is not None:
             if request.location not in holds and len(holds) >= HOLDS_MAX:
                 raise ClientError(f"ERR this node serves {HOLDS_MAX} archives; drop one with MAKO ARCHIVE FORGET")
-            holds[request.location] = request.hold
+            holds[request.location] = changed(request.hold, placed_us=self._next_us(request.location))
             self._close_logs(led)
         logs = {shard: log for shard in (*node.shards.groups, *self._retention.orphans) if (log := self._log(shard))}
+        if request.hold is not None and request.hold.fetched:
+            for shard in {file[0] for file in self._files.sizes}:
+                if file := self._file(shard, request.hold.fetched_index(shard)):
+                    logs[shard] = KeptLog(*file[1:])
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         recoveries = max(node.identity.lost().values(), default=0)
         return Description(history, node.settings.id, members, node.shards.slots.set, logs, led, recoveries)
@@ -164,7 +179,8 @@ class Archives:
     def _read(self, request: ReadRequest) -> Entries:
         node, shard, after = self._node, ShardId(request.shard), request.after_index
         self._checked_history(request.history)
-        log, group = self._log(shard), node.shards.groups.get(shard)
+        file, group = self._file(shard, after), node.shards.groups.get(shard)
+        log = self._log(shard) if file is None else KeptLog(*file[1:])
         if log is None or after < log.base_index:
             raise ClientError("TRYAGAIN this node does not have these entries")
         version = node.shards.knowledge.heard_version
@@ -174,18 +190,23 @@ class Archives:
                 raise ClientError(DIVERGED)
             return Entries([], after, request.after_term, False, version)
         try:
-            engine, key = node.store.engine, log_key(shard, after + 1)
-            entries = read_entries(engine, shard, Index(after + 1), Index(log.last_index), READ_BYTES)
-            _, previous_term, _, _ = decode_record(key, engine.get(key) or b"", engine.place)
+            if file is None:
+                rows = read_rows(node.store.engine, shard, after, log.last_index, READ_BYTES)
+            else:
+                rows = self._files.read(file, after)
+            place = str(node.store.directory.path)
+            records = [decode_record(log_key(shard, at), row, place) for at, row in enumerate(rows, after + 1)]
         except StorageError as error:
-            if isinstance(error, Damaged):
+            if file is not None:
+                self._files.delete(file)
+            elif isinstance(error, Damaged):
                 self._retention.orphans.pop(shard, None)
             raise ClientError(f"ERR {error}") from None
-        if request.after_term not in (0, previous_term):
+        if request.after_term not in (0, records[0][1]):
             raise ClientError(DIVERGED)
-        payloads = [(int(entry.index), entry.payload) for entry in entries if entry.kind == EntryKind.NORMAL]
-        last = entries[-1]
-        return Entries(payloads, last.index, last.term, last.index < log.last_index, version)
+        payloads = [(at, payload) for at, (_, _, kind, payload) in enumerate(records, after + 1) if kind == _NORMAL]
+        last = after + len(records)
+        return Entries(payloads, last, records[-1][0], file is not None or last < log.last_index, version)
 
     def _checked_history(self, expected: str) -> str:
         """A standalone node has no cluster id. Its directory's id counts, also when it has become a member."""
@@ -214,12 +235,51 @@ class Archives:
         keeper = self._node.keepers.of.get(ShardId(shard))
         return self._retention.orphans.get(shard) if keeper is None else keeper.checkpointer.committed_log()
 
+    def _file(self, shard: int, after: int) -> Range | None:
+        """The file with the entry behind an index, unless the store has that entry."""
+        return None if _goes_on(self._log(shard), after) else self._files.find(shard, after)
+
+    # -- the other nodes
+
+    def tell(self, peer: NodeId) -> None:
+        """Without an archive nothing is sent, so the feature level is active."""
+        if self._retention.holds or self._forgotten_us:
+            self._node.shards.send(peer, Holds(self._retention.holds, self._forgotten_us))
+
+    def adopt(self, sender: NodeId, message: Holds) -> None:
+        """Takes over what is newer than this node's. An old position only keeps more of the log."""
+        for location, at_us in message.forgotten_us.items():
+            if at_us > self._changed_us(location):
+                self._drop(location, at_us)
+        for location, hold in message.holds.items():
+            if hold.placed_us > self._changed_us(location):
+                self._retention.holds[location] = changed(hold, has_lapsed=False)
+
+    def _changed_us(self, location: str) -> int:
+        hold = self._retention.holds.get(location)
+        return self._forgotten_us.get(location, 0) if hold is None else hold.placed_us
+
+    def _next_us(self, location: str) -> int:
+        return max(self._node.shards.wall_us, self._changed_us(location) + 1)
+
+    def _forget(self, location: str) -> bool:
+        is_known = location in self._retention.holds or location in self._forgotten_us
+        if is_known:  # a node with a faster clock may have got the last hold
+            self._drop(location, self._next_us(location) + 1000 * self._node.settings.max_clock_offset_ms)
+        return is_known
+
+    def _drop(self, location: str, at_us: int) -> None:
+        self._retention.holds.pop(location, None)
+        if self._node.is_replicated:
+            latest = sorted({**self._forgotten_us, location: at_us}.items(), key=lambda pair: pair[1])
+            self._forgotten_us = dict(latest[-FORGOTTEN_MAX:])
+
     # -- the bounds
 
     def tick(self) -> None:
         retention, now = self._retention, self._node.now()
         self._node.shards.roster.is_archived = bool(retention.holds)
-        if now < self._look_due or not (retention.holds or self._saved.holds):
+        if now < self._look_due or not (retention.holds or self._saved.holds or self._files.sizes):
             return
         self._look_due = now + LOOK_SECONDS
         self._release()
@@ -232,9 +292,11 @@ class Archives:
         state = self._state()
         if _outline(state) != _outline(self._saved) or (state != self._saved and now >= self._save_due):
             self._save(state, now)
+            for peer in self._node.shards.peers():
+                self.tell(peer)
 
     def _release(self) -> None:
-        self._retention.release_orphans()
+        self._retention.release()
         for checkpointer in self._node.keepers.checkpointers():
             checkpointer.truncate_log()
 
@@ -249,12 +311,12 @@ class Archives:
     # -- the file
 
     def _state(self) -> _Saved:
-        return _Saved(dict(self._retention.holds), dict(self._retention.orphans))
+        return _Saved(dict(self._retention.holds), dict(self._retention.orphans), self._forgotten_us)
 
     def _save(self, state: _Saved, now: float) -> None:
         self._saved, self._save_due = state, now + SAVE_SECONDS
         try:
-            if state.holds:
+            if state.holds or state.forgotten_us:
                 replace_file(self._path, wire_encode(state))
             else:
                 self._path.unlink(missing_ok=True)
@@ -270,8 +332,12 @@ class Archives:
             console.log("warning", f"{self._path} is ignored, which may leave a gap in the archive: {error}")
             return
         groups = self._node.shards.groups
-        self._retention.holds = saved.holds
+        self._retention.holds, self._forgotten_us = saved.holds, saved.forgotten_us
         self._retention.orphans = {shard: log for shard, log in saved.orphans.items() if shard not in groups}
+
+
+def _goes_on(log: KeptLog | None, after: int) -> bool:
+    return log is not None and log.base_index <= after < log.last_index
 
 
 def _in_parts(reply: Wire) -> list[Reply]:

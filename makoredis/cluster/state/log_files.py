@@ -1,0 +1,90 @@
+"""Unfetched log entries that had to leave the store: a snapshot or a new replica of their shard has taken their place.
+
+Each file has the rows of a range of indexes, with their checksums. Its name is `SHARD-BASE-LAST`.
+"""
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from makoredis.base.files import replace_file, sync_directory
+from makoredis.base.ids import ShardId
+from makoredis.base.record import wire_decoder, wire_encode
+from makoredis.storage.engine import Reader
+from makoredis.storage.errors import Damaged
+from makoredis.storage.layout import log_key
+
+FOLDER = "unfetched"
+FILE_BYTES = 2 << 20
+"""Written or read within one turn."""
+
+Range = tuple[int, int, int]
+"""A shard, the index before the first, and the last."""
+
+_decode_rows: Callable[[bytes], list[bytes]] = wire_decoder(list[bytes])
+
+
+def read_rows(reader: Reader, shard: int, after: int, last: int, bytes_max: int) -> list[bytes]:
+    """At least one row of a log. Their checksums cover their keys, so a missing row shows when they are decoded.
+
+    Raises: StorageError.
+    """
+    rows, size = [], 0
+    for _, row in reader.scan(log_key(ShardId(shard), after + 1), log_key(ShardId(shard), last + 1)):
+        rows.append(row)
+        size += len(row)
+        if size >= bytes_max:
+            break
+    if not rows:
+        raise Damaged(f"{reader.place}, shard {shard}", f"log entry {after + 1} is missing")
+    return rows
+
+
+class LogFiles:
+    """Of one data directory."""
+
+    def __init__(self, directory: Path) -> None:
+        self._folder = directory / FOLDER
+        self.sizes: dict[Range, int] = {}
+        for path in self._folder.glob("*"):
+            if match := re.fullmatch(r"(\d+)-(\d+)-(\d+)", path.name):
+                self.sizes[int(match[1]), int(match[2]), int(match[3])] = path.stat().st_size
+            elif path.suffix == ".new":
+                path.unlink()
+
+    def _path(self, file: Range) -> Path:
+        return self._folder / "-".join(map(str, file))
+
+    def find(self, shard: int, after: int) -> Range | None:
+        """The file that has the entry behind an index."""
+        return next((each for each in self.sizes if each[0] == shard and each[1] <= after < each[2]), None)
+
+    def copy(self, reader: Reader, shard: int, after: int, last: int) -> bool:
+        """Writes one more file of these entries. Returns whether all are in files. Raises: OSError, StorageError."""
+        for _, base, end in sorted(each for each in self.sizes if each[0] == shard):
+            after = end if base <= after < end else after
+        if after >= last:
+            return True
+        rows = read_rows(reader, shard, after, last, FILE_BYTES)
+        file, content = (shard, after, after + len(rows)), wire_encode(rows)
+        if not self._folder.exists():
+            self._folder.mkdir(0o700)
+            sync_directory(self._folder.parent)
+        replace_file(self._path(file), content, 0o600)
+        self.sizes[file] = len(content)
+        return file[2] == last
+
+    def read(self, file: Range, after: int) -> list[bytes]:
+        """Its rows behind an index. Raises: Damaged."""
+        try:
+            return _decode_rows(self._path(file).read_bytes())[after - file[1] :]
+        except (OSError, msgspec.DecodeError) as error:
+            raise Damaged(str(self._path(file)), str(error)) from None
+
+    def delete(self, file: Range) -> None:
+        del self.sizes[file]
+        with suppress(OSError):  # the next start finds it again
+            self._path(file).unlink()
