@@ -6,7 +6,7 @@ value travels except in a reply, and each shard logs the effects of its own comm
 """
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
 from makoredis.base.record import wire_encode
 from makoredis.data.slot_table import SlotTable
@@ -57,13 +57,14 @@ def place(member: Member, table: SlotTable) -> bool:
             places.append(_DIVIDED if len(own) > 1 else own.pop())
             taken += count
     divided: dict[int, list[Name]] = {}
-    for at, name in enumerate(names):
+    boxed: list[Any] = names  # so compiled code leaves each tuple as it is
+    for at, name in enumerate(boxed):
         own_names = divided.get(shards[at])
         if own_names is None:
             divided[shards[at]] = [name]
         else:
             own_names.append(name)
-    member.places, member.divided = places, divided
+    member.places, member.divided, member.table = places, divided, table
     return True
 
 

@@ -68,6 +68,8 @@ class Contention:
         self._readers: dict[Name, int] = {}
         self._writers: dict[Name, int] = {}
         """By key, how many requests want it in groups that are locking."""
+        self._uncounted: dict[Group, None] = {}
+        """Groups that are locking, and not in these counts: no other request has had to look yet."""
         self._contended: Blocked = set()
         self._contended_until = 0.0
         self._round: set[Group] = set()
@@ -122,7 +124,7 @@ class Contention:
         contended: list[Member] = []
         for member in ready:
             rivals = self._rivals(member)
-            if not rivals and not member.has_met_locks and (is_far or self._contended.isdisjoint(member.names)):
+            if not rivals and not member.has_met_locks and (is_far or not self._is_contended(member)):
                 free.append(member)
             elif (is_far or is_outage) and rivals < RIVALS_MIN:
                 contended.append(member)
@@ -140,13 +142,21 @@ class Contention:
         all at once, in one round trip, unless a conflict is likely."""
         if member.needs is None or member.has_met_locks:
             return True
-        return self._rivals(member) > 0 or not self._contended.isdisjoint(member.names)
+        return self._rivals(member) > 0 or self._is_contended(member)
+
+    def _is_contended(self, member: Member) -> bool:
+        return len(self._contended) > 0 and not self._contended.isdisjoint(member.names)
 
     def _rivals(self, member: Member) -> int:
         """How many requests of this node are in the way at the most wanted of a request's keys."""
+        if self._uncounted:
+            for group in self._uncounted:
+                self._count(group, 1)
+            self._uncounted.clear()
         most, readers, writers = 0, self._readers, self._writers
         is_read = not member.request.is_write or not readers
-        for name in member.names if readers or writers else ():
+        names: list[Any] = member.names if readers or writers else []
+        for name in names:
             most = max(most, writers.get(name, 0) + (0 if is_read else readers.get(name, 0)))
         return most
 
@@ -194,7 +204,7 @@ class Contention:
     def lock(self, group: Group, *, is_in_round: bool = False) -> None:
         """A group begins to take its locks."""
         group.is_locking = True
-        self._count(group, 1)
+        self._uncounted[group] = None
         if is_in_round:
             self._round.add(group)
 
@@ -207,7 +217,10 @@ class Contention:
         if group.is_locking:
             group.is_locking = False
             self._round.discard(group)
-            self._count(group, -1)
+            if group in self._uncounted:
+                del self._uncounted[group]
+            else:
+                self._count(group, -1)
         return is_in_round
 
     def _count(self, group: Group, step: int) -> None:

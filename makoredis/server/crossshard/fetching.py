@@ -111,7 +111,7 @@ class Fetching:
             self._try([member], names, self._of_snapshot(needs, names), lambda scratch: self.run(member, scratch))
             member.ts = self.shards.snapshot.ts
             return False
-        divided = divide(slots, names)
+        divided, member.table = divide(slots, names), slots.table
         member.divided = divided if needs.walks is None else {each: divided.get(each, []) for each in slots.shards}
         return True
 

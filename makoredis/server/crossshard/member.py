@@ -1,7 +1,8 @@
 """A request at the scheduler, and a group commit of several."""
 
-from typing import Final
+from typing import Any, Final
 
+from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.lookup.keys import Name, Wanted
 from makoredis.server.sessions.request import Request
@@ -57,6 +58,8 @@ class Member:
         self.size = session.size()
         self.divided: dict[int, list[Name]] = {}
         """The keys that are locked one by one, by shard."""
+        self.table: SlotTable | None = None
+        """By which they were divided."""
         self.places: list[int] = []
         """To execute at the shards: the shard of each command (`at_shards`)."""
         self.needs: Needs | None = None
@@ -111,6 +114,8 @@ class Group:
         self.members: list[Member] = []
         self.owners: dict[Name, int] = {}
         """The shard of each key."""
+        self.table = first.table
+        """That of all members; None if they differ."""
         self.name_count = 0
         self.size = 0
         self.lines: list[Line] = []
@@ -126,9 +131,9 @@ class Group:
 
     def has_room(self, member: Member) -> bool:
         """Requests that were placed before and after a key moved are kept apart: only one shard would lock it."""
-        for shard, names in member.divided.items():
-            for name in names:
-                if self.owners.get(name, shard) != shard:
+        if self.table is None or member.table is not self.table:
+            for shard, names in member.divided.items():
+                if any(self.owners.get(name, shard) != shard for name in names):
                     return False
         return self.name_count + len(member.names) <= NAMES_MAX and self.size + member.size <= BYTES_MAX
 
@@ -136,7 +141,10 @@ class Group:
         self.members.append(member)
         self.name_count += len(member.names)
         self.size += member.size
-        for shard, names in member.divided.items():
+        if member.table is not self.table:
+            self.table = None
+        divided: dict[int, list[Any]] = member.divided  # so compiled code leaves each tuple as it is
+        for shard, names in divided.items():
             for name in names:
                 self.owners[name] = shard
 
@@ -145,7 +153,8 @@ class Group:
         if not self.is_shared:
             return self.members[0].divided
         divided: dict[int, list[Name]] = {}
-        for name, shard in self.owners.items():
+        owners: dict[Any, int] = self.owners
+        for name, shard in owners.items():
             names = divided.get(shard)
             if names is None:
                 divided[shard] = [name]

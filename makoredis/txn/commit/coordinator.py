@@ -20,7 +20,6 @@ as a new attempt. Without either, after the time limit, the outcome is unknown a
 
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
 from enum import IntEnum
 
 from makoredis.base.record import record, wire_encode
@@ -109,38 +108,47 @@ class _Phase(IntEnum):
     COMMITTING = 2
 
 
-@dataclass(slots=True, eq=False)
 class _Transaction:
-    ticket: Hashable
-    parts: Mapping[int, Part]
-    is_read_only: bool
-    combine: Combine | None
-    give_up_us: int
-    patience_us: int
-    is_tentative: bool
-    id: TransactionId = (0, 0)
-    started_ts: int = 0
-    is_ordered: bool = False
-    replaces: TransactionId | None = None
-    may_lack: bool = False
-    author: int = 0
-    is_mixed: bool = False
-    set_version: int = 0
-    asked_first: frozenset[int] = frozenset()
-    """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
-    phase: _Phase = _Phase.PAUSING
-    phase_ends_us: int = 0
-    resend_us: int = 0
-    epochs: dict[int, int] = field(default_factory=dict)
-    votes: dict[int, Prepared] = field(default_factory=dict)
-    committed: set[int] = field(default_factory=set)
-    ts: int = 0
-    """While it is preparing, the lowest that it will be: participants may have been told so."""
-    vector: Vector = field(default_factory=dict)
-    effects: list[tuple[int, list[Effect]]] = field(default_factory=list)
-    notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
-    sending_us: int = 0
-    """How long a commit with them may be on its way."""
+    def __init__(
+        self,
+        ticket: Hashable,
+        parts: Mapping[int, Part],
+        is_read_only: bool,
+        combine: Combine | None,
+        give_up_us: int,
+        patience_us: int,
+        is_tentative: bool,
+    ) -> None:
+        self.ticket = ticket
+        self.parts = parts
+        self.is_read_only = is_read_only
+        self.combine = combine
+        self.give_up_us = give_up_us
+        self.patience_us = patience_us
+        self.is_tentative = is_tentative
+        self.id: TransactionId = (0, 0)
+        self.started_ts = 0
+        self.is_ordered = False
+        self.replaces: TransactionId | None = None
+        self.may_lack = False
+        self.author = 0
+        self.is_mixed = False
+        self.set_version = 0
+        self.asked_first: frozenset[int] = frozenset()
+        """Shards that were silent or late when this attempt began: nobody else is asked before they have voted."""
+        self.phase = _Phase.PAUSING
+        self.phase_ends_us = 0
+        self.resend_us = 0
+        self.epochs: dict[int, int] = {}
+        self.votes: dict[int, Prepared] = {}
+        self.committed: set[int] = set()
+        self.ts = 0
+        """While it is preparing, the lowest that it will be: participants may have been told so."""
+        self.vector: Vector = {}
+        self.effects: list[tuple[int, list[Effect]]] = []
+        self.notices: list[tuple[int, bytes, bytes, int]] = []
+        self.sending_us = 0
+        """How long a commit with them may be on its way."""
 
 
 class Coordinator:

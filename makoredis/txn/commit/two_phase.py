@@ -25,7 +25,6 @@ closed below the participant's proposal, because an undecided transaction holds 
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from makoredis.data.effects import Effect
@@ -60,30 +59,41 @@ INQUIRIES_MAX = 5
 """A transaction that is undecided after so many is in doubt. That is three election timeouts: more than a failover."""
 
 
-@dataclass(slots=True, eq=False)
 class PreparedTransaction:
     """One that holds its locks here, and is undecided."""
 
-    prepare: Prepare
-    locks: list[KeyLock]
-    """Those that it holds."""
-    lacking: list[KeyLock]
-    """The others of its part."""
-    proposal_ts: int
-    """Its timestamp will be no lower."""
-    vector: Vector
-    results: bytes
-    effects: list[Effect]
-    notices: list[tuple[int, bytes, bytes, int]]
-    """Of its own effects (`Access.notices`)."""
-    deadline_us: int
-    inquiry: set[int] | None = None
-    """Set when the vote is frozen: the other participants whose votes are not known to be."""
-    inquiry_count: int = 0
-    may_vote: bool = True
-    """Synchronous execution: whether the vote is durable."""
-    repeat_us: int = 0
-    """When a copy of the prepare is answered again. A long vote is still on its way before."""
+    def __init__(
+        self,
+        prepare: Prepare,
+        locks: list[KeyLock],
+        lacking: list[KeyLock],
+        proposal_ts: int,
+        vector: Vector,
+        results: bytes,
+        effects: list[Effect],
+        notices: list[tuple[int, bytes, bytes, int]],
+        deadline_us: int,
+    ) -> None:
+        self.prepare = prepare
+        self.locks = locks
+        """Those that it holds."""
+        self.lacking = lacking
+        """The others of its part."""
+        self.proposal_ts = proposal_ts
+        """Its timestamp will be no lower."""
+        self.vector = vector
+        self.results = results
+        self.effects = effects
+        self.notices = notices
+        """Of its own effects (`Access.notices`)."""
+        self.deadline_us = deadline_us
+        self.inquiry: set[int] | None = None
+        """Set when the vote is frozen: the other participants whose votes are not known to be."""
+        self.inquiry_count = 0
+        self.may_vote = True
+        """Synchronous execution: whether the vote is durable."""
+        self.repeat_us = 0
+        """When a copy of the prepare is answered again. A long vote is still on its way before."""
 
 
 class Refusals:
@@ -146,9 +156,9 @@ class TwoPhaseCommit:
 
     def closable_ts(self, last_ts: int) -> int:
         """Up to where nothing is undecided, of what has a timestamp up to `last_ts`."""
-        if not self.prepared:
-            return last_ts
-        return min(last_ts, min(item.proposal_ts for item in self.prepared.values()) - 1)
+        for item in self.prepared.values():
+            last_ts = min(last_ts, item.proposal_ts - 1)
+        return last_ts
 
     def row_ts(self, written_ts: int, db: int, key: bytes) -> int:
         """Up to which timestamp a key's row goes, last written at `written_ts`: what is undecided is not in it."""
@@ -172,7 +182,7 @@ class TwoPhaseCommit:
         """No participant is undecided about a final transaction, and any may abort a void one. The replica remembers
         the final ones for a while."""
         for id, outcome in list(self.outcomes.items()) if self.outcomes else ():
-            if knowledge.is_decided(outcome.record.ts, outcome.vector):
+            if outcome.is_final or knowledge.is_decided(outcome.record.ts, outcome.vector):
                 del self.outcomes[id]
                 self._decisions.pop(id, None)
                 if not knowledge.is_broken(outcome.vector):

@@ -133,7 +133,7 @@ class AskedLast:
 
     def note(self, incarnation: int, session: int, sequence: int, attempt: int) -> bool:
         """Takes note of a request. False: it is a late copy."""
-        known = self._by_incarnation.setdefault(incarnation, {})
+        known = self._by_incarnation.get(incarnation) or self._by_incarnation.setdefault(incarnation, {})
         last = known.get(session)
         if last is not None and (sequence < last[0] or (sequence == last[0] and attempt <= last[1])):
             return False

@@ -11,8 +11,10 @@ takes no locks, so it costs those in the queues nothing, and waits for holders o
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Any, Final
 
+from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.shard.slot_migration import moved
 
 Name = tuple[int, bytes]
 """Database and key."""
@@ -302,6 +304,20 @@ class LockTable:
             for (first, last), area in self._areas.items()
             if (first == 0 and last == POSITION_MAX) or (is_in_run and first <= position <= last)
         ]
+
+
+def elsewhere(space: Keyspace, shard: int, locks: list[KeyLock]) -> bytes:
+    """What to answer a request for keys of which some are not here: the runs that they are in, and where those went.
+    Empty: all are here."""
+    table = space.slot_table
+    if table is None:
+        return b""
+    strays: list[bytes] = []
+    for lock in locks:
+        key = lock.key
+        if key is not None and table.shard_of(key) != shard and lock.db != SLOT_TABLE_DB:
+            strays.append(key)
+    return moved([table.run_at(position_of(each)) for each in strays]) if strays else b""
 
 
 def _key_in(table: dict[Any, _Key], name: object) -> _Key:

@@ -43,11 +43,11 @@ from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.held import Held, Submission, Waiting
 from makoredis.txn.shard.history import LAG_MAX_US, Change, History
 from makoredis.txn.shard.in_place import InPlace
-from makoredis.txn.shard.locks import LockTable
+from makoredis.txn.shard.locks import LockTable, elsewhere
 from makoredis.txn.shard.output import Output, Turned
 from makoredis.txn.shard.pending import PendingList, PendingTransaction, latest_ts, vector_of
 from makoredis.txn.shard.proposals import Proposals
-from makoredis.txn.shard.slot_migration import Program, elsewhere, moved
+from makoredis.txn.shard.slot_migration import Program, moved
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.replica import LoggedTransaction, Replica
 from makoredis.txn.state.stragglers import learn_omitted, passable_ts

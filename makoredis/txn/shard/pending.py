@@ -11,6 +11,7 @@ Invariants:
 
 from collections import deque
 from collections.abc import Hashable, Iterable, Sequence
+from typing import Any
 
 from makoredis.data.effects import AssignSlots, Undo
 from makoredis.data.keyspace import Keyspace
@@ -126,8 +127,13 @@ class PendingList:
         """The transactions whose effects show on these keys and are not final; for keys alone, see `seen_on`."""
         if not self._plain and not self._bound:
             return []
-        names = [(lock.db, lock.key) for lock in locks if lock.key is not None]
-        return self.seen_on(names) if len(names) == len(locks) else [*self._plain, *self._bound]
+        names: list[tuple[int, bytes]] = []
+        for lock in locks:
+            key = lock.key
+            if key is None:
+                return [*self._plain, *self._bound]
+            names.append((lock.db, key))
+        return self.seen_on(names)
 
     @property
     def has_bound(self) -> bool:
@@ -142,7 +148,8 @@ class PendingList:
         self._note_rest()
         writers = self.writers
         seen = {} if self.barrier is None else {self.barrier.position: self.barrier}
-        for name in names:
+        boxed: Sequence[Any] = names  # so compiled code leaves each tuple as it is
+        for name in boxed:
             item = writers.get(name)
             if item is not None:
                 seen[item.position] = item

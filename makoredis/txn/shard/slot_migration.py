@@ -28,7 +28,6 @@ from makoredis.data.slot_table import (
     SLOT_TABLE_KEY,
     Run,
     SlotTable,
-    position_of,
 )
 from makoredis.data.values.scan_dict import ScanDict
 from makoredis.txn.commit.messages import KeyLock, Part
@@ -90,21 +89,6 @@ _decode_runs: Callable[[bytes], list[Run]] = wire_decoder(list[tuple[int, int, i
 
 
 # -- requests at the wrong shard
-
-
-def elsewhere(space: Keyspace, shard: int, locks: Iterable[KeyLock]) -> bytes:
-    """What to answer a request for keys of which some are not here: the runs that they are in, and where those went.
-    Empty: all are here."""
-    table = space.slot_table
-    if table is None:
-        return b""
-    shard_of = table.shard_of
-    strays = [
-        lock.key
-        for lock in locks
-        if lock.key is not None and shard_of(lock.key) != shard and lock.db != SLOT_TABLE_DB
-    ]
-    return moved(table.run_at(position_of(key)) for key in strays) if strays else b""
 
 
 def moved(runs: Iterable[Run]) -> bytes:

@@ -59,6 +59,7 @@ class WriteTimes:
         "_watched_bytes",
         "_young",
         "_young_bytes",
+        "_young_count",
         "bytes_max",
         "floor",
         "journals",
@@ -75,6 +76,7 @@ class WriteTimes:
         """The last write of each, unless a generation has a later one; and whether the key was missing after it."""
         self._watched_bytes = 0
         self._young_bytes = self._old_bytes = 0
+        self._young_count = 0
         self.bytes_max = 1 << 60
         """Of both generations together."""
         self._latest = 0
@@ -202,14 +204,15 @@ class WriteTimes:
                 continue
             if effect.db != db:
                 db = effect.db
-                times = self._young.setdefault(db, {})
-                changed = None if self._changed is None else self._changed.setdefault(db, {})
+                times = self._young.get(db) or self._young.setdefault(db, {})
+                changed = None if self._changed is None else self._changed.get(db) or self._changed.setdefault(db, {})
             previous = times.get(key, -1)
             if changed is not None and previous <= self._taken_ts:
                 changed[key] = None
             if ts >= previous:
                 times[key] = boxed_ts
                 if previous < 0:
+                    self._young_count += 1
                     self._young_bytes += ENTRY_BYTES + len(key)
                 if type(effect) is Delete:
                     self._young_bytes += DELETED_BYTES
@@ -218,7 +221,7 @@ class WriteTimes:
                 self._watched = {}
         if self._runs:
             self._forget_runs(ts)
-        if _count(self._young) > WRITES_MAX or 2 * self._young_bytes > self.bytes_max:
+        if self._young_count > WRITES_MAX or 2 * self._young_bytes > self.bytes_max:
             self._age()
 
     def _forget_runs(self, ts: int) -> None:
@@ -231,7 +234,7 @@ class WriteTimes:
         self._watched = self._watched_now()
         if self._old:
             self.floor = max(self.floor, *[max(times.values(), default=0) for times in self._old.values()])
-        self._old, self._young = self._young, {}
+        self._old, self._young, self._young_count = self._young, {}, 0
         self._old_bytes, self._young_bytes = self._young_bytes, 0
 
     def memory_bytes(self) -> int:
@@ -247,7 +250,7 @@ class WriteTimes:
         """All keys count as written at `ts`."""
         self._exchange, self._watched = None, {}
         self._young, self._old, self._runs, self._changed = {}, {}, [], None
-        self._young_bytes = self._old_bytes = 0
+        self._young_bytes = self._old_bytes = self._young_count = 0
         self.floor = max(self.floor, ts)
 
     # -- what a checkpoint has to write

@@ -8,7 +8,7 @@ gives it back when it steps down.
 When the snapshot stands still, `ts` goes on without it. What is undecided then stays in `undecided` (`stragglers`).
 """
 
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Mapping
 
 from makoredis.data.effects import Delete
@@ -18,8 +18,9 @@ from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.shard.write_times import WriteTimes
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.rows import RowTimes, apply_unless_included
-from makoredis.txn.state.stragglers import is_decided, learn_omitted, passable_ts, vector_of_record
+from makoredis.txn.state.stragglers import is_decided, learn_omitted, passable_ts
 from makoredis.txn.watermark.tracker import FACTS_MAX, Knowledge
+from makoredis.txn.watermark.vectors import from_wire
 
 COMMITTED_KEEP_US = 40_000_000
 """How long it is remembered what was committed over several shards; longer than a coordinator asks."""
@@ -52,7 +53,7 @@ class Replica:
         self.ts = 0
         self.closed_ts = 0
         self.clock_ts = 0
-        self.undecided: deque[LoggedTransaction] = deque()
+        self.undecided: list[LoggedTransaction] = []
         self.has_stragglers = False
         """Whether any of them is at or below `ts`."""
         self.facts: list[ClosedEpochs] = []
@@ -60,6 +61,8 @@ class Replica:
         """Timestamps of what was committed over several shards, visible here and later than `committed_floor`. Not a
         plain dict: to find the first of one, Python goes over all that were removed before it."""
         self.committed_floor = 0
+        self._first_committed_ts = 0
+        """Of the first of them when `forget_committed` last looked."""
         self.version = 0
         """Counts transactions that became visible here, or were executed by a leader here."""
         self.rows_ts = 0
@@ -133,14 +136,14 @@ class Replica:
         self._apply_to(ts, knowledge, is_all_decided=False)
 
     def _apply_to(self, ts: int, knowledge: Knowledge, *, is_all_decided: bool) -> None:
-        later: deque[LoggedTransaction] = deque()
+        later: list[LoggedTransaction] = []
         new_ts, self.has_stragglers = max(self.ts, ts), False
         for transaction in self.undecided:
             record_ = transaction.record
             if record_.ts > ts or not (is_all_decided or is_decided(record_, knowledge)):
                 later.append(transaction)
                 self.has_stragglers |= record_.ts <= new_ts
-            elif record_.cross is None or not knowledge.is_broken(vector_of_record(record_)):
+            elif record_.cross is None or not knowledge.is_broken(from_wire(record_.cross.dependencies)):
                 self._apply(record_)
         self.undecided = later
         self.ts = new_ts
@@ -173,9 +176,12 @@ class Replica:
         """Nobody asks any more about what is much older than `ts`."""
         limit = ts - COMMITTED_KEEP_US
         committed = self.committed
+        if self._first_committed_ts > limit and len(committed) <= COMMITTED_MAX:
+            return
         while committed:
             id = next(iter(committed))
             if committed[id] > limit and len(committed) <= COMMITTED_MAX:
+                self._first_committed_ts = committed[id]
                 return
             self.committed_floor = max(self.committed_floor, committed.pop(id))
 

@@ -35,6 +35,8 @@ class Knowledge:
         """Shard → (epoch, ts)."""
         self.closed: dict[int, list[ClosedEpochs]] = {}
         """By shard, without overlap, in no particular order."""
+        self._last_closed: dict[int, int] = {}
+        """By shard, the latest epoch that has been among them. Nearly every dependency is on a later one."""
         self.proven: Vector = {}
         """Dependencies that a checkpoint or a log has shown to be satisfied. They do not count for `W`."""
         self.version = 0
@@ -143,6 +145,7 @@ class Knowledge:
                 if self._is_forgotten(fact):
                     continue
                 self.closed.setdefault(fact.shard, []).append(fact)
+                self._last_closed[fact.shard] = max(fact.last, self._last_closed.get(fact.shard, -1))
                 is_new = True
                 self.version += 1
                 self.facts_version += 1
@@ -155,6 +158,8 @@ class Knowledge:
         return len(facts) >= FACTS_MAX and self._is_old(fact) and all(fact.first < known.first for known in facts)
 
     def _find(self, shard: int, epoch: int) -> ClosedEpochs | None:
+        if epoch > self._last_closed.get(shard, -1):
+            return None
         for fact in self.closed.get(shard, _NO_FACTS):
             if epoch <= fact.last and fact.first <= epoch:
                 return fact
@@ -174,7 +179,9 @@ class Knowledge:
         if watermark is not None and watermark[0] == epoch and watermark[1] >= ts:
             return True
         fact = self._find(shard, epoch)
-        return ts <= (self.proven.get((shard, epoch), 0) if fact is None else fact.final_ts)
+        if fact is not None:
+            return ts <= fact.final_ts
+        return ts <= (self.proven.get((shard, epoch), 0) if self.proven else 0)
 
     def is_broken(self, vector: Vector) -> bool:
         """Whether something in a vector is lost: whoever depends on it is void."""

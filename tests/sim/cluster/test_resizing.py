@@ -12,8 +12,8 @@ from makoredis.cluster.directory.shard_set import first_set, grown
 from makoredis.cluster.net.messages import ShardSetNews
 from makoredis.cluster.shards import Shards
 from makoredis.consensus.types import Configuration
+from makoredis.txn.shard.locks import elsewhere
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.shard.slot_migration import elsewhere
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 from resp.replies import OK

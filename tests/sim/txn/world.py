@@ -189,7 +189,7 @@ class Node:
         knowledge = self.knowledge
         if self.world.machines.is_checkpoint_early:
             knowledge = Knowledge(self.world.shards)
-            knowledge.closed = self.knowledge.closed
+            knowledge.learn([fact for facts in self.knowledge.closed.values() for fact in facts])
             knowledge.raise_global(capture.rows_ts)
             capture.is_early = True
         return knowledge
