@@ -19,6 +19,9 @@ nodes:
     # Where cluster clients are sent, without and with TLS; 0: to the ports above. Needed with several shards.
     cluster_client_port: 0
     cluster_client_tls_port: 0
+    # Where a leader is also listed as a replica, for cluster clients that read in their own zone; 0: nowhere.
+    cluster_replica_port: 0
+    cluster_replica_tls_port: 0
     # Port for the other nodes. Default: port + 10000.
     peer_port: 16380
     # Port for Prometheus metrics, health checks and the console; 0: none.
@@ -43,6 +46,8 @@ nodes:
     announce_tls_port: 0
     announce_cluster_client_port: 0
     announce_cluster_client_tls_port: 0
+    announce_cluster_replica_port: 0
+    announce_cluster_replica_tls_port: 0
     announce_peer_host: ""
     announce_peer_port: 0
   n2:

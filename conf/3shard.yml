@@ -17,6 +17,9 @@ nodes:
     # Cluster clients are sent here by CLUSTER SLOTS. They ask every node for its keys and add up, so on this port DBSIZE,
     # KEYS and SCAN cover the shards that the node leads; on `port`, all. With TLS: `cluster_client_tls_port`.
     cluster_client_port: 7380
+    # Every node leads a shard here, so cluster clients see no replicas. To let them read in their own `zone`, give each
+    # node a port at which it is listed as a replica, as 6node.yml does; 0: none.
+    cluster_replica_port: 0
     # Port for the other nodes. Default: port + 10000.
     peer_port: 16380
     # Port for Prometheus metrics, health checks and the console; 0: none.

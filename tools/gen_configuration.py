@@ -62,6 +62,8 @@ NODE_KEYS = {
     "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](operations.md#cluster-clients); "
     "0: they use `port`.",
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
+    "cluster_replica_port": "Port at which a master is also listed as a replica; 0: none.",
+    "cluster_replica_tls_port": "The same with TLS.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
     "http_port": "Port for [metrics, health checks and the console](operations.md#metrics-and-health); 0: none.",
     "zone": "Where the node runs, such as a rack or an availability zone. A shard's replicas are spread over zones.",
@@ -78,6 +80,8 @@ NODE_KEYS = {
     "announce_tls_port": "The port announced to TLS clients. Default: `tls_port`.",
     "announce_cluster_client_port": "The port announced to cluster clients. Default: `cluster_client_port`.",
     "announce_cluster_client_tls_port": "The same with TLS. Default: `cluster_client_tls_port`.",
+    "announce_cluster_replica_port": "Default: `cluster_replica_port`.",
+    "announce_cluster_replica_tls_port": "Default: `cluster_replica_tls_port`.",
     "announce_peer_host": "The address that the other nodes dial. Default: `host`, or `announce_host` if that is "
     "`0.0.0.0` or `::`.",
     "announce_peer_port": "The port that the other nodes dial. Default: `peer_port`.",

@@ -65,13 +65,15 @@ def listen_for_clients(config: Config, loading: Loading) -> Listeners:
     """Opens the ports for clients. Raises: ConfigError."""
     plain, with_tls = config.cluster_client_ports
     places = replace(config.places, cluster_client_port=plain, cluster_client_tls_port=with_tls)
+    as_replica = config.cluster_replica_ports
+    places = replace(places, cluster_replica_port=as_replica[0], cluster_replica_tls_port=as_replica[1])
     for host in places.hosts:
         wait_for_own_name(host, partial(console.log, "warning"))
     listeners = Listeners(loading, config.table.integer("tcp-backlog"))
     try:
         listeners.move(places)
     except OSError as error:
-        ports = " and ".join(str(port) for port in (places.port, places.tls_port, plain, with_tls) if port)
+        ports = " and ".join(str(port) for port in (places.port, places.tls_port, plain, with_tls, *as_replica) if port)
         raise ConfigError(f"cannot listen on {' '.join(places.hosts)} port {ports}: {error.strerror}") from None
     if unix_path := config.table["unixsocket"]:
         try:

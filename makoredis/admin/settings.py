@@ -53,6 +53,7 @@ def configure(options: argparse.Namespace, file: FileConfig, node: NodeConfig) -
         raise ConfigError("the HTTP API needs a port: set the node's http_port, or pass --http-port N")
     config.file = options.config
     config.cluster_client_ports = node.cluster_client_port, node.cluster_client_tls_port
+    config.cluster_replica_ports = node.cluster_replica_port, node.cluster_replica_tls_port
     config.users, config.renamed = options.redis_conf.users, options.redis_conf.renamed
     config.stated = [*file.parameters, *options.redis_conf.passed_over]
     if file.path is None:
@@ -101,6 +102,7 @@ def node_settings(file: FileConfig, node: NodeConfig, durability: str | None = N
         addresses={NodeId(each.id): each.peer_address for each in file.nodes},
         clients={NodeId(each.id): each.client_address for each in file.nodes},
         cluster_client_ports={NodeId(each.id): each.announced_cluster_client_ports for each in file.nodes},
+        cluster_replica_ports=node.announced_cluster_replica_ports,
         announced=announced,
         labels={NodeId(each.id): labels_of(each) for each in file.nodes},
         replication_factor=file.replication_factor,

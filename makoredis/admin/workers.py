@@ -85,6 +85,10 @@ def _shifted(port: int, number: int) -> int:
     return port and port + PORT_STEP * (number - 1)
 
 
+def _both_shifted(ports: tuple[int, int], number: int) -> tuple[int, int]:
+    return _shifted(ports[0], number), _shifted(ports[1], number)
+
+
 def worker_count(directory: Path, wanted: int | None) -> int:
     """Without `--workers`, the number stays as it was."""
     return wanted or max(worker_directories(directory), default=1)
@@ -239,6 +243,8 @@ class Workers:
         plain, with_tls = (_shifted(port, number) for port in self._own_ports)
         announced = first.cluster_client_ports.get(first.id, (0, 0))
         config.cluster_client_ports = plain, with_tls
+        is_staying = number <= self.count
+        config.cluster_replica_ports = _both_shifted(config.cluster_replica_ports, number) if is_staying else (0, 0)
         table.set_at_start("pidfile", "")
         settings = replace(
             first,
@@ -247,6 +253,7 @@ class Workers:
                 **first.cluster_client_ports,
                 node: (_shifted(announced[0], number) or plain, _shifted(announced[1], number) or with_tls),
             },
+            cluster_replica_ports=_both_shifted(first.cluster_replica_ports, number) if is_staying else (0, 0),
             last_client_id=(number - 1) * CLIENT_IDS_PER_WORKER,
         )
         if number == 1:

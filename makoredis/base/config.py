@@ -41,6 +41,9 @@ class NodeConfig:
     cluster_client_port: int = 0
     cluster_client_tls_port: int = 0
     """Where CLUSTER SLOTS sends cluster clients, so that the node can tell them from plain ones; 0: nowhere else."""
+    cluster_replica_port: int = 0
+    cluster_replica_tls_port: int = 0
+    """Where it lists a master as a replica too (docs/adr/0115); 0: nowhere."""
     peer_port: int = 0
     http_port: int = 0
     """For metrics, health and a page that shows the cluster; 0: nowhere."""
@@ -63,6 +66,8 @@ class NodeConfig:
     announce_tls_port: int = 0
     announce_cluster_client_port: int = 0
     announce_cluster_client_tls_port: int = 0
+    announce_cluster_replica_port: int = 0
+    announce_cluster_replica_tls_port: int = 0
     """What clients are told, where NAT or a container's port mapping makes it differ from what the node listens on."""
     announce_peer_host: str = ""
     announce_peer_port: int = 0
@@ -80,6 +85,15 @@ class NodeConfig:
         return (
             plain and (self.announce_cluster_client_port or plain),
             with_tls and (self.announce_cluster_client_tls_port or with_tls),
+        )
+
+    @property
+    def announced_cluster_replica_ports(self) -> tuple[int, int]:
+        """Where they reach it as a replica while it is a master; 0: nowhere."""
+        plain, with_tls = self.cluster_replica_port, self.cluster_replica_tls_port
+        return (
+            plain and (self.announce_cluster_replica_port or plain),
+            with_tls and (self.announce_cluster_replica_tls_port or with_tls),
         )
 
     @property
@@ -187,14 +201,19 @@ _RANGES = {
     "tls_port": (0, 65_535),
     "cluster_client_port": (0, 65_535),
     "cluster_client_tls_port": (0, 65_535),
+    "cluster_replica_port": (0, 65_535),
+    "cluster_replica_tls_port": (0, 65_535),
     "peer_port": (0, 65_535),
     "http_port": (0, 65_535),
     "announce_port": (0, 65_535),
     "announce_tls_port": (0, 65_535),
     "announce_cluster_client_port": (0, 65_535),
     "announce_cluster_client_tls_port": (0, 65_535),
+    "announce_cluster_replica_port": (0, 65_535),
+    "announce_cluster_replica_tls_port": (0, 65_535),
     "announce_peer_port": (0, 65_535),
 }
+_REPLICA_PORTS = {"cluster_replica_port": "cluster_client_port", "cluster_replica_tls_port": "cluster_client_tls_port"}
 _BOOLEANS = ("prefer_spread_leaders", "shows_cluster", "http_api", "witness", "join", "observer")
 _LABELS = ("zone", "machine", "region", "leader_region")
 _OPTIONAL_TEXTS = (*_LABELS, "preferred_leader", "previous_dir", "announce_host", "announce_peer_host")
@@ -466,7 +485,10 @@ def _check_ports(config: FileConfig) -> None:
             raise ConfigError(f"{config.path}: nodes.{node.name}.cluster_client_port: {text}")
         if node.cluster_client_tls_port and not (node.tls_port or has_tls):
             raise ConfigError(f"{config.path}: nodes.{node.name}.cluster_client_tls_port: takes a tls_port too")
-        for name in ("tls_port", "http_port", "cluster_client_port", "cluster_client_tls_port"):
+        for name, needed in _REPLICA_PORTS.items():
+            if getattr(node, name) and not getattr(node, needed):
+                raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: takes a {needed} too")
+        for name in ("tls_port", "http_port", *_REPLICA_PORTS.values(), *_REPLICA_PORTS):
             port = getattr(node, name)
             if port and port in ports:
                 raise ConfigError(f"{config.path}: nodes.{node.name}.{name}: {port} is used twice on this node")
@@ -481,7 +503,11 @@ def _check_ports(config: FileConfig) -> None:
 def _check_announced(config: FileConfig) -> None:
     announced: dict[Address, str] = {}
     for node in config.nodes:
-        for_clusters = [(node.client_address[0], port) for port in node.announced_cluster_client_ports]
+        ports = (*node.announced_cluster_client_ports, *node.announced_cluster_replica_ports)
+        for port in filter(None, node.announced_cluster_replica_ports):
+            if (node.client_address[1], *ports).count(port) > 1:
+                raise ConfigError(f"{config.path}: nodes.{node.name}: port {port} is announced twice")
+        for_clusters = [(node.client_address[0], port) for port in ports]
         for address in (node.client_address, node.peer_address, *for_clusters):
             if address[1] and announced.setdefault(address, node.name) != node.name:
                 text = f"{address_text(*address)} is announced by {announced[address]} too"

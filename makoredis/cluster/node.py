@@ -278,6 +278,7 @@ class Node(Host):
             founding=notes_of(self.metadata.core.status().configuration).founding,
             level_max=settings.level_max,
             software=VERSION,
+            cluster_replica_ports=settings.cluster_replica_ports,
         )
         self.transport = self.outbox.transport = Transport(
             hello, poller, self.inbox, self.identity, self.now, self.clocks, settings.tls,
@@ -333,6 +334,13 @@ class Node(Host):
             node: (host, ports.get(node, (0, 0))[int(has_tls)] or port)
             for node, (host, port) in self.client_addresses(has_tls=has_tls).items()
         }
+
+    def cluster_replica_port(self, node: NodeId, *, has_tls: bool) -> int:
+        """As that node has announced it; 0: none. This node's file may name one that is not open yet."""
+        if node == self.settings.id:
+            return self.settings.cluster_replica_ports[int(has_tls)]
+        hello = self._hellos().get(node)
+        return 0 if hello is None else hello.cluster_replica_ports[int(has_tls)]
 
     def definitions(self) -> Keyspace:
         """The committed function libraries and index definitions, in a keyspace without keys. Only to be read."""

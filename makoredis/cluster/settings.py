@@ -62,6 +62,8 @@ class NodeSettings:
     """The same for those who speak TLS."""
     cluster_client_ports: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
     """The same for cluster clients, without and with TLS; 0: they use the ordinary port."""
+    cluster_replica_ports: tuple[int, int] = (0, 0)
+    """See `Hello`."""
     labels: dict[NodeId, Labels] = field(default_factory=dict)
     first_labels: dict[NodeId, Labels] | None = None
     """Those of the file, if a command line has changed this node's: all first members must place the shards alike."""

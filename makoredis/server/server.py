@@ -472,7 +472,7 @@ class Server(Stages):
         self._last_session_id += 1
         self.stats.connections_received += 1
         session = Session(self._last_session_id, sock, address, laddress, self.clock.now, self.config.request_limits)
-        session.is_cluster_client = self.listeners.is_for_cluster_clients(laddress)
+        session.is_cluster_client, session.is_at_replica_port = self.listeners.kind_of(laddress)
         self.acl.log_out(session)
         self.by_id[session.id] = session
         return session

@@ -125,6 +125,9 @@ def test_announced_ports_reach_nodes_whose_files_lack_them(tmp_path: Path) -> No
         ("port: 7000, cluster_client_port: 7000", "cluster_client_port: 7000 is used twice on this node"),
         ("port: 0, tls_port: 7000, cluster_client_port: 7001", "use cluster_client_tls_port"),
         ("port: 7000, cluster_client_tls_port: 7001", "takes a tls_port"),
+        ("cluster_replica_port: 7001", "takes a cluster_client_port"),
+        ("cluster_client_port: 7001, cluster_replica_port: 7001", "7001 is used twice"),
+        ("cluster_client_port: 1, cluster_replica_port: 2, announce_cluster_replica_port: 1", "announced twice"),
     ],
 )
 def test_ports_that_cannot_work_are_refused(tmp_path: Path, keys: str, error: str) -> None:

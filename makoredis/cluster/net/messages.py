@@ -105,6 +105,8 @@ class Hello(Wire, tag=1):
     """The caller supports the feature levels up to this one."""
     software: str = ""
     """Its version."""
+    cluster_replica_ports: tuple[int, int] = (0, 0)
+    """Where cluster clients reach it as a replica while it is a master, without and with TLS; 0: nowhere."""
 
 
 class Consensus(Wire, tag=2):

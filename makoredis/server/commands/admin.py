@@ -91,7 +91,7 @@ def monitor(server: "Server", session: Session) -> Reply:
 
 @session_command("ROLE", "Returns the replication role.")
 def role(server: "Server", session: Session) -> Reply:
-    return role_reply(server, has_tls=session.has_tls)
+    return role_reply(server, session)
 
 
 @session_command("LOLWUT", "Displays computer art and the Redis version.")

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from hashlib import sha1
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
@@ -31,9 +31,20 @@ if TYPE_CHECKING:
 _DISABLED = ClientError("ERR This instance has cluster support disabled")
 
 
-def node_name(server: "Server", node: int) -> bytes:
+class Listed(NamedTuple):
+    """What clients take for a node. A master with a replica port is listed twice (docs/adr/0115)."""
+
+    node: NodeId
+    name: bytes
+    host: str
+    port: int
+    is_master: bool
+
+
+def node_name(server: "Server", node: int, suffix: str = "") -> bytes:
     """The 40 hexadecimal digits by which Redis's clients know a node."""
-    return sha1(f"{server.node.settings.cluster}/{node}".encode(), usedforsecurity=False).hexdigest().encode()
+    text = f"{server.node.settings.cluster}/{node}{suffix}"
+    return sha1(text.encode(), usedforsecurity=False).hexdigest().encode()
 
 
 def _forwards(server: "Server", session: Session, slot: int, *words: bytes) -> bool:
@@ -73,23 +84,33 @@ def _need_followers(server: "Server") -> None:
         raise _DISABLED
 
 
-def _nodes(server: "Server", session: Session, leader: NodeId | None) -> list[tuple[NodeId, str, int]]:
-    """Id, host and port for clients like this one of every node, the leader of a shard first. Of log witnesses only
-    the one that is asked: clients would subscribe there."""
+def _nodes(server: "Server", session: Session, masters: Mapping[ShardId, NodeId]) -> list[Listed]:
+    """All nodes for clients like this one, by id, and then the masters' replica ports. Of log witnesses only the one
+    that is asked: clients would subscribe there."""
     clients, settings = server.node.cluster_client_addresses(has_tls=session.has_tls), server.node.settings
-    order = sorted(clients, key=lambda node: (node != leader, node))
-    return [(node, *clients[node]) for node in order if node == settings.id or node not in settings.witnesses]
+    nodes = [
+        Listed(node, node_name(server, node), *clients[node], node in masters.values())
+        for node in sorted(clients)
+        if node == settings.id or node not in settings.witnesses
+    ]
+    return nodes + [
+        Listed(each.node, node_name(server, each.node, "/replica"), each.host, port, False)
+        for each in nodes
+        if each.is_master and (port := server.node.cluster_replica_port(each.node, has_tls=session.has_tls))
+    ]
 
 
-def _nodes_of(
-    server: "Server", session: Session, shards: list[ShardId], masters: Mapping[ShardId, NodeId]
-) -> list[tuple[NodeId, str, int]]:
-    """The master of some shards, and those of their holders that are no masters: in a Redis Cluster a node is one or
-    the other, and clients lose a master that is also named as a replica (docs/adr/0115)."""
-    master = masters[shards[0]]
+def _own_name(server: "Server", session: Session) -> bytes:
+    me = server.node.settings.id
+    is_second = session.is_at_replica_port and me in shown_masters(server.node).values()
+    return node_name(server, me, "/replica" if is_second else "")
+
+
+def _nodes_of(server: "Server", nodes: list[Listed], shards: list[ShardId], master: NodeId) -> list[Listed]:
+    """The master of some shards, then their replicas. Clients lose a master whose address is also a replica's."""
     holders = {node for shard in shards for node in server.node.shards.holders(shard)}
-    shown = holders.difference(masters.values()) | {master}
-    return [each for each in _nodes(server, session, master) if each[0] in shown]
+    replicas = [each for each in nodes if not each.is_master and each.node in holders]
+    return [each for each in nodes if each.is_master and each.node == master] + replicas
 
 
 def _shares(masters: Mapping[ShardId, NodeId]) -> dict[NodeId, list[ShardId]]:
@@ -136,7 +157,7 @@ def asking(server: "Server", session: Session) -> Reply:
 @session_command("CLUSTER|MYID", "Returns the ID of a node.")
 def cluster_myid(server: "Server", session: Session) -> Reply:
     _need_cluster(server)
-    return node_name(server, server.node.settings.id)
+    return _own_name(server, session)
 
 
 @session_command("CLUSTER|KEYSLOT", "Returns the hash slot for a key.")
@@ -190,7 +211,7 @@ def cluster_info(server: "Server", session: Session) -> Reply:
         "cluster_slots_ok": slots_ok,
         "cluster_slots_pfail": 0,
         "cluster_slots_fail": SLOT_COUNT - slots_ok,
-        "cluster_known_nodes": len(_nodes(server, session, None)),
+        "cluster_known_nodes": len(_nodes(server, session, masters)),
         "cluster_size": len({masters[shard.id] for shard in shards if shard.slots}),
         "cluster_current_epoch": epoch,
         "cluster_my_epoch": epoch,
@@ -206,10 +227,11 @@ def cluster_slots(server: "Server", session: Session) -> Reply:
     """Nodes that are down are left out. Before a node has joined, no slot is covered."""
     _need_cluster(server)
     alive, shards, masters = alive_nodes(server.node), shown_shards(server.node), shown_masters(server.node)
+    listed = _nodes(server, session, masters)
     nodes = {
         shard.id: [
-            [host.encode(), port, node_name(server, node), Map(_zone(server, node))]
-            for node, host, port in _nodes_of(server, session, [shard.id], masters)
+            [host.encode(), port, name, Map(_zone(server, node))]
+            for node, name, host, port, _ in _nodes_of(server, listed, [shard.id], masters[shard.id])
             if node in alive
         ]
         for shard in shards
@@ -223,24 +245,24 @@ def cluster_shards(server: "Server", session: Session) -> Reply:
     """To Redis's clients a shard is a master with its replicas, so the shards of one leader are shown as one."""
     _need_cluster(server)
     masters, alive = shown_masters(server.node), alive_nodes(server.node)
+    listed = _nodes(server, session, masters)
     replies: list[Reply] = []
     for master, shards in _shares(masters).items():
         offset = sum(applied_index(server.node, shard) for shard in shards)
         nodes = [
-            _shard_node(server, node, host, port, offset, is_master=node == master, is_up=node in alive)
-            for node, host, port in _nodes_of(server, session, shards, masters)
+            _shard_node(server, each, offset, is_up=each.node in alive)
+            for each in _nodes_of(server, listed, shards, master)
         ]
         bounds = [bound for run in slots_of(server.node, shards) for bound in run]
         replies.append(Map([(b"slots", bounds), (b"nodes", nodes)]))
     return replies
 
 
-def _shard_node(
-    server: "Server", node: NodeId, host: str, port: int, offset: int, *, is_master: bool, is_up: bool
-) -> Map:
+def _shard_node(server: "Server", listed: Listed, offset: int, *, is_up: bool) -> Map:
+    node, name, host, port, is_master = listed
     return Map(
         [
-            (b"id", node_name(server, node)),
+            (b"id", name),
             (b"port", port),
             (b"ip", host.encode()),
             (b"endpoint", host.encode()),
@@ -281,15 +303,16 @@ def _node_lines(server: "Server", session: Session) -> list[tuple[bytes, bytes, 
     alive = alive_nodes(server.node)
     peer_addresses = server.node.membership.addresses(server.node.metadata.core.status().configuration)
     lines = []
-    for node, host, port in _nodes(server, session, next(iter(shares))):
-        led = shares.get(node, [])
+    own_name, first_name = _own_name(server, session), node_name(server, next(iter(shares)))
+    listed = sorted(_nodes(server, session, masters), key=lambda each: each.name != first_name)
+    for node, name, host, port, is_master in listed:
+        led = shares[node] if is_master else []
         is_up = node in alive
-        flags = ("myself," if node == me else "") + ("master" if led else "slave") + ("" if is_up else ",fail")
+        flags = ("myself," if name == own_name else "") + ("master" if led else "slave") + ("" if is_up else ",fail")
         master = None if led else node_name(server, masters[shown_shard(server.node, node)[0]])
         link = "connected" if is_up else "disconnected"
         runs = slots_of(server.node, led)
         slots = "".join(f" {first}-{last}" if first < last else f" {first}" for first, last in runs)
-        name = node_name(server, node)
         place = f"{host}:{port}@{peer_addresses.get(node, (host, 0))[1]}"
         text = f"{place} {flags} {(master or b'-').decode()} 0 0 {own_epoch if node == me else terms} {link}{slots}"
         lines.append((name + b" " + text.encode(), name, master))

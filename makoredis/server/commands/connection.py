@@ -82,7 +82,7 @@ def hello(server: "Server", session: Session, *arguments: bytes) -> Reply:
             (b"proto", protocol),
             (b"id", session.id),
             (b"mode", b"cluster" if shows_cluster(server.node) else b"standalone"),
-            (b"role", b"replica" if is_slave(server) else b"master"),
+            (b"role", b"replica" if is_slave(server, session) else b"master"),
             (b"modules", built_in()),
             *([(b"availability_zone", zone)] if zone else []),
         ]

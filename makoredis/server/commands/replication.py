@@ -49,7 +49,7 @@ def _wait(server: "Server", session: Session, replicas: int, timeout: bytes, *, 
 @session_command("REPLICAOF", "Configures a server as replica of another, or promotes it to a master.")
 def replicaof(server: "Server", session: Session, host: bytes, port: bytes) -> Reply:
     if (host.lower(), port.lower()) == (b"no", b"one"):
-        if is_slave(server):
+        if is_slave(server, session):
             raise ClientError("ERR REPLICAOF NO ONE does not promote a follower: the replicas elect their leader")
         return OK
     raise ClientError(f"ERR REPLICAOF is not supported: {_HOW}")

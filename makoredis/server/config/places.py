@@ -18,6 +18,8 @@ class Places:
     """0: none."""
     cluster_client_port: int = 0
     cluster_client_tls_port: int = 0
+    cluster_replica_port: int = 0
+    cluster_replica_tls_port: int = 0
     """Each is open only while the ordinary port of its kind is. 0: none."""
     workers: int = 0
     """How many processes share the ordinary ports; 0: this one has them to itself."""

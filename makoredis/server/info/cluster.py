@@ -11,6 +11,7 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.server.info.shards import Lines, shards
+from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import applied_index, shown_leader, shown_shard, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
@@ -22,11 +23,12 @@ _LINK_STATES = {"probe": "wait_bgsave", "replicate": "online", "snapshot": "send
 """What Redis calls the states of a leader's link to a follower."""
 
 
-def replication(server: "Server", *, has_tls: bool = False) -> Lines:
-    """Roles as Redis shows them; offsets are log indexes. `has_tls`: the client is told the ports for TLS."""
+def replication(server: "Server", session: Session | None = None) -> Lines:
+    """Roles as Redis shows them; offsets are log indexes. Role and ports depend on who asks."""
+    has_tls = session is not None and session.has_tls
     shard, leader = shown_shard(server.node, server.node.settings.id)
     offset = applied_index(server.node, shard)
-    lines = _follower(server, offset, leader, has_tls) if is_slave(server) else _leader(server, shard, has_tls)
+    lines = _follower(server, offset, leader, has_tls) if is_slave(server, session) else _leader(server, shard, has_tls)
     return {
         **lines,
         "master_failover_state": "no-failover",
@@ -54,9 +56,10 @@ def warnings(server: "Server") -> list[str]:
     ]
 
 
-def is_slave(server: "Server") -> bool:
-    """Whether this node calls itself one."""
-    return shows_cluster(server.node) and shown_leader(server.node) != server.node.settings.id
+def is_slave(server: "Server", session: Session | None) -> bool:
+    """Whether this node calls itself one. At its replica port, a master is its own slave."""
+    is_replica = session is not None and session.is_at_replica_port
+    return shows_cluster(server.node) and (is_replica or shown_leader(server.node) != server.node.settings.id)
 
 
 def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
@@ -83,7 +86,7 @@ def _follower(server: "Server", offset: int, leader: NodeId | None, has_tls: boo
         "role": "slave",
         "master_host": host,
         "master_port": port,
-        "master_link_status": "up" if reaches(server, leader) else "down",
+        "master_link_status": "up" if _has_link(server, leader) else "down",
         "master_last_io_seconds_ago": int(node.now() - node.inbox.heard_at) if node.inbox.heard_at else -1,
         "master_sync_in_progress": int(node.keepers.is_installing()),
         "slave_read_repl_offset": offset,
@@ -209,13 +212,14 @@ def _may_serve(core: Raft) -> bool:
     return core.quiesced() is not None or core.state.is_lease_spoiled or core.lease_valid(is_use=False)
 
 
-def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
+def role_reply(server: "Server", session: Session) -> Reply:
     """ROLE's reply."""
+    has_tls = session.has_tls
     shard, leader = shown_shard(server.node, server.node.settings.id)
     offset = applied_index(server.node, shard)
-    if is_slave(server):
+    if is_slave(server, session):
         host, port = _address(server, leader, has_tls)
-        state = b"connected" if reaches(server, leader) else b"connect"
+        state = b"connected" if _has_link(server, leader) else b"connect"
         if server.node.keepers.is_installing():
             state = b"sync"
         return [b"slave", host.encode(), port, state, offset]
@@ -230,6 +234,10 @@ def role_reply(server: "Server", *, has_tls: bool = False) -> Reply:
 def _address(server: "Server", node: NodeId | None, has_tls: bool) -> tuple[str, int]:
     """Where a node listens for clients; unknown: `?` and 0, which are no address."""
     return ("?", 0) if node is None else server.node.client_addresses(has_tls=has_tls).get(node, ("?", 0))
+
+
+def _has_link(server: "Server", leader: NodeId | None) -> bool:
+    return leader == server.node.settings.id or reaches(server, leader)
 
 
 def reaches(server: "Server", leader: NodeId | None) -> bool:

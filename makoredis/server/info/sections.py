@@ -401,7 +401,7 @@ def info_text(server: "Server", names: list[str], session: Session) -> str:
     for section, (title, lines) in _SECTIONS.items():
         if section in wanted:
             if section == "replication":
-                fields = replication(server, has_tls=session.has_tls)
+                fields = replication(server, session)
             elif section == "keyspace":
                 fields = keyspace(server, covered_shards(server.node, session))
             else:

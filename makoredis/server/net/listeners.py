@@ -120,12 +120,17 @@ class Listeners:
         return [each for each in self._open.items() if not self._is_cluster_port(each[0][1])]
 
     def _is_cluster_port(self, port: int) -> bool:
-        return port > 0 and port in (self.places.cluster_client_port, self.places.cluster_client_tls_port)
+        for_masters = (self.places.cluster_client_port, self.places.cluster_client_tls_port)
+        return (port > 0 and port in for_masters) or self._is_replica_port(port)
 
-    def is_for_cluster_clients(self, local_address: str) -> bool:
-        """Whether a connection with this local `host:port` came in at a port for cluster clients."""
-        port = local_address.rpartition(":")[2]
-        return port.isdigit() and self._is_cluster_port(int(port))
+    def _is_replica_port(self, port: int) -> bool:
+        return port > 0 and port in (self.places.cluster_replica_port, self.places.cluster_replica_tls_port)
+
+    def kind_of(self, local_address: str) -> tuple[bool, bool]:
+        """Whether a local `host:port` is one for cluster clients, and whether the node is a replica there."""
+        text = local_address.rpartition(":")[2]
+        port = int(text) if text.isdigit() else 0
+        return self._is_cluster_port(port), self._is_replica_port(port)
 
     def bound_port(self, *, has_tls: bool = False) -> int:
         """The port that clients connect to (of use when 0 was asked for); 0 if there is none."""
@@ -154,10 +159,11 @@ class Listeners:
 def _ports(places: Places) -> list[tuple[int, bool]]:
     """Those to listen on, and whether clients speak TLS there."""
     ports = [(places.port, False)] if places.port or not places.tls_port else []
-    if places.port and places.cluster_client_port:
-        ports.append((places.cluster_client_port, False))
+    if places.port:
+        ports += [(port, False) for port in (places.cluster_client_port, places.cluster_replica_port) if port]
     if places.tls_port:
-        ports += [(port, True) for port in (places.tls_port, places.cluster_client_tls_port) if port]
+        with_tls = (places.tls_port, places.cluster_client_tls_port, places.cluster_replica_tls_port)
+        ports += [(port, True) for port in with_tls if port]
     return ports
 
 

@@ -74,6 +74,8 @@ class Interests:
 
     def names(self, kind: int, asker: Session) -> list[bytes]:
         """All channels or patterns that somebody listens to."""
+        if asker.is_at_replica_port:  # the node is also listed with its other port, and counts there
+            return []
         names: dict[bytes, None] = dict.fromkeys(self._tables[kind])
         for known in self._spoken_for(asker):
             names.update(dict.fromkeys(name for each, name in known if each == kind))
@@ -81,6 +83,8 @@ class Interests:
 
     def subscribers(self, kind: int, name: bytes, asker: Session) -> int:
         """How many clients listen to one."""
+        if asker.is_at_replica_port:
+            return 0
         return self._own((kind, name)) + sum(known.get((kind, name), 0) for known in self._spoken_for(asker))
 
     def _spoken_for(self, asker: Session) -> Iterable[dict[Interest, int]]:

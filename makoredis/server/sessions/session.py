@@ -158,6 +158,8 @@ class Session(Request):
         """Watched keys, and the timestamp up to which their writes don't count."""
         self.is_cluster_client = False
         """Whether it came in at a port for cluster clients."""
+        self.is_at_replica_port = False
+        """Whether that port is the one where this node is never a master."""
         self.reads_here = False
         """READONLY: reads may be answered by a follower."""
         self.address = address

@@ -1,14 +1,14 @@
 """The cluster as clients are shown it: masters, live nodes and redirections (docs/adr/0115).
 
 Cluster clients combine what the nodes report, so a node reports its *share* to them: the shards of which it is shown
-as the master.
+as the master. At its replica port, a node has no share.
 """
 
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ids import SLOT_COUNT, NodeId, ShardId
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.node import Node
 from makoredis.server.sessions.session import Session
@@ -70,7 +70,9 @@ def covered_shards(node: Node, session: Session, *, is_scan: bool = False) -> li
         return list(node.shards.slots.shards)
     masters = shown_masters(node)
     if is_scan or session.reads_here:
-        return _followed(node, masters)
+        return _followed(node, masters, is_replica=session.is_at_replica_port)
+    if session.is_at_replica_port:
+        return []
     return [shard for shard, master in masters.items() if master == node.settings.id]
 
 
@@ -79,12 +81,12 @@ def notifying_shards(node: Node) -> Container[ShardId]:
     return _followed(node, _leaders(node))
 
 
-def _followed(node: Node, masters: Mapping[ShardId, int]) -> list[ShardId]:
+def _followed(node: Node, masters: Mapping[ShardId, int], *, is_replica: bool = False) -> list[ShardId]:
     """This node's share, or else the shares of all masters for which it is shown as a replica."""
     me = node.settings.id
     followed: set[int | None] = {me}
-    if me not in masters.values():
-        followed = {master for shard, master in masters.items() if me in node.shards.holders(shard)}
+    if is_replica or me not in masters.values():
+        followed |= {master for shard, master in masters.items() if me in node.shards.holders(shard)}
         followed.add(shown_leader(node))
     return [shard for shard, master in masters.items() if master in followed]
 
@@ -105,7 +107,7 @@ class ConfigEpoch:
         self._node = node
         self._epoch = 0
         self._slots = 0
-        """A bit for each slot that a scan of this node covers."""
+        """A bit for each slot that a scan of this node covers; above them, the same for its replica port."""
         self._seen: object = None
 
     def tick(self) -> None:
@@ -117,11 +119,17 @@ class ConfigEpoch:
 
     def current(self) -> int:
         node = self._node
-        runs = slots_of(node, _followed(node, shown_masters(node)))
-        slots = sum((1 << last + 1) - (1 << first) for first, last in runs)
+        masters = shown_masters(node)
+        slots = _slot_bits(node, _followed(node, masters))
+        if any(node.settings.cluster_replica_ports):
+            slots |= _slot_bits(node, _followed(node, masters, is_replica=True)) << SLOT_COUNT
         has_gained = bool(self._epoch and slots & ~self._slots)
         self._slots, self._epoch = slots, max(summed_terms(node), self._epoch + has_gained)
         return self._epoch
+
+
+def _slot_bits(node: Node, shards: Container[int]) -> int:
+    return sum((1 << last + 1) - (1 << first) for first, last in slots_of(node, shards))
 
 
 def summed_terms(node: Node) -> int:
