@@ -9,6 +9,8 @@ from gc import get_referents, is_tracked
 from sys import getrefcount
 from typing import Any
 
+from makoredis.data.values import Hash
+
 LENGTH_MIN = 16_384
 """A value with fewer elements is freed at once."""
 WAITING_MAX = 16
@@ -57,6 +59,8 @@ class Disposal:
             del piece[-STEP_ITEMS:]
         elif type(piece) is dict and (len(piece) > STEP_ITEMS or is_tracked(piece)):
             items = [piece.popitem()[1] for _ in range(min(len(piece), STEP_ITEMS))]
+        elif type(piece) is Hash:
+            items, piece = piece.containers(), None
         else:
             items, piece = [] if type(piece) is dict else get_referents(piece), None
         if piece:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from itertools import chain
 from typing import Final
 
-from mypy_extensions import i64
+from mypy_extensions import i32, i64, mypyc_attr
 
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
@@ -32,10 +32,11 @@ _ONE_BY_ONE_MAX: Final = 8
 _FIELD_BYTES_MAX: Final = 255
 _HEAD_BYTES: Final = 3
 _BYTE: Final = tuple([bytes([number]) for number in range(256)])
+_TWO_BYTES: Final = tuple([number.to_bytes(2, "big") for number in range(PACKED_BYTES_MAX)])
 
 
 def _entry(field: bytes, value: bytes) -> bytes:
-    return b"".join([_BYTE[len(field)], _BYTE[len(value) >> 8], _BYTE[len(value) & 0xFF], field, value])
+    return b"%b%b%b%b" % (_BYTE[len(field)], _TWO_BYTES[len(value)], field, value)
 
 
 def _packed(fields: dict[bytes, bytes]) -> bytes | None:
@@ -68,33 +69,44 @@ def _find(packed: bytes, field: bytes) -> i64:
                 left -= 1
             if not left:
                 return at
-        at += _HEAD_BYTES + own + _value_bytes(packed, at)
+        high: i64 = packed[at + 1]
+        low: i64 = packed[at + 2]
+        at += _HEAD_BYTES + own + (high << 8 | low)
     return -1
 
 
-class Hash:
-    """Fields keep their insertion order, as clients of small hashes expect."""
+class _Indexes:
+    """The fields once more, for `Hash.indexed` and for `Hash.scan`."""
 
-    __slots__ = ("_count", "_encoding", "_packed", "_table", "deadlines", "index", "places")
+    def __init__(self) -> None:
+        self.order: FieldIndex | None = None
+        self.places: ScanDict[bool] | None = None
+
+
+@mypyc_attr(acyclic=True)
+class Hash:
+    """Fields keep their insertion order, as clients of small hashes expect.
+
+    Compiled, the object takes 64 bytes: it has no header for the garbage collector, and its numbers have 32 bits.
+    """
+
+    __slots__ = ("_count", "_encoding", "_indexes", "_packed", "_table", "deadlines")
 
     def __init__(self, fields: dict[bytes, bytes] | None = None) -> None:
         self._table: dict[bytes, bytes] | None = None
         """None while it is packed."""
         self._packed = b""
-        self._count = 0
-        """Of the packed fields."""
-        self.index: FieldIndex | None = None
-        """The fields once more, for `indexed`."""
-        self.places: ScanDict[bool] | None = None
-        """The fields once more, for `scan`."""
+        self._indexes: _Indexes | None = None
         self.deadlines: Deadlines | None = None
         """Of fields (HEXPIRE), None when none ever had one."""
-        self._encoding = _LISTPACK if fields is None else _UNKNOWN
+        self._count: i32 = 0
+        """Of the packed fields."""
+        self._encoding: i32 = _LISTPACK if fields is None else _UNKNOWN
         if fields is not None:
             self.assign(fields)
 
     def __len__(self) -> int:
-        return self._count if self._table is None else len(self._table)
+        return int(self._count) if self._table is None else len(self._table)
 
     def __contains__(self, field: bytes) -> bool:
         return _find(self._packed, field) >= 0 if self._table is None else field in self._table
@@ -121,6 +133,9 @@ class Hash:
             at = end
         return words
 
+    def values(self) -> list[bytes]:
+        return self.flat()[1::2] if self._table is None else list(self._table.values())
+
     @property
     def fields(self) -> dict[bytes, bytes]:
         """All of them, not to be changed. For a packed hash each use builds the dict: `get` reads a single field."""
@@ -134,17 +149,35 @@ class Hash:
         """0 if it is not packed."""
         return len(self._packed)
 
+    def containers(self) -> list[object]:
+        """The large objects that it may hold; `gc.get_referents` does not see them."""
+        return [self._table, self._indexes, self.deadlines]
+
+    def _own_indexes(self) -> _Indexes:
+        if self._indexes is None:
+            self._indexes = _Indexes()
+        return self._indexes
+
+    @property
+    def index(self) -> FieldIndex | None:
+        return None if self._indexes is None else self._indexes.order
+
+    def set_index(self, index: FieldIndex) -> None:
+        self._own_indexes().order = index
+
     def indexed(self) -> FieldIndex:
         """The index of the fields; effects keep it up to date from the first call on."""
-        if self.index is None:
-            self.index = FieldIndex(self.fields)
-        return self.index
+        indexes = self._own_indexes()
+        if indexes.order is None:
+            indexes.order = FieldIndex(self.fields)
+        return indexes.order
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
         """Some fields and the next cursor (0 = done), as `ScanDict.scan`: the same cursor on every replica."""
-        if self.places is None:
-            self.places = ScanDict(dict.fromkeys(self.fields, True))
-        following, pairs = self.places.scan(cursor, count)
+        indexes = self._own_indexes()
+        if indexes.places is None:
+            indexes.places = ScanDict(dict.fromkeys(self.fields, True))
+        following, pairs = indexes.places.scan(cursor, count)
         return following, [field for field, _ in pairs]
 
     def without(self, fields: Iterable[bytes]) -> "Hash":
@@ -201,7 +234,7 @@ class Hash:
         """Takes over a dict in place of all fields. The indexes are not told."""
         packed = _packed(fields)
         self._packed, self._table = packed or b"", fields if packed is None else None
-        self._count = len(fields)
+        self._count = 0 if packed is None else len(fields)
 
     def put(self, field: bytes, value: bytes) -> bytes | None:
         """Sets a field. Returns the value it had, None if it is new."""
@@ -231,7 +264,7 @@ class Hash:
             self._packed = packed + _entry(field, value)
             self._count += 1
         else:
-            self._packed = b"".join([packed[:at], _entry(field, value), packed[stop:]])
+            self._packed = b"%b%b%b%b%b" % (packed[: at + 1], _TWO_BYTES[len(value)], field, value, packed[stop:])
         return old
 
     def put_all(self, pairs: list[bytes]) -> list[tuple[bytes, bytes | None]]:
@@ -251,10 +284,11 @@ class Hash:
         self._table, self._packed, self._encoding = table, b"", _UNKNOWN
 
     def _note_new(self, field: bytes) -> None:
-        if self.index is not None:
-            self.index.add(field)
-        if self.places is not None:
-            self.places[field] = True
+        indexes = self._indexes
+        if indexes is not None and indexes.order is not None:
+            indexes.order.add(field)
+        if indexes is not None and indexes.places is not None:
+            indexes.places[field] = True
 
     def remove(self, field: bytes) -> tuple[bytes, int] | None:
         """Removes a field. Returns its value and its deadline (0: none), None if there was no such field."""
@@ -264,10 +298,11 @@ class Hash:
             return None
         if table is not None and is_due(len(table)):
             shrink(table)
-        if self.index is not None:
-            self.index.remove(field)
-        if self.places is not None:
-            self.places.pop(field)
+        indexes = self._indexes
+        if indexes is not None and indexes.order is not None:
+            indexes.order.remove(field)
+        if indexes is not None and indexes.places is not None:
+            indexes.places.pop(field)
         return value, 0 if self.deadlines is None else self.deadlines.put(field, 0)
 
     def _remove_packed(self, field: bytes) -> bytes | None:

@@ -65,7 +65,7 @@ def hash_delete(effect: HashDelete, space: Keyspace) -> Undo:
         removed.append((field, *was))
     index = value.index
     if index is not None:
-        value.index = index.compacted()
+        value.set_index(index.compacted())
     return _PutBackFields(effect.db, effect.key, removed, order, index)
 
 
@@ -134,7 +134,7 @@ class _PutBackFields:
         database = space.by_id[self.db]
         value = _hash_at(space, self.db, self.key)
         if self.index is not None:
-            value.index = self.index
+            value.set_index(self.index)
         for field, old, deadline in reversed(self.removed):
             value.put_back(field, old, deadline)
             if deadline:
