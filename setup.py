@@ -21,35 +21,37 @@ HOT = {
     "resp": "replies numbers encode parser",
     "makoredis/base": "clock",
     "makoredis/data": "access keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
-    "slot_table murmur json_text encoding",
+    "slot_table murmur json_text encoding tables sampling sizes",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
-    "makoredis/data/rdb": "lzf listpack reader writer module decode_stream encode_stream",
+    "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream "
+    "encode_stream",
     "makoredis/data/values": "list hash set sorted_set ranking scan_dict stream stream_group bloom_bits "
-    "cuckoo_buckets centroids stream_node frozen",
+    "cuckoo_buckets centroids stream_node frozen field_index",
     "makoredis/consensus": "state raft ready log replication progress quorum follower reads heartbeat dispatch support "
     "retention",
     "makoredis/commands": "strings lists hashes sets sorted_sets sorted_set_pops expiry scripting arguments counters "
     "deadlines sorted_set_arguments sorted_set_ranges table geohash streams "
     "streams_read streams_groups stream_arguments streams_pending streams_references keys string_ranges "
     "lists_blocking sets_combined sorted_set_changes sorted_set_aggregates hashes_expiry scan scan_options long "
-    "connection comparisons",
+    "connection comparisons registry glob lcs objects sort dump streams_info",
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store wal",
     "makoredis/txn": "gate commit/coordinator commit/two_phase dedup/table shard/awaited shard/held shard/history "
     "shard/in_place shard/locks shard/output shard/participant shard/pending shard/proposals shard/write_times "
     "state/follower state/journal state/replica watermark/tracker watermark/vectors",
-    "makoredis/cluster": "node shards directory/leaders directory/slot_migration directory/slots group/batched_disk "
+    "makoredis/cluster": "node shards full_disk directory/leaders directory/slot_migration directory/slots group/batched_disk "
     "group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
     "net/inbound net/inbox net/outbox net/transport net/long_values state/definitions watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/latencies stats/counters sessions/clients sessions/request sessions/session "
-    "net/reactor notify/feed notify/source notify/stream scripts/scripting",
+    "net/reactor notify/feed notify/source notify/stream scripts/scripting "
+    "acl/control settings/admission commands/transactions",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",
     "makoredis/server/request": "accounts cutter dispatch fast_path in_flight long_requests recovery router "
-    "transactions waiting",
+    "transactions waiting pause all_keys",
     "makoredis/server/crossshard": "at_shards contention delta_fetch fetching member parts scheduler workspace",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""

@@ -11,6 +11,8 @@ has to choose one (`Boolean` or 0/1, `Double` or digits, `Simple` or bytes).
 RESP2 lacks most of these kinds; the encoder maps them to what Redis 7.0 sends to a RESP2 client. What differs by more
 than the encoding (ZRANGE WITHSCORES nests its pairs in RESP3 alone) is the handler's business: it knows the session's
 protocol.
+
+The frequent dataclasses have their own `__init__`, because a generated one is not compiled.
 """
 
 from __future__ import annotations
@@ -18,6 +20,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
+
+from mypy_extensions import mypyc_attr
 
 _LINE_BREAKS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
@@ -87,13 +91,18 @@ class NullArray:
         return "NULL_ARRAY"
 
 
-@dataclass(slots=True)
+@mypyc_attr(serializable=True)
+@dataclass(slots=True, init=False)
 class Double:
     """A floating-point number; a bulk string of the same digits in RESP2."""
 
     value: float
     human: bool = False
     """Written with 17 decimals less trailing zeros (coordinates), instead of 17 significant digits (scores)."""
+
+    def __init__(self, value: float, human: bool = False) -> None:
+        self.value = value
+        self.human = human
 
 
 @dataclass(slots=True)
@@ -110,18 +119,26 @@ class BigNumber:
     value: int
 
 
-@dataclass(slots=True)
+@mypyc_attr(serializable=True)
+@dataclass(slots=True, init=False)
 class Map:
     """Pairs of key and value in the order given; a flat array in RESP2."""
 
     pairs: Sequence[tuple[Reply, Reply]]
 
+    def __init__(self, pairs: Sequence[tuple[Reply, Reply]]) -> None:
+        self.pairs = pairs
 
-@dataclass(slots=True)
+
+@mypyc_attr(serializable=True)
+@dataclass(slots=True, init=False)
 class SetReply:
     """Members of a set in the order given; an array in RESP2."""
 
     members: Sequence[Reply]
+
+    def __init__(self, members: Sequence[Reply]) -> None:
+        self.members = members
 
 
 @dataclass(slots=True)
@@ -147,11 +164,15 @@ class Attribute:
     reply: Reply
 
 
-@dataclass(slots=True)
+@mypyc_attr(serializable=True)
+@dataclass(slots=True, init=False)
 class Raw:
     """Bytes that are encoded already, for the protocol of the session that gets them."""
 
     encoded: bytes
+
+    def __init__(self, encoded: bytes) -> None:
+        self.encoded = encoded
 
 
 # The elements of arrays are left open: `list` is invariant, and handlers return `list[bytes]`, `list[int]` and so on.

@@ -34,6 +34,10 @@ def int64(raw: bytes | bytearray, error: ClientError = NOT_AN_INTEGER) -> int:
     return value
 
 
+def fits_int64(number: int) -> bool:
+    return not abs(number) >> 60 or INT64_MIN <= number <= INT64_MAX  # compiled, the first test needs no long integers
+
+
 def unsigned(raw: bytes | str) -> int:
     """Decimal digits without a sign, leading zeros allowed; -1 for anything else, or for more than `DIGITS_MAX`."""
     return int(raw) if raw.isascii() and raw.isdigit() and len(raw) <= DIGITS_MAX else -1
@@ -90,6 +94,7 @@ def each_option(
 
 
 TIMEOUT_OUT_OF_RANGE: Final = ClientError("ERR timeout is out of range")
+_TIMEOUT_NO_INTEGER: Final = ClientError("ERR timeout is not an integer or out of range")
 _TIMEOUT_MS_MAX: Final = INT64_MAX - (1 << 42)
 """Behind the time of now it is still a number of 64 bits."""
 
@@ -108,7 +113,7 @@ def timeout_ms(raw: bytes) -> int:
 
 def timeout_in_ms(raw: bytes) -> int:
     """The same where it is given in milliseconds."""
-    milliseconds = int64(raw, ClientError("ERR timeout is not an integer or out of range"))
+    milliseconds = int64(raw, _TIMEOUT_NO_INTEGER)
     if milliseconds < 0:
         raise ClientError("ERR timeout is negative")
     if milliseconds > _TIMEOUT_MS_MAX:

@@ -1,7 +1,7 @@
 """Expiration times as options of other commands: `EX seconds`, `PX milliseconds`, `EXAT` and `PXAT` for Unix times."""
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, int64
+from makoredis.commands.arguments import fits_int64, int64
 from makoredis.data.access import Access
 
 KEYWORDS = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
@@ -17,6 +17,6 @@ def deadline_from(access: Access, keyword: bytes, raw: bytes, command_name: str)
         value *= 1000
     if value > 0 and keyword in (b"EX", b"PX"):
         value += access.now_ms
-    if not 0 < value <= INT64_MAX:
+    if value <= 0 or not fits_int64(value):
         raise ClientError(f"ERR invalid expire time in '{command_name}' command")
     return value

@@ -1,7 +1,6 @@
 """DUMP and RESTORE: a value as bytes that Redis understands, and back."""
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties
@@ -22,15 +21,15 @@ NOT_INTACT = ClientError("ERR DUMP payload version or checksum are wrong")
 BAD_FORMAT = ClientError("ERR Bad data format")
 
 
-@record
 class _Options:
-    replaces: bool
-    is_absolute: bool
-    """Whether the time to live is a point in time."""
-    idle_ms: int
-    """How long ago the key counts as used."""
-    use_count: int | None
-    """For an LFU policy."""
+    def __init__(self, replaces: bool, is_absolute: bool, idle_ms: int, use_count: int | None) -> None:
+        self.replaces = replaces
+        self.is_absolute = is_absolute
+        """Whether the time to live is a point in time."""
+        self.idle_ms = idle_ms
+        """How long ago the key counts as used."""
+        self.use_count = use_count
+        """For an LFU policy."""
 
 
 @command("DUMP", "Returns a serialized representation of the value stored at a key.")

@@ -1,7 +1,7 @@
 """Deadlines of keys: setting, reading, clearing. Whatever form the client uses, the effect carries absolute time."""
 
 from makoredis.base.errors import ClientError
-from makoredis.commands.arguments import INT64_MAX, INT64_MIN, int64
+from makoredis.commands.arguments import fits_int64, int64
 from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import Access
@@ -35,9 +35,9 @@ def _expire(
     """Sets a deadline of `base_ms` plus so many units; one in the past deletes at once. Returns 1 if it was set."""
     chosen = _parse_conditions(conditions) if conditions else None
     deadline_ms = int64(raw) * unit_ms
-    if INT64_MIN <= deadline_ms <= INT64_MAX:
+    if fits_int64(deadline_ms):
         deadline_ms += base_ms
-    if not INT64_MIN <= deadline_ms <= INT64_MAX:
+    if not fits_int64(deadline_ms):
         raise ClientError(f"ERR invalid expire time in '{name}' command")
     if access.get(key) is None or (chosen and not _is_allowed(chosen, access.deadline(key), deadline_ms)):
         return 0

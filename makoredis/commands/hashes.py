@@ -8,11 +8,10 @@ from itertools import chain
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import (
-    INT64_MAX,
-    INT64_MIN,
     NAN_OR_INFINITY,
     NOT_A_FLOAT,
     SYNTAX_ERROR,
+    fits_int64,
     int64,
     pick_count,
     wrong_arity,
@@ -24,6 +23,7 @@ from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import HashDelete, HashSet
 from makoredis.data.effects.bodies.hashes import hash_set_change
 from makoredis.data.encoding import weight
+from makoredis.data.sampling import random_items
 from makoredis.data.values import Hash
 from resp.numbers import LongDouble, parse_integer
 from resp.replies import OK, Map, Reply
@@ -122,7 +122,7 @@ def hkeys(access: Access, key: bytes) -> Reply:
 @command("HVALS", "Returns all values in a hash.")
 def hvals(access: Access, key: bytes) -> Reply:
     value = _whole(access, key)
-    return [] if value is None else list(value.fields.values())
+    return [] if value is None else value.values()
 
 
 @command("HLEN", "Returns the number of fields in a hash.")
@@ -171,7 +171,7 @@ def hincrby(access: Access, key: bytes, field: bytes, amount: bytes) -> Reply:
     if number is None:
         raise _VALUE_NOT_AN_INTEGER
     number += increment
-    if not INT64_MIN <= number <= INT64_MAX:
+    if not fits_int64(number):
         raise _OVERFLOW
     _put(access, key, value, [field, b"%d" % number], b"hincrby", keep_deadlines=True)
     return number
@@ -230,8 +230,7 @@ def _pick(access: Access, value: Hash, count: int) -> list[bytes]:
         return list(value.fields)
     rng = access.rng
     if size <= _LISTED_MAX:
-        fields = list(value.fields)
-        return rng.choices(fields, k=-count) if count < 0 else rng.sample(fields, count)
+        return random_items(rng, list(value.fields), count)
     index = value.indexed()
     return [index.pick(rng) for _ in range(-count)] if count < 0 else index.sample(rng, count)
 

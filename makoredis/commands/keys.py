@@ -4,7 +4,7 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, database_number
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.ties import cut_ties, take_ties_along
-from makoredis.data import events, parts
+from makoredis.data import events, sizes
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, MoveValue, PutValue
 from makoredis.data.encoding import encode_moved, weight
@@ -73,7 +73,7 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
     if is_taken and not overwrites:
         return False
     _move(access, source, value, access, destination, is_taken=is_taken)
-    if isinstance(value, TimeSeries):
+    if type(value) is TimeSeries:
         take_ties_along(access, source, destination)
     access.notify(events.GENERIC, b"rename_from", source)
     access.notify(events.GENERIC, b"rename_to", destination)
@@ -87,7 +87,7 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
     """
     space, db = access.space, access.database.id
     is_local = space.slot_table is not None and space.slot_table.shard_of_all([source, destination]) != 0
-    if is_local and (weight(value) >= parts.LARGE_LENGTH or parts.is_large(value)):
+    if is_local and (weight(value) >= sizes.LARGE_LENGTH or sizes.is_large(value)):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.notify(events.NEW, b"new", destination)
     else:
@@ -111,7 +111,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
     if is_taken and not replaces:
         return 0
     target.apply(PutValue(target.database.id, destination, encode_moved(value), access.deadline(source)))
-    if isinstance(value, TimeSeries):
+    if type(value) is TimeSeries:
         cut_ties(target, destination)
     if is_taken:
         target.notify(events.NEW, b"new", destination)

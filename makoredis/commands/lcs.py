@@ -9,7 +9,6 @@ rows are also all that is needed to walk back: in row i, bit j says whether the 
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
@@ -26,12 +25,14 @@ Range = tuple[int, int]
 """First and last position."""
 
 
-@record
 class _Options:
-    wants_length: bool
-    wants_indexes: bool
-    wants_match_lengths: bool
-    match_length_min: int
+    def __init__(
+        self, wants_length: bool, wants_indexes: bool, wants_match_lengths: bool, match_length_min: int
+    ) -> None:
+        self.wants_length = wants_length
+        self.wants_indexes = wants_indexes
+        self.wants_match_lengths = wants_match_lengths
+        self.match_length_min = match_length_min
 
 
 @command("LCS", "Finds the longest common substring.")

@@ -73,7 +73,7 @@ def rough_bytes(key: bytes, value: Value, config: DataConfig) -> int:
     elif isinstance(value, Document):
         size = _OBJECT + 2 * value.text_bytes
     elif isinstance(value, Stream):
-        size = _STREAM + sum(node.listpack_bytes() * len(value.nodes) for node in islice(value.nodes.values(), 1))
+        size = _STREAM + sum(node.listpack_bytes() * len(value.nodes) for node in islice(value.nodes, 1))
     else:
         size = _value_bytes(value, _SAMPLES_DEFAULT, config)
     return len(key) + _DICT_ENTRY + size
@@ -144,7 +144,7 @@ def _extrapolated(
 
 
 def _stream_bytes(value: Stream) -> int:
-    size = _STREAM + sum(_STREAM_NODE + allocated(node.listpack_bytes()) for node in value.nodes.values())
+    size = _STREAM + sum(_STREAM_NODE + allocated(node.listpack_bytes()) for node in value.nodes)
     for group in value.groups.values():
         size += _GROUP + _CONSUMER * len(group.consumers) + _PENDING_ENTRY * len(group.pending)
     return size

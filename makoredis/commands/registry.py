@@ -24,7 +24,6 @@ RangeOf = Callable[[Sequence[bytes]], KeyRange]
 _Bound = TypeVar("_Bound", bound=Handler)
 
 
-@record
 class WouldBlock:
     """What a blocking command returns when it has to wait (only if `access.may_block`; else it answers at once).
 
@@ -32,19 +31,28 @@ class WouldBlock:
     keeps its place in the queues of its keys while it goes on returning WouldBlock.
     """
 
-    keys: tuple[bytes, ...]
-    timeout_ms: int
-    """0 = for ever."""
-    on_timeout: Reply = None
-    """The reply when the time is over."""
-    argv: list[bytes] | None = None
-    """What to run when woken, if not the request itself (XREAD with `$` resolved)."""
-    wakes_for: tuple[type, ...] = ()
-    """Types of value that can serve it; a key that holds another type does not wake it. () = any change of the key,
-    also that it is gone (XREADGROUP, which then answers with an error)."""
-    again_ms: int = 0
-    """When there will be something though no key changes, Unix milliseconds; 0 = not to be expected. Where there are
-    several shards that is noticed up to a second later."""
+    def __init__(
+        self,
+        keys: tuple[bytes, ...],
+        timeout_ms: int,
+        on_timeout: Reply = None,
+        argv: list[bytes] | None = None,
+        wakes_for: tuple[type, ...] = (),
+        again_ms: int = 0,
+    ) -> None:
+        self.keys = keys
+        self.timeout_ms = timeout_ms
+        """0 = for ever."""
+        self.on_timeout = on_timeout
+        """The reply when the time is over."""
+        self.argv = argv
+        """What to run when woken, if not the request itself (XREAD with `$` resolved)."""
+        self.wakes_for = wakes_for
+        """Types of value that can serve it; a key that holds another type does not wake it. () = any change of the key,
+        also that it is gone (XREADGROUP, which then answers with an error)."""
+        self.again_ms = again_ms
+        """When there will be something though no key changes, Unix milliseconds; 0 = not to be expected. Where there
+        are several shards that is noticed up to a second later."""
 
 
 @record

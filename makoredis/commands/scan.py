@@ -15,6 +15,7 @@ from makoredis.commands.registry import command
 from makoredis.commands.scan_options import ScanOptions, parse_cursor, parse_scan_options
 from makoredis.data.access import Access
 from makoredis.data.keyspace import Slot
+from makoredis.data.sampling import random_place
 from makoredis.data.values import TYPE_NAMES
 from makoredis.data.values.scan_dict import ScanDict
 
@@ -107,7 +108,7 @@ def randomkey(access: Access) -> bytes | None:
     for _ in range(_RANDOM_TRIES if access.is_replica else database.size):
         if not database.size:
             break
-        key = database.key_at(access.rng.randrange(database.size))
+        key = database.key_at(random_place(access.rng, database.size))
         if access.is_live(key):
             return key
     return None

@@ -3,7 +3,6 @@
 import re
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.glob import Matcher, matcher
 
@@ -14,19 +13,21 @@ _CURSOR = re.compile(rb"([+-]?[0-9]{1,20})(?:\0|\Z)")
 _CURSOR_MAX = 2**64 - 1
 
 
-@record
 class ScanOptions:
     """How much to return, and which."""
 
-    count: int
-    pattern: bytes | None
-    """None also for `*`."""
-    matches: Matcher | None
-    """The pattern as a function; None takes everything."""
-    type_name: bytes | None
-    """Lower case; SCAN only."""
-    has_values: bool
-    """False after NOVALUES; HSCAN only."""
+    def __init__(
+        self, count: int, pattern: bytes | None, matches: Matcher | None, type_name: bytes | None, has_values: bool
+    ) -> None:
+        self.count = count
+        self.pattern = pattern
+        """None also for `*`."""
+        self.matches = matches
+        """The pattern as a function; None takes everything."""
+        self.type_name = type_name
+        """Lower case; SCAN only."""
+        self.has_values = has_values
+        """False after NOVALUES; HSCAN only."""
 
 
 def parse_cursor(raw: bytes) -> int:

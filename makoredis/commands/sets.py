@@ -9,6 +9,7 @@ from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import SetAdd, SetRemove
 from makoredis.data.effects.bodies.sets import set_add_change
+from makoredis.data.sampling import random_items, random_place
 from makoredis.data.values import Set
 from resp.replies import Reply, SetReply
 
@@ -17,7 +18,7 @@ from resp.replies import Reply, SetReply
 def sadd(access: Access, key: bytes, *members: bytes) -> Reply:
     value = access.set(key)
     if value is None:
-        new = list(dict.fromkeys(members))
+        new = [members[0]] if len(members) == 1 else list(dict.fromkeys(members))
         access.apply(SetAdd(access.database.id, key, new))
     else:
         positions = value.positions
@@ -103,7 +104,7 @@ def spop(access: Access, key: bytes, *counts: bytes) -> Reply:
     if value is None:
         return None
     members = value.members
-    member = members[int(access.rng.random() * len(members))]
+    member = members[random_place(access.rng, len(members))]
     remove(access, key, value, [member], b"spop")
     return member
 
@@ -130,7 +131,7 @@ def _pop_many(access: Access, key: bytes, counts: tuple[bytes, ...]) -> Reply:
         return SetReply([])
     members = value.members
     access.space.begins_long(min(count, len(members)))
-    chosen = members.copy() if count >= len(members) else access.rng.sample(members, count)
+    chosen = members.copy() if count >= len(members) else random_items(access.rng, members, count)
     remove(access, key, value, chosen, b"spop")
     return SetReply(chosen)
 
@@ -139,16 +140,14 @@ def _pop_many(access: Access, key: bytes, counts: tuple[bytes, ...]) -> Reply:
 def srandmember(access: Access, key: bytes, *counts: bytes) -> Reply:
     if not counts:
         value = access.set(key)
-        return None if value is None else value.members[int(access.rng.random() * len(value.members))]
+        return None if value is None else value.members[random_place(access.rng, len(value.members))]
     if len(counts) > 1:
         raise SYNTAX_ERROR
     count = pick_count(counts[0])
     value = access.set(key)
     if value is None or count == 0:
         return []
-    if count < 0:
-        return access.rng.choices(value.members, k=-count)
-    return value.members.copy() if count >= len(value.members) else access.rng.sample(value.members, count)
+    return value.members.copy() if count >= len(value.members) else random_items(access.rng, value.members, count)
 
 
 @command("SSCAN", "Iterates over members of a set.")

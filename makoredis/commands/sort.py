@@ -7,7 +7,6 @@
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.registry import command
 from makoredis.data import events
@@ -24,16 +23,25 @@ _SPACES = b" \t\n\v\f\r"
 Sortable = List | Set | SortedSet | None
 
 
-@record
 class _Options:
-    is_descending: bool
-    is_alphabetic: bool
-    start: int
-    count: int
-    """Negative: all."""
-    by: bytes | None
-    gets: list[bytes]
-    store: bytes | None
+    def __init__(
+        self,
+        is_descending: bool,
+        is_alphabetic: bool,
+        start: int,
+        count: int,
+        by: bytes | None,
+        gets: list[bytes],
+        store: bytes | None,
+    ) -> None:
+        self.is_descending = is_descending
+        self.is_alphabetic = is_alphabetic
+        self.start = start
+        self.count = count
+        """Negative: all."""
+        self.by = by
+        self.gets = gets
+        self.store = store
 
     @property
     def keeps_order(self) -> bool:

@@ -8,7 +8,6 @@ import math
 from collections.abc import Callable, Iterable
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, double, int64, ranged
 from makoredis.commands.registry import command
 from makoredis.commands.sorted_set_arguments import pairs_reply
@@ -70,13 +69,13 @@ class Source:
         return 1.0 if value is not None and member in value else None
 
 
-@record
 class Combination:
     """What a command of this file asks for."""
 
-    sources: list[Source]
-    aggregate: Aggregate
-    with_scores: bool
+    def __init__(self, sources: list[Source], aggregate: Aggregate, with_scores: bool) -> None:
+        self.sources = sources
+        self.aggregate = aggregate
+        self.with_scores = with_scores
 
 
 def _sources(access: Access, name: str, arguments: tuple[bytes, ...]) -> tuple[list[Source], tuple[bytes, ...]]:

@@ -6,7 +6,7 @@ from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import double
 from makoredis.data.access import Access
 from makoredis.data.values import SortedSet
-from resp.numbers import format_double, strtod
+from resp.numbers import format_double, parse_integer, strtod
 from resp.replies import Double
 
 NOT_A_SCORE_RANGE = ClientError("ERR min or max is not a float")
@@ -15,9 +15,8 @@ NOT_A_LEX_RANGE = ClientError("ERR min or max not valid string range item")
 
 def score_argument(raw: bytes) -> float:
     """A member's score. Raises: ClientError `ERR value is not a valid float`, also for NaN."""
-    if raw.isdigit() and len(raw) < 300:
-        return float(raw)
-    return double(raw)
+    whole = parse_integer(raw)
+    return double(raw) if whole is None else float(whole)
 
 
 def _score_bound(raw: bytes) -> tuple[float, bool]:

@@ -1,7 +1,6 @@
 """Sorted sets: what is read, stored or removed by ranges of rank, score or member."""
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.registry import command
 from makoredis.commands.sorted_set_arguments import (
@@ -23,13 +22,13 @@ _SCORES_BY_LEX = ClientError("ERR syntax error, WITHSCORES not supported in comb
 RANK, SCORE, LEX = b"BYRANK", b"BYSCORE", b"BYLEX"
 
 
-@record
 class RankRange:
     """Ranks from a start to an end that is part of it; negative ones count from the end."""
 
-    start: int
-    stop: int
-    is_reverse: bool
+    def __init__(self, start: int, stop: int, is_reverse: bool) -> None:
+        self.start = start
+        self.stop = stop
+        self.is_reverse = is_reverse
 
     def ranks(self, value: SortedSet) -> tuple[int, int]:
         """The first rank within and the first behind, in ascending order; the same when there is none."""
@@ -37,16 +36,18 @@ class RankRange:
         return (len(value) - stop, len(value) - start) if self.is_reverse else (start, stop)
 
 
-@record
 class RangeQuery:
     """What a command of the ZRANGE family asks for, apart from the key."""
 
-    range: RankRange | ScoreRange | LexRange
-    is_reverse: bool
-    with_scores: bool
-    offset: int
-    count: int
-    """Negative: all."""
+    def __init__(
+        self, range: RankRange | ScoreRange | LexRange, is_reverse: bool, with_scores: bool, offset: int, count: int
+    ) -> None:
+        self.range = range
+        self.is_reverse = is_reverse
+        self.with_scores = with_scores
+        self.offset = offset
+        self.count = count
+        """Negative: all."""
 
     def ranks(self, value: SortedSet) -> tuple[int, int]:
         """The first rank of the answer and the first behind it, ascending, LIMIT included."""

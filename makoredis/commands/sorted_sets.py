@@ -12,6 +12,7 @@ from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
 from makoredis.data.effects import SortedSetPut, SortedSetRemove
 from makoredis.data.effects.bodies.sorted_sets import sorted_set_put_change
+from makoredis.data.sampling import random_place, random_places
 from makoredis.data.values import SortedSet
 from resp.numbers import format_double
 from resp.replies import NULL_ARRAY, Reply
@@ -194,7 +195,7 @@ def zrandmember(access: Access, key: bytes, *options: bytes) -> Reply:
         value = access.sorted_set(key)
         if value is None:
             return None
-        at = access.rng.randrange(len(value))
+        at = random_place(access.rng, len(value))
         return value.members(at, at + 1)[0]
     with_scores = len(options) > 1
     count = pick_count(options[0], in_pairs=with_scores)
@@ -215,12 +216,7 @@ def _random_members(access: Access, value: SortedSet, count: int) -> list[bytes]
     access.space.begins_long(-count if count < 0 else min(count, size))
     if count >= size:
         return list(value)
-    if count < 0:
-        draw = access.rng.randrange
-        ranks = [draw(size) for _ in range(-count)]
-    else:
-        ranks = access.rng.sample(range(size), count)
-    return [value.members(at, at + 1)[0] for at in ranks]
+    return [value.members(at, at + 1)[0] for at in random_places(access.rng, size, count)]
 
 
 @command("ZSCAN", "Iterates over members and scores of a sorted set.")

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.arguments import SYNTAX_ERROR, int64, wrong_arity
 from makoredis.commands.keys import NO_SUCH_KEY
 from makoredis.commands.registry import command
@@ -20,7 +19,6 @@ from makoredis.commands.streams_references import POLICIES, trim_entries
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamAdd, StreamDelete, StreamPutInfo
-from makoredis.data.effects.streams import pack_id
 from makoredis.data.values import Stream
 from makoredis.data.values.stream import (
     ID_MAX,
@@ -29,6 +27,7 @@ from makoredis.data.values.stream import (
     SEQUENCE_MAX,
     StreamId,
     id_text,
+    pack_id,
     stream_id,
 )
 from resp.replies import NULL_ARRAY, OK, Reply
@@ -39,29 +38,33 @@ _TRIM_NODES_MAX = 100
 """How many full nodes an approximate trim without LIMIT may remove, so that it ends soon."""
 
 
-@record
 class TrimOptions:
     """What `MAXLEN|MINID [=|~] threshold [LIMIT count]` asks for."""
 
-    length_max: int | None
-    """None: trim by `id_min`."""
-    id_min: StreamId
-    is_approximate: bool
-    limit: int
-    """How many entries may go; 0 = any number."""
-    policy: bytes
-    """What becomes of references in consumer groups (`streams_references`)."""
+    def __init__(
+        self, length_max: int | None, id_min: StreamId, is_approximate: bool, limit: int, policy: bytes
+    ) -> None:
+        self.length_max = length_max
+        """None: trim by `id_min`."""
+        self.id_min = id_min
+        self.is_approximate = is_approximate
+        self.limit = limit
+        """How many entries may go; 0 = any number."""
+        self.policy = policy
+        """What becomes of references in consumer groups (`streams_references`)."""
 
 
-@record
 class AddOptions:
     """What stands between the key and the fields of XADD. `milliseconds` and `sequence` None = to be chosen."""
 
-    trim: TrimOptions | None
-    creates: bool
-    milliseconds: int | None
-    sequence: int | None
-    fields_at: int
+    def __init__(
+        self, trim: TrimOptions | None, creates: bool, milliseconds: int | None, sequence: int | None, fields_at: int
+    ) -> None:
+        self.trim = trim
+        self.creates = creates
+        self.milliseconds = milliseconds
+        self.sequence = sequence
+        self.fields_at = fields_at
 
 
 @command("XADD", "Appends a new message to a stream. Creates the key if it doesn't exist.")

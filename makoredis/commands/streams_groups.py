@@ -14,8 +14,8 @@ from makoredis.data.effects import (
     StreamPutGroup,
     StreamPutInfo,
 )
-from makoredis.data.effects.streams import pack_id
 from makoredis.data.values import Stream
+from makoredis.data.values.stream import pack_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group
 from resp.replies import OK, Reply
 

@@ -1,6 +1,5 @@
 """What consumers were handed and have not acknowledged: XACK, XPENDING, XCLAIM and XAUTOCLAIM."""
 
-from dataclasses import dataclass
 
 from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import SYNTAX_ERROR, int64, ranged
@@ -19,10 +18,10 @@ from makoredis.commands.streams_read import entries_read_after
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamDeletePending, StreamPutConsumer, StreamPutGroup, StreamPutPending
-from makoredis.data.effects.streams import pack_id
 from makoredis.data.values import Stream
-from makoredis.data.values.stream import StreamId, id_text
+from makoredis.data.values.stream import StreamId, id_text, pack_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, Group
+from resp.numbers import parse_integer
 from resp.replies import NULL_ARRAY, Reply
 
 _LOOKED_AT_PER_CLAIMED = 10
@@ -94,28 +93,43 @@ def _summary(group: Group) -> Reply:
 # -- claiming
 
 
-@dataclass(slots=True)
 class _Claim:
     """What XCLAIM and XAUTOCLAIM do to a group, gathered before it is applied.
 
     An id may be named twice; the second time it is seen as the first has left it.
     """
 
-    access: Access
-    key: bytes
-    stream: Stream
-    name: bytes
-    group: Group
-    consumer: bytes
-    idle_ms_min: int
-    delivered_ms: int
-    retry_count: int | None
-    just_ids: bool
-    counts: dict[StreamId, int]
-    """What was claimed: its new delivery count."""
-    gone: dict[StreamId, None]
-    """Pending entries that are no longer in the stream."""
-    reply: list[Reply]
+    def __init__(
+        self,
+        access: Access,
+        key: bytes,
+        stream: Stream,
+        name: bytes,
+        group: Group,
+        consumer: bytes,
+        idle_ms_min: int,
+        delivered_ms: int,
+        retry_count: int | None,
+        just_ids: bool,
+        counts: dict[StreamId, int],
+        gone: dict[StreamId, None],
+        reply: list[Reply],
+    ) -> None:
+        self.access = access
+        self.key = key
+        self.stream = stream
+        self.name = name
+        self.group = group
+        self.consumer = consumer
+        self.idle_ms_min = idle_ms_min
+        self.delivered_ms = delivered_ms
+        self.retry_count = retry_count
+        self.just_ids = just_ids
+        self.counts = counts
+        """What was claimed: its new delivery count."""
+        self.gone = gone
+        """Pending entries that are no longer in the stream."""
+        self.reply = reply
 
     def take(self, id: StreamId, force: bool) -> None:
         """Claims one entry, if it is there and may be claimed."""
@@ -160,16 +174,16 @@ class _Claim:
             access.apply(StreamPutPending(db, key, name, self.consumer, ids, self.delivered_ms, counts))
 
 
-@dataclass(slots=True)
 class _ClaimOptions:
-    delivered_ms: int | None = None
-    retry_count: int | None = None
-    force: bool = False
-    just_ids: bool = False
-    last_id: StreamId = 0
-    counts_read: bool = False
-    """COUNTREAD, which Redis does not have: a LASTID that advances the group counts as one entry read. Redis 7.0
-    replicates XREADGROUP as XCLAIM alone, which would lose `entries-read`."""
+    def __init__(self) -> None:
+        self.delivered_ms: int | None = None
+        self.retry_count: int | None = None
+        self.force = False
+        self.just_ids = False
+        self.last_id: StreamId = 0
+        self.counts_read = False
+        """COUNTREAD, which Redis does not have: a LASTID that advances the group counts as one entry read. Redis 7.0
+        replicates XREADGROUP as XCLAIM alone, which would lose `entries-read`."""
 
 
 @command("XCLAIM", "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered "
@@ -198,9 +212,12 @@ def xclaim(access: Access, key: bytes, name: bytes, consumer: bytes, idle_min: b
     return claim.reply
 
 
-def _claim_int64(raw: bytes, what: str) -> int:
-    kind = "" if what == "min-idle-time" else " option"
-    return int64(raw, ClientError(f"ERR Invalid {what}{kind} argument for XCLAIM"))
+def _claim_int64(raw: bytes, what: str, name: str = "XCLAIM") -> int:
+    value = parse_integer(raw)
+    if value is None:
+        kind = "" if what == "min-idle-time" else " option"
+        raise ClientError(f"ERR Invalid {what}{kind} argument for {name}")
+    return value
 
 
 def _claim_options(access: Access, words: tuple[bytes, ...]) -> _ClaimOptions:
@@ -243,8 +260,7 @@ def _claim_value(access: Access, options: _ClaimOptions, option: str, raw: bytes
 def xautoclaim(
     access: Access, key: bytes, name: bytes, consumer: bytes, idle_min: bytes, start: bytes, *words: bytes
 ) -> Reply:
-    error = ClientError("ERR Invalid min-idle-time argument for XAUTOCLAIM")
-    idle_ms_min = max(0, int64(idle_min, error))
+    idle_ms_min = max(0, _claim_int64(idle_min, "min-idle-time", "XAUTOCLAIM"))
     first = range_start(start)
     count, just_ids = _autoclaim_options(words)
     stream, group = group_of(access, key, name)

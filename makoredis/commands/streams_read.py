@@ -5,7 +5,6 @@ it would never see anything. XREADGROUP is also woken when a key goes or a group
 error that running it gives.
 """
 
-from dataclasses import dataclass
 from itertools import islice
 
 from makoredis.base.errors import ClientError
@@ -15,9 +14,8 @@ from makoredis.commands.stream_arguments import entries_reply, entry_reply, no_g
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamPutConsumer, StreamPutGroup, StreamPutPending
-from makoredis.data.effects.streams import pack_id
 from makoredis.data.values import Stream
-from makoredis.data.values.stream import ID_MAX, StreamId, id_text
+from makoredis.data.values.stream import ID_MAX, StreamId, id_text, pack_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group
 from resp.replies import NULL_ARRAY, Map, Reply
 
@@ -31,25 +29,25 @@ NEW_WITHOUT_GROUP = ClientError(
 )
 
 
-@dataclass(slots=True)
 class _Request:
     """What XREAD or XREADGROUP was asked."""
 
-    name: str
-    group: bytes = b""
-    consumer: bytes = b""
-    has_group: bool = False
-    needs_no_ack: bool = False
-    """NOACK: what is delivered does not become pending."""
-    count: int = 0
-    idle_ms_min: int | None = None
-    """CLAIM: takes over first what has been pending for so long; None: does not."""
-    timeout_ms: int | None = None
-    """None: does not wait."""
-    streams_at: int = 0
-    """Where the keys begin among the words."""
-    keys: tuple[bytes, ...] = ()
-    ids: tuple[bytes, ...] = ()
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.group = b""
+        self.consumer = b""
+        self.has_group = False
+        self.needs_no_ack = False
+        """NOACK: what is delivered does not become pending."""
+        self.count = 0
+        self.idle_ms_min: int | None = None
+        """CLAIM: takes over first what has been pending for so long; None: does not."""
+        self.timeout_ms: int | None = None
+        """None: does not wait."""
+        self.streams_at = 0
+        """Where the keys begin among the words."""
+        self.keys: tuple[bytes, ...] = ()
+        self.ids: tuple[bytes, ...] = ()
 
 
 @command("XREAD", "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a "

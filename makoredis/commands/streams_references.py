@@ -14,9 +14,8 @@ from makoredis.commands.stream_arguments import strict_ids
 from makoredis.data import events
 from makoredis.data.access import Access
 from makoredis.data.effects import StreamDelete, StreamDeletePending, StreamTrim
-from makoredis.data.effects.streams import pack_id
 from makoredis.data.values import Stream
-from makoredis.data.values.stream import ID_MAX, StreamId
+from makoredis.data.values.stream import ID_MAX, StreamId, pack_id
 from resp.replies import Reply
 
 DROP, ACKED = b"DELREF", b"ACKED"
@@ -123,7 +122,8 @@ def _drop_references(access: Access, key: bytes, stream: Stream, ids: list[Strea
 
 
 def _ids(stream: Stream) -> Iterator[StreamId]:
-    return (id for node in stream.nodes.values() for id in node.ids())
+    for node in stream.nodes:
+        yield from node.ids()
 
 
 def _unreferred(stream: Stream, ids: Iterable[StreamId]) -> Iterator[StreamId]:

@@ -9,11 +9,11 @@ from typing import Any
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import (
-    INT64_MAX,
     INT64_MIN,
     NAN_OR_INFINITY,
     NOT_A_FLOAT,
     SYNTAX_ERROR,
+    fits_int64,
     int64,
     ranged,
     wrong_arity,
@@ -276,7 +276,7 @@ def _add(access: Access, key: bytes, amount: int) -> int:
         total = int64(value) + amount
     else:
         raise WRONG_TYPE
-    if abs(total) >> 60 and not INT64_MIN <= total <= INT64_MAX:  # compiled, the first test needs no long integers
+    if not fits_int64(total):
         raise OVERFLOW
     text = b"%d" % total
     effect = SetString(access.database.id, key, text, KEEP_DEADLINE)

@@ -191,7 +191,7 @@ def _value_bytes(value: Value) -> int:
         return _elements_bytes(value, len(value), True) + SMALL_OBJECT_BYTES * len(value)
     if isinstance(value, ModuleValue):
         return value.memory_bytes()
-    return sum(int(node.listpack_bytes()) for node in value.nodes.values()) + ENTRY_INDEX_BYTES * len(value)
+    return sum(int(node.listpack_bytes()) for node in value.nodes) + ENTRY_INDEX_BYTES * len(value)
 
 
 def _elements_bytes(texts: Iterable[bytes], count: int, is_table: bool) -> int:

@@ -188,7 +188,8 @@ class Database:
         _put_in(slot, key, value)
         if old is None:
             self._size += 1
-            self.block_sizes[number // BLOCK_SLOTS] += 1
+            block = number // BLOCK_SLOTS
+            self.block_sizes[block] = self.block_sizes[block] + 1  # compiled, `+=` would box both numbers
             if isinstance(slot, dict) and len(slot) > SLOT_KEYS_MAX:
                 self.slots[number] = ScanDict(slot)
             if self.order is not None:

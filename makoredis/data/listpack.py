@@ -7,11 +7,11 @@ listpack.c (`lpEncodeGetType`, `lpEncodeBacklen`) and quicklist.c (`quicklistNod
 from collections.abc import Iterable
 from typing import Final
 
+from resp.numbers import parse_integer
+
 HEADER_BYTES: Final = 7
 """Total bytes, element count and end marker of an empty listpack."""
 
-_INT64_MIN: Final = -(2**63)
-_INT64_MAX: Final = 2**63 - 1
 _SIZE_LIMITS: Final = (4096, 8192, 16384, 32768, 65536)
 _SAFE_BYTES_MAX: Final = 8192
 """What a listpack limited by its number of elements may hold."""
@@ -21,12 +21,7 @@ _NINE: Final = ord("9")
 
 def is_int64(raw: bytes) -> bool:
     """Whether these bytes are what a 64-bit integer prints as."""
-    length = len(raw)
-    if length == 0 or length > _INT64_DIGITS_MAX:
-        return False
-    if raw[0] == 45:  # minus
-        return raw[1:].isdigit() and raw[1] != 48 and int(raw) >= _INT64_MIN
-    return raw.isdigit() and (raw[0] != 48 or length == 1) and int(raw) <= _INT64_MAX
+    return len(raw) <= _INT64_DIGITS_MAX and parse_integer(raw) is not None
 
 
 def entry_bytes(element: bytes) -> int:

@@ -22,9 +22,6 @@ from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 from makoredis.data.values.frozen import FrozenBlocks, FrozenItems
 from makoredis.data.values.stream_node import Node
 
-LARGE_LENGTH = 1024
-LARGE_BYTES = 256 << 10
-"""A collection is large with so many elements, or so many bytes in them."""
 PART_LENGTH = 1024
 PART_BYTES = 64 << 10
 """About what a part holds at most, unless a single element is longer."""
@@ -40,24 +37,6 @@ _unpack_pairs = msgspec.msgpack.Decoder(tuple[list[bytes], list[bytes]]).decode
 _unpack_scores = msgspec.msgpack.Decoder(tuple[list[bytes], list[float]]).decode
 _unpack_deadlines = msgspec.msgpack.Decoder(tuple[list[bytes], list[int]]).decode
 _unpack_nodes = msgspec.msgpack.Decoder(list[bytes]).decode
-
-
-def length_of(value: Value) -> int:
-    """How many elements there are to store."""
-    if isinstance(value, Stream):
-        return len(value) + sum([len(group.pending) for group in value.groups.values()])
-    return len(value)
-
-
-def is_large(value: Value) -> bool:
-    """Whether it is a collection that is stored in parts."""
-    if isinstance(value, List | Set | SortedSet):
-        return len(value) >= LARGE_LENGTH or sum(map(len, value)) >= LARGE_BYTES
-    if isinstance(value, Hash):
-        return len(value) >= LARGE_LENGTH or (value.packed_bytes or sum(map(len, value.flat()))) >= LARGE_BYTES
-    if isinstance(value, Stream):
-        return length_of(value) >= LARGE_LENGTH or sum([len(node.data) for node in value.nodes.values()]) >= LARGE_BYTES
-    return False
 
 
 # -- writing
@@ -134,7 +113,7 @@ def _write_hash(value: Hash) -> Iterator[bytes]:
 
 
 def _write_stream(value: Stream) -> Iterator[bytes]:
-    frozen = value.frozen = FrozenBlocks(list(dict.values(value.nodes)), Node.copy)  # sorting is left to the reader
+    frozen = value.frozen = FrozenBlocks(value.nodes, Node.copy)
     groups = [(name, group.pending.entries) for name, group in value.groups.items()]
     pending = [(name, list(entries), list(entries.values())) for name, entries in groups]
     try:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from makoredis.base.errors import Fatal
-from makoredis.data import parts
+from makoredis.data import parts, sizes
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
@@ -74,7 +74,7 @@ class ShardLoader:
             journal.note_loaded(effect_count, len(part))
         else:
             assert value is not None
-            journal.base_length = parts.length_of(value)
+            journal.base_length = sizes.length_of(value)
             journal.base_bytes += len(part)
 
     def replica(self, knowledge: Knowledge) -> Replica:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 
 from makoredis.base.ids import Index, Slot
-from makoredis.data import parts
+from makoredis.data import parts, sizes
 from makoredis.data.encoding import encode_apart, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name
@@ -59,7 +59,7 @@ class RowCapture:
         space = self._space
         database, slot, index = space.by_id[db], Slot(slot_of(key)), self._index_of(db, key)
         value, deadline = database.get(key), database.expires.get(key) or None
-        if value is not None and type(value) is not bytes and parts.is_large(value):
+        if value is not None and type(value) is not bytes and sizes.is_large(value):
             return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))
         if self._journals.by_db:
             self._journals.drop(db, key)
@@ -70,7 +70,7 @@ class RowCapture:
 
     def _parts(self, db: int, key: bytes, value: Value) -> Iterable[tuple[int, bytes]]:
         """A large collection's effects since its last row; or its elements, if those are cheaper to load."""
-        journal, length = self._journals.get(db, key), parts.length_of(value)
+        journal, length = self._journals.get(db, key), sizes.length_of(value)
         if journal is not None and journal.base_length <= SHRUNK_FACTOR * length:
             effects = journal.take()
             if not journal.is_too_long():

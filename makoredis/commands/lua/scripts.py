@@ -5,7 +5,6 @@ from collections import OrderedDict
 from typing import Any, Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import record
 from makoredis.commands.lua.interpreter import SCRIPT_FLAGS, CompileError, Interpreter
 from resp.inline import split_words
 
@@ -15,15 +14,15 @@ text, each is another one."""
 _NO_FLAGS: Final[frozenset[bytes]] = frozenset()
 
 
-@record
 class Script:
     """A compiled script."""
 
-    sha: bytes
-    body: bytes
-    flags: frozenset[bytes] | None
-    """What its first line (`#!lua flags=…`) declares; None if it has none. Then it is checked by what it does."""
-    compiled: Any
+    def __init__(self, sha: bytes, body: bytes, flags: frozenset[bytes] | None, compiled: Any) -> None:
+        self.sha = sha
+        self.body = body
+        self.flags = flags
+        """What its first line (`#!lua flags=…`) declares; None if it has none. Then it is checked by what it does."""
+        self.compiled = compiled
 
 
 class ScriptCache:

@@ -5,15 +5,6 @@ when it was.
 """
 
 from makoredis.data.effects.declaring import CoreEffect
-from makoredis.data.values.stream import StreamId
-
-
-def pack_id(id: StreamId) -> bytes:
-    return id.to_bytes(16, "big")
-
-
-def unpack_id(packed: bytes) -> StreamId:
-    return int.from_bytes(packed, "big")
 
 
 class StreamAdd(CoreEffect, tag=60):

@@ -15,7 +15,7 @@ _ID_BYTES = 16
 def write_stream(writer: Writer, stream: Stream) -> None:
     """Writes nodes, facts, groups. Deleted entries leave no trace in the nodes."""
     writer.length(len(stream.nodes))
-    for node in stream.nodes.values():
+    for node in stream.nodes:
         writer.string(_id_bytes(node.key))
         writer.string(listpack.encode(_elements(node)))
     writer.length(stream.length)

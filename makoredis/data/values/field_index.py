@@ -8,6 +8,8 @@ half of the places are dead the living move together.
 from collections.abc import Iterable
 from random import Random
 
+from makoredis.data.sampling import random_items
+
 
 class FieldIndex:
     """`order` holds every field of the hash once, and in addition those in `dead`."""
@@ -32,9 +34,9 @@ class FieldIndex:
     def sample(self, rng: Random, count: int) -> list[bytes]:
         """`count` different fields, fewer than there are."""
         if not self.dead:
-            return rng.sample(self.order, count)
+            return random_items(rng, self.order, count)
         if 2 * count > len(self):
-            return rng.sample([field for field in self.order if field not in self.dead], count)
+            return random_items(rng, [field for field in self.order if field not in self.dead], count)
         chosen: dict[bytes, None] = {}
         while len(chosen) < count:
             chosen[self.pick(rng)] = None

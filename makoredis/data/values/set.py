@@ -1,6 +1,6 @@
 """A set of byte strings with random choice in constant time."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from makoredis.data.config import DataConfig
@@ -67,7 +67,7 @@ class Set:
 
     # -- changes, for effects only
 
-    def convert(self, added: Sequence[bytes], config: DataConfig) -> None:
+    def convert(self, added: list[bytes], config: DataConfig) -> None:
         """Notes what adding these members (already in) does to the encoding. Source: Redis 7.2, `setTypeAdd`."""
         encoding = self._encoding
         if encoding == _HASHTABLE:
@@ -79,11 +79,13 @@ class Set:
         if encoding == _UNKNOWN:
             added = self.members
         if encoding <= _INTSET:
-            if all(map(is_int64, added)) and (encoding == _INTSET or size <= config.set_max_intset_entries):
+            are_integers = all(is_int64(member) for member in added)
+            if are_integers and (encoding == _INTSET or size <= config.set_max_intset_entries):
                 self._encoding = _INTSET if size <= config.set_max_intset_entries else _HASHTABLE
                 return
             added = self.members
-        if size > config.set_max_listpack_entries or max(map(len, added), default=0) > config.set_max_listpack_value:
+        longest = config.set_max_listpack_value
+        if size > config.set_max_listpack_entries or any(len(member) > longest for member in added):
             self._encoding = _HASHTABLE
         else:
             self._encoding = _LISTPACK

@@ -7,24 +7,23 @@ whole nodes only, and DUMP writes node by node. So nodes are filled here by the 
 bytes that the listpack would have; the entries themselves are packed in another way (`stream_node`).
 
 Invariants:
-* `nodes` maps the id that a node was begun with to the node; a node holds at least one entry.
+* `nodes` is ordered by the id that each node was begun with; a node holds at least one entry.
 * Ids ascend within a node and over the nodes; all are at most `last_id`.
 * `length` is the number of entries over all nodes.
 
-Cost: appending is O(1), seeking O(log n), removing costs O(entries per node). Unlike other collections, a stream may be
-empty.
+Cost: appending is O(1), seeking O(log n), removing costs O(entries per node); removing a whole node also moves the
+pointers to the later ones. Unlike other collections, a stream may be empty.
 """
 
-from collections.abc import Iterator, Sequence
-
-from sortedcontainers import SortedDict
+from collections.abc import Sequence
 
 from makoredis.data.values.frozen import FrozenBlocks
 from makoredis.data.values.stream_group import Group
 from makoredis.data.values.stream_node import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, StreamId
 
 __all__ = [
-    "ID_MAX", "NODE_BYTES_MAX", "SEQUENCE_BITS", "SEQUENCE_MAX", "Entry", "Stream", "StreamId", "id_text", "stream_id",
+    "ID_MAX", "NODE_BYTES_MAX", "SEQUENCE_BITS", "SEQUENCE_MAX", "Entry", "Stream", "StreamId", "id_text", "pack_id",
+    "stream_id", "unpack_id",
 ]  # fmt: skip
 
 ID_MAX = 2**128 - 1
@@ -39,6 +38,14 @@ def stream_id(milliseconds: int, sequence: int) -> StreamId:
 def id_text(id: StreamId) -> bytes:
     """An id as clients see it."""
     return b"%d-%d" % (id >> SEQUENCE_BITS, id & SEQUENCE_MAX)
+
+
+def pack_id(id: StreamId) -> bytes:
+    return id.to_bytes(16, "big")
+
+
+def unpack_id(packed: bytes) -> StreamId:
+    return int.from_bytes(packed, "big")
 
 
 def _places(node: Node, first: StreamId, last: StreamId) -> tuple[int, int]:
@@ -57,12 +64,10 @@ class Stream:
         groups: consumer groups by name.
     """
 
-    __slots__ = ("entries_added", "frozen", "groups", "last_id", "length", "max_deleted_id", "nodes", "tail")
+    __slots__ = ("entries_added", "frozen", "groups", "last_id", "length", "max_deleted_id", "nodes")
 
     def __init__(self) -> None:
-        self.nodes: SortedDict = SortedDict()
-        self.tail: Node | None = None
-        """The last node, where entries are appended."""
+        self.nodes: list[Node] = []
         self.length = 0
         self.last_id: StreamId = 0
         self.max_deleted_id: StreamId = 0
@@ -77,12 +82,14 @@ class Stream:
     # -- reading
 
     @property
+    def tail(self) -> Node | None:
+        """The last node, where entries are appended."""
+        return self.nodes[-1] if self.nodes else None
+
+    @property
     def first_entry_id(self) -> StreamId:
         """The id of the oldest entry; 0 when there is none."""
-        if not self.length:
-            return 0
-        node: Node = self.nodes.peekitem(0)[1]
-        return node.id_at(0)
+        return self.nodes[0].id_at(0) if self.length else 0
 
     @property
     def last_entry_id(self) -> StreamId:
@@ -96,18 +103,18 @@ class Stream:
 
     def find(self, id: StreamId) -> tuple[Node, int] | None:
         """The node and the place of an entry."""
-        nodes = self.nodes
-        position = nodes.bisect_right(id) - 1
+        position = self._node_at(id)
         if position < 0:
             return None
-        node: Node = nodes.peekitem(position)[1]
+        node = self.nodes[position]
         at = node.count_below(id)
         return (node, at) if at < node.count and node.id_at(at) == id else None
 
     def range(self, first: StreamId, last: StreamId, count: int = 0) -> list[Entry]:
         """The entries with ids from `first` to `last`, both included; at most `count` unless that is 0."""
         entries: list[Entry] = []
-        for node in self._nodes_from(first):
+        for position in range(max(0, self._node_at(first)), len(self.nodes)):
+            node = self.nodes[position]
             if node.key > last:
                 break
             start, end = _places(node, first, last)
@@ -121,9 +128,8 @@ class Stream:
     def reverse_range(self, first: StreamId, last: StreamId, count: int = 0) -> list[Entry]:
         """As `range`, but from the newest to the oldest."""
         entries: list[Entry] = []
-        nodes = self.nodes
-        for position in range(nodes.bisect_right(last) - 1, -1, -1):
-            node: Node = nodes.peekitem(position)[1]
+        for position in range(self._node_at(last), -1, -1):
+            node = self.nodes[position]
             if node.last_id < first:
                 break
             start, end = _places(node, first, last)
@@ -134,10 +140,16 @@ class Stream:
                 break
         return entries
 
-    def _nodes_from(self, first: StreamId) -> Iterator[Node]:
-        position = max(0, self.nodes.bisect_right(first) - 1)
-        for key in self.nodes.islice(position):
-            yield self.nodes[key]
+    def _node_at(self, id: StreamId) -> int:
+        """The position of the last node that was begun at or before an id; -1 if there is none."""
+        low, high = 0, len(self.nodes)
+        while low < high:
+            middle = (low + high) // 2
+            if self.nodes[middle].key <= id:
+                low = middle + 1
+            else:
+                high = middle
+        return low - 1
 
     def has_tombstone_from(self, first: StreamId) -> bool:
         """Whether XDEL may have left a gap among the entries from an id on (as far as Redis keeps account of it)."""
@@ -169,7 +181,7 @@ class Stream:
             limit: trim no more entries than this; 0 = any number.
         """
         removed = 0
-        for node in self.nodes.values():
+        for node in self.nodes:
             after = removed + node.count
             if (limit and after > limit) or (after > excess and node.last_id >= below):
                 break
@@ -179,8 +191,7 @@ class Stream:
     def count_below(self, id: StreamId) -> int:
         """How many entries have an id under this one."""
         count = 0
-        node: Node
-        for node in self.nodes.values():
+        for node in self.nodes:
             if node.id_at(-1) >= id:
                 return count + node.count_below(id)
             count += node.count
@@ -196,8 +207,7 @@ class Stream:
             if node is not None:
                 node.seal()
             node = Node(id, fields[::2])
-            self.nodes[id] = node
-            self.tail = node
+            self.nodes.append(node)
         assert node is not None
         self.edit(node).append(id, fields)
         self.length += 1
@@ -220,14 +230,10 @@ class Stream:
 
     def add_node(self, node: Node) -> None:
         """Puts a node in (or back); its entries count."""
-        self.nodes[node.key] = node
+        self.nodes.insert(self._node_at(node.key) + 1, node)
         self.length += node.count
-        if self.tail is None or node.key > self.tail.key:
-            self.tail = node
 
     def drop_node(self, node: Node) -> None:
         """Takes a node out, with what entries it still has."""
-        del self.nodes[node.key]
+        del self.nodes[self._node_at(node.key)]
         self.length -= node.count
-        if node is self.tail:
-            self.tail = self.nodes.peekitem(-1)[1] if self.nodes else None

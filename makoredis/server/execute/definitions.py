@@ -3,8 +3,7 @@
 Its changes of the copy are submitted to the metadata group once the keys are committed.
 """
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 
 from makoredis.cluster.state.definitions import CHANGES
 from makoredis.data.access import Access
@@ -17,17 +16,24 @@ def is_change(effect: object) -> bool:
     return isinstance(effect, CHANGES)
 
 
-@contextmanager
-def lent(definitions: Keyspace, access: Access) -> Iterator[list[Effect]]:
+class lent:
     """Gives a transaction a copy of the definitions. Afterwards the list has its changes of them, and `access` none."""
-    space, changes = access.space, list[Effect]()
-    space.libraries, space.catalog = dict(definitions.libraries), dict(definitions.catalog)
-    try:
-        yield changes
-    finally:
-        space.libraries, space.catalog = {}, {}
-        changes += filter(is_change, access.effects)
-        if changes:
+
+    def __init__(self, definitions: Keyspace, access: Access) -> None:
+        self._definitions = definitions
+        self._access = access
+        self._changes: list[Effect] = []
+
+    def __enter__(self) -> list[Effect]:
+        space, definitions = self._access.space, self._definitions
+        space.libraries, space.catalog = dict(definitions.libraries), dict(definitions.catalog)
+        return self._changes
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        access = self._access
+        access.space.libraries, access.space.catalog = {}, {}
+        self._changes += filter(is_change, access.effects)
+        if self._changes:
             access.effects[:] = [effect for effect in access.effects if not is_change(effect)]
             access.undo[:] = [undo for undo in access.undo if not is_change(undo)]
 

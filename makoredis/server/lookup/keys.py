@@ -1,14 +1,12 @@
 """What a request touches: which databases and keys, in which shards, and whether it says so before it runs."""
 
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from itertools import pairwise
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.directory.slots import SlotMap
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Shards
-from makoredis.commands.arguments import database_number
 from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.table import CommandRow
@@ -17,6 +15,7 @@ from makoredis.data.key_order import KeyRange
 from makoredis.server.lookup.reach import Reach
 from makoredis.server.lookup.routes import Route
 from makoredis.txn.commit.messages import KeyLock
+from resp.numbers import parse_integer
 
 Name = tuple[int, bytes]
 """Database and key."""
@@ -39,8 +38,8 @@ def names_of(route: Route, argv: Sequence[bytes], database: int) -> list[Name]:
     keys = [] if route.row.group == "pubsub" else route.row.keys(argv)
     names = [(database, key) for key in keys]
     for word in _other_databases(route.name, argv) if route.names_other_databases else ():
-        with suppress(ClientError):  # the command itself will refuse
-            number = database_number(word, route.databases)
+        number = parse_integer(word)
+        if number is not None and 0 <= number < route.databases:  # the command itself refuses any other
             names += [(number, key) for key in keys if number != database]
     return names
 

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from makoredis.data.parts import LARGE_LENGTH
+from makoredis.data.sizes import LARGE_LENGTH
 from makoredis.txn.state.follower import PATIENCE_SECONDS
 from tests.sim.cluster.world import Client, World, in_turn, replies
 

@@ -7,7 +7,7 @@ import pytest
 
 from makoredis.base.errors import ClientError
 from makoredis.cluster.state import checkpointer as shard_checkpointer
-from makoredis.data import disposal, parts
+from makoredis.data import disposal, parts, sizes
 from makoredis.data.effects import MoveValue, PutValue
 from makoredis.data.slot_table import SlotTable
 from makoredis.storage.engine import ops_size
@@ -34,7 +34,7 @@ def one_step_per_tick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def all_are_large(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(parts, "LARGE_LENGTH", 3)
+    monkeypatch.setattr(sizes, "LARGE_LENGTH", 3)
     monkeypatch.setattr(parts, "PART_LENGTH", 4)
     monkeypatch.setattr(parts, "PART_BYTES", 60)
     monkeypatch.setattr(journal, "PART_BYTES", 40)
@@ -145,8 +145,8 @@ def test_few_long_elements_are_large_too() -> None:
 def test_a_value_that_an_earlier_release_stored_whole_is_stored_in_parts_once_it_changes() -> None:
     world = with_one("zset", 2000)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("makoredis.data.parts.LARGE_LENGTH", 1 << 60)
-        patch.setattr("makoredis.data.parts.is_large", lambda value: False)
+        patch.setattr("makoredis.data.sizes.LARGE_LENGTH", 1 << 60)
+        patch.setattr("makoredis.data.sizes.is_large", lambda value: False)
         world.do("RENAME zset other")
         world.batch_sizes()
     assert type(decode_payload(world.log[-1]).transactions[-1].effects[0]) is PutValue

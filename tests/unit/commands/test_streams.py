@@ -379,7 +379,7 @@ def _stream(space: Keyspace) -> Stream:
 
 
 def _check_invariants(stream: Stream) -> None:
-    nodes = list(stream.nodes.values())
+    nodes = list(stream.nodes)
     ids = [id for node in nodes for id in node.ids()]
     assert ids == sorted(set(ids)) and len(ids) == stream.length
     assert all(node.count and node.key <= node.id_at(0) for node in nodes)

@@ -15,11 +15,9 @@ from makoredis.data.effects.streams import (
     StreamPutInfo,
     StreamPutPending,
     StreamTrim,
-    pack_id,
-    unpack_id,
 )
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values.stream import Stream, StreamId
+from makoredis.data.values.stream import Stream, StreamId, pack_id, unpack_id
 from makoredis.data.values.stream_group import Consumer, Group, Pending
 from makoredis.data.values.stream_node import Index, Node
 
@@ -81,17 +79,14 @@ class _Unappend:
 @applies(StreamTrim)
 def stream_trim(effect: StreamTrim, space: Keyspace) -> Undo:
     stream = _stream_at(space, effect.db, effect.key)
-    left = effect.count
-    dropped: list[Node] = []
-    while left:
-        node: Node = stream.nodes.peekitem(0)[1]
-        if node.count > left:
-            break
-        left -= node.count
-        stream.drop_node(node)
-        dropped.append(node)
-    stream.length -= left
-    return _PutBackOldest(effect.db, effect.key, dropped, stream.edit(node).remove(0, left) if left else None)
+    nodes, left, whole = stream.nodes, effect.count, 0
+    while left and nodes[whole].count <= left:
+        left -= nodes[whole].count
+        whole += 1
+    dropped = nodes[:whole]
+    del nodes[:whole]
+    stream.length -= effect.count
+    return _PutBackOldest(effect.db, effect.key, dropped, stream.edit(nodes[0]).remove(0, left) if left else None)
 
 
 class _PutBackOldest:
@@ -106,11 +101,10 @@ class _PutBackOldest:
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
         if self.cut is not None:
-            node: Node = stream.nodes.peekitem(0)[1]
-            stream.edit(node).put_back(0, self.cut)
+            stream.edit(stream.nodes[0]).put_back(0, self.cut)
             stream.length += len(self.cut[0])
-        for node in self.nodes:
-            stream.add_node(node)
+        stream.nodes[:0] = self.nodes
+        stream.length += sum([node.count for node in self.nodes])
 
 
 @applies(StreamDelete)
