@@ -4,7 +4,7 @@
 class Counters:
     """The calls of one command, as INFO commandstats shows them."""
 
-    __slots__ = ("calls", "failed", "rejected")
+    __slots__ = ("_saved", "calls", "failed", "is_saved", "rejected")
 
     def __init__(self) -> None:
         self.calls = 0
@@ -12,3 +12,15 @@ class Counters:
         """Calls that were answered with an error."""
         self.rejected = 0
         """Calls that were refused before they began; not among `calls`."""
+        self.is_saved = False
+        self._saved = (0, 0, 0)
+
+    def save(self) -> None:
+        """Remembers the counts, before calls that may turn out void."""
+        self.is_saved, self._saved = True, (self.calls, self.failed, self.rejected)
+
+    def release(self, *, restores: bool) -> None:
+        """Ends `save`."""
+        self.is_saved = False
+        if restores:
+            self.calls, self.failed, self.rejected = self._saved

@@ -61,7 +61,6 @@ CHUNK_BYTES: Final = 64 << 20
 
 _INT64_MIN: Final = -(2**63)
 _PLAIN: Final = frozenset((bytes, int))
-_PLAIN_OR_NULL: Final = frozenset((bytes, int, type(None)))
 _NULLS: Final = (type(None), NullArray)
 _LINE_BREAKS_TO_SPACES: Final = bytes.maketrans(b"\r\n", b"  ")
 
@@ -89,16 +88,29 @@ def outgoing(reply: Any, protocol: int) -> tuple[Any, ...] | list[Token]:
     if kind is Error:
         return error_text(reply.text), ERROR
     if kind is list or kind is tuple:
-        kinds = set(map(type, reply))
-        if kinds <= _PLAIN and _may_cross(reply):
-            return (0, FLAT, *reply)
-        if protocol == 2 and kinds <= _PLAIN_OR_NULL and _may_cross(reply):
-            return (0, FLAT, *[False if item is None else item for item in reply])
+        flat = _flat(reply if kind is list else list(reply), protocol)
+        if flat is not None:
+            return flat
     tokens: list[Token] = []
     _tokenize(reply, protocol, tokens)
     if len(tokens) == 1:
         return (tokens[0],)
     return (0, NESTED, *tokens) if _may_cross(tokens) else tokens
+
+
+def _flat(items: list[object], protocol: int) -> tuple[object, ...] | None:
+    """An array of plain values as it crosses; None if it has others, or is too large."""
+    if len(items) > CHUNK_TOKENS:
+        return None
+    values: list[object] = [0, FLAT]
+    size = 0
+    for item in items:
+        if type(item) is bytes:
+            size += len(item)
+        elif type(item) is not int and (item is not None or protocol != 2):
+            return None
+        values.append(False if item is None else item)
+    return tuple(values) if size <= CHUNK_BYTES else None
 
 
 def _may_cross(values: Sequence[object]) -> bool:
@@ -213,7 +225,7 @@ def error_text(text: bytes) -> bytes:
     return text if b" " in text else b"ERR " + text
 
 
-def number_argument(number: float) -> bytes:
+def number_argument(number: int | float) -> bytes:
     """A Lua number as a command's argument: without an exponent if it is whole, else with the fewest digits."""
     if type(number) is int and -(10**17) < number < 10**17:
         return b"%d" % number

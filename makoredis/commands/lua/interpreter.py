@@ -177,7 +177,7 @@ class _Bridge:
 
     def may_run_kept(self) -> Any:
         arguments, self.kept = self.kept, []
-        texts = _as_arguments(arguments)
+        texts = _as_arguments(tuple(arguments))
         if texts is None:
             return _NOT_TEXT
         if not texts:
@@ -382,7 +382,7 @@ class Interpreter:
         return result
 
 
-def _as_arguments(values: Sequence[Any]) -> tuple[bytes, ...] | None:
+def _as_arguments(values: tuple[Any, ...]) -> tuple[bytes, ...] | None:
     """Lua values as a command's arguments; None if one of them is neither a string nor a number."""
     arguments = []
     for value in values:

@@ -245,15 +245,15 @@ local function gather(key_count, ...)
   if key_count == 0 then
     return {}, { ... }
   end
-  local all
-  if key_count < 0 then
-    key_count, all = -1 - key_count, fetch_all()
-  elseif key_count == 1 then
-    return { (...) }, { select(2, ...) }
-  else
-    all = { ... }
+  if key_count > 0 then
+    local keys, arguments = { ... }, { select(key_count + 1, ...) } -- a table that grows is rehashed again and again
+    for index = #keys, key_count + 1, -1 do
+      keys[index] = nil
+    end
+    return keys, arguments
   end
-  local keys, arguments = {}, {}
+  key_count = -1 - key_count
+  local all, keys, arguments = fetch_all(), {}, {}
   for index = 1, key_count do
     keys[index] = all[index]
   end

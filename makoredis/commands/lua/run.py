@@ -162,6 +162,8 @@ def _invoke(handler: Callable[..., Reply], access: Access, argv: tuple[bytes, ..
         return handler(access, argv[skip])
     if count == 2:
         return handler(access, argv[skip], argv[skip + 1])
+    if count == 3:
+        return handler(access, argv[skip], argv[skip + 1], argv[skip + 2])
     return handler(access, *argv[skip:])
 
 

@@ -91,7 +91,10 @@ local floor, ceil = math.floor, math.ceil
 
 -- Truncates to a 32-bit C int, wrapping as C does.
 function core.check_int(value, number, count)
-  local n = core.check_number(value, number, count)
+  local n = type(value) == "number" and value or core.check_number(value, number, count)
+  if n > 0 and n < 2147483648 and n % 1 == 0 then
+    return n
+  end
   if n ~= n or n >= 2 ^ 63 or n < -2 ^ 63 then
     return 0
   end

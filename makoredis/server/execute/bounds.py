@@ -10,6 +10,7 @@ It is first tried in a batch (`leader`), within narrower bounds. Outside a batch
 it meets, a few times (`Participant.submit`).
 """
 
+import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -32,6 +33,7 @@ FEW_NAMES: Final = 8
 """To compare a key with so many is quicker than to make a set of them."""
 CALLS_PER_LOOK: Final = 4
 """The clock is read before one in so many commands of a script."""
+_monotonic: Final = time.monotonic
 
 
 class Bounds(Limits):
@@ -57,6 +59,8 @@ class Bounds(Limits):
         self._request: Request | None = None
         self._few: list[Name] = []
         """The keys that it names, unless they are in `names`."""
+        self._is_clear = False
+        """Whether any key may be used. Then `added` has all that were, named or not."""
         self._calls = 0
         self._are_crossed = False
         self._has_scripts = False
@@ -68,7 +72,8 @@ class Bounds(Limits):
     def begin(self, request: Request) -> None:
         """Commands of a request are run that have to keep to them. `end` has to follow."""
         has_scripts = request.kinds & SCRIPT != 0
-        if request is not self._request:
+        self._is_clear = self.is_shared and self.participant.in_place.is_clear()
+        if request is not self._request and not self._is_clear:
             self._request = request
             self._few = request.names()
             if len(self._few) > FEW_NAMES:
@@ -81,7 +86,7 @@ class Bounds(Limits):
             space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
             scripting.bounds, scripting.session = self, scripting.nobody
             scripting.hold()
-            self._latest = scripting.node.now() + limits.PIPELINE_SECONDS_MAX
+            self._latest = _monotonic() + limits.PIPELINE_SECONDS_MAX
 
     def end(self, *, is_void: bool = False) -> bool:
         """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
@@ -102,7 +107,7 @@ class Bounds(Limits):
         route = self.scripting.routes.by_name[row.name]
         if route.kind in (PLAIN, BLOCKING):
             access = self.access
-            if route.only_key and self._is_known(access.number, argv[route.only_key]):
+            if route.only_key and self._is_here((access.number, argv[route.only_key])):
                 return
             for name in names_of(route, argv, access.number):
                 if not self._is_here(name):
@@ -113,7 +118,7 @@ class Bounds(Limits):
 
     def check_time(self) -> None:
         """Raises: RunEnded if others have waited long enough."""
-        if self.is_shared and self.scripting.node.now() > self._latest:
+        if self.is_shared and _monotonic() > self._latest:
             self._cross()
 
     def _cross(self) -> None:
@@ -127,6 +132,9 @@ class Bounds(Limits):
         return (number, key) in self.names
 
     def _is_here(self, name: Name) -> bool:
+        if self._is_clear:
+            self.added.append(name)
+            return True
         if self._is_known(name[0], name[1]):
             return True
         in_place = self.participant.in_place

@@ -48,6 +48,7 @@ _UNKILLABLE: Final = ClientError(
     "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script "
     "termination or kill the server in a hard way using the SHUTDOWN NOSAVE command."
 )
+_monotonic: Final = time.monotonic
 _LOG_LEVELS: Final = ("debug", "verbose", "notice", "warning")
 
 
@@ -120,8 +121,8 @@ class Scripting(Surroundings):
         """The error for writes of the present request, as the shards' leaders say. No batch runs while they refuse."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
-        self._counts: dict[Counters, tuple[int, int, int]] = {}
-        """Of the commands that were counted meanwhile: calls, failed and rejected ones before that."""
+        self._counted: list[Counters] = []
+        """Of the commands that were counted meanwhile."""
         self._lacking = 0
         """How many keys the run lacked when it was looked at last."""
         self.engine = ScriptEngine(self, self.routes.by_name, redis_version=self.config.redis_version)
@@ -143,7 +144,7 @@ class Scripting(Surroundings):
     def begin(self, kind: RunKind, name: bytes, run: ScriptRun) -> None:
         """Takes the time, and remembers who asked."""
         self.kind, self.name, self.run_of_now = kind, name, run
-        self._started = time.monotonic()
+        self._started = _monotonic()
         self._lacking = 0
         self.caller = self.session
 
@@ -157,7 +158,7 @@ class Scripting(Surroundings):
 
     def running_seconds(self) -> float:
         """How long the present run takes."""
-        return time.monotonic() - self._started
+        return _monotonic() - self._started
 
     def interrupt(self) -> None:
         """Raises: RunEnded when the run took too long or is to be killed."""
@@ -277,18 +278,19 @@ class Scripting(Surroundings):
         self._held = []
 
     def will_count(self, counters: Counters) -> None:
-        if self._held is not None and counters not in self._counts:
-            self._counts[counters] = (counters.calls, counters.failed, counters.rejected)
+        if self._held is not None and not counters.is_saved:
+            counters.save()
+            self._counted.append(counters)
 
     def let_go(self, *, is_void: bool) -> None:
         """It is known."""
         held, self._held = self._held, None
-        counts, self._counts = self._counts, {}
-        if is_void:
-            for each, before in counts.items():
-                each.calls, each.failed, each.rejected = before
-        for show in () if is_void else held or ():
-            show()
+        for counters in self._counted:
+            counters.release(restores=is_void)
+        self._counted.clear()
+        if held is not None and not is_void:
+            for show in held:
+                show()
 
     # -- from other clients
 
