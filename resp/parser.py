@@ -62,6 +62,7 @@ _ZERO: Final = 48
 _CR: Final = 13
 _LF: Final = 10
 _NEED_MORE: Final = -1
+_NO_ARGUMENTS: Final[list[bytes]] = []
 _PLAIN_NUMBER_MAX: Final = 100_000
 """Counts and lengths below this are within every limit."""
 
@@ -104,7 +105,7 @@ def split_requests(data: bytes, requests: list[Request]) -> int:
     taken: i64 = 0
     at: i64 = 0
     missing: i64 = 0
-    arguments: Request = []
+    arguments = _NO_ARGUMENTS
     while at + 3 < size and data[at] == (_DOLLAR if missing else _STAR):
         number: i64 = data[at + 1] - _ZERO
         if not 0 <= number <= 9:
@@ -121,7 +122,7 @@ def split_requests(data: bytes, requests: list[Request]) -> int:
         if not missing:
             if not number:
                 break
-            missing = number
+            missing, arguments = number, []
             continue
         end: i64 = at + number
         if end + 2 > size:
@@ -131,7 +132,7 @@ def split_requests(data: bytes, requests: list[Request]) -> int:
         missing -= 1
         if not missing:
             requests.append(arguments)
-            arguments, taken = [], at
+            taken = at
     return taken
 
 

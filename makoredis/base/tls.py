@@ -8,13 +8,13 @@ import ssl
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from socket import MSG_PEEK, socket
-from typing import Any, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from makoredis.base.record import record
 
 READABLE, WRITABLE = 1, 4
 """As in epoll."""
-RECORD_BYTES_MAX = 16 * 1024
+RECORD_BYTES_MAX: Final = 16 * 1024
 """What one record holds at most. Who asks for less may leave something in the socket's own buffer, which epoll does not
 know of."""
 JOINED_BYTES = 4 * RECORD_BYTES_MAX

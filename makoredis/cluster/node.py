@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 from random import Random, SystemRandom
-from typing import Protocol
+from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
@@ -63,7 +63,7 @@ from makoredis.version import VERSION
 LOOK_SECONDS = 0.2
 """How often a node looks at its members and its disk. It takes longer than everything else that a tick does, and
 clients' requests wait meanwhile."""
-CONGESTED_BYTES = 64 * 1024 * 1024
+CONGESTED_BYTES: Final = 64 * 1024 * 1024
 """While so much waits for the disk, clients' requests are left in their sockets. A turn may still add what it has read
 and what commands make of that; the disk thread refuses more than 256 MiB."""
 

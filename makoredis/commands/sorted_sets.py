@@ -1,6 +1,7 @@
 """Sorted sets: the commands on single members. Ranges, combinations and pops have files of their own."""
 
 import math
+from typing import Final
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import SYNTAX_ERROR, pick_count, wrong_arity
@@ -17,7 +18,7 @@ from makoredis.data.values import SortedSet
 from resp.numbers import format_double
 from resp.replies import NULL_ARRAY, Reply
 
-_ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
+_ZADD_OPTIONS: Final = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 _BOTH_XX_AND_NX = ClientError("ERR XX and NX options at the same time are not compatible")
 _GT_LT_NX = ClientError("ERR GT, LT, and/or NX options at the same time are not compatible")
 _INCR_ONE_PAIR = ClientError("ERR INCR option supports a single increment-element pair")

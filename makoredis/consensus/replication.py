@@ -86,7 +86,6 @@ def spares(state: RaftState) -> list[NodeId]:
     voters = configuration.voters
     spare: list[NodeId] = []
     prompt: list[NodeId] = []
-    matches: list[int] = []
     for node, progress in state.peers.items():
         if progress.state is not _REPLICATE:
             continue
@@ -94,12 +93,15 @@ def spares(state: RaftState) -> list[NodeId]:
             spare.append(node)
             continue
         at = len(prompt)
-        while at and matches[at - 1] > progress.match_index:
+        while at and state.peers[prompt[at - 1]].match_index > progress.match_index:
             at -= 1
         prompt.insert(at, node)
-        matches.insert(at, progress.match_index)
     more = len(prompt) - len(voters) // 2
-    return [] if more < 0 or state.node not in voters else spare + prompt[:more]
+    if more < 0 or state.node not in voters:
+        return []
+    for at in range(more):
+        spare.append(prompt[at])
+    return spare
 
 
 def on_append_response(state: RaftState, sender: NodeId, message: AppendResponse) -> None:

@@ -7,11 +7,11 @@ this queue holds the last reference to it, and the same goes for every container
 from collections import deque
 from gc import get_referents, is_tracked
 from sys import getrefcount
-from typing import Any
+from typing import Any, Final
 
 from makoredis.data.values import Hash
 
-LENGTH_MIN = 16_384
+LENGTH_MIN: Final = 16_384
 """A value with fewer elements is freed at once."""
 WAITING_MAX = 16
 """With more values in the queue the oldest is let go, so that memory is freed as fast as it is abandoned."""

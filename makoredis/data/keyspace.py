@@ -61,7 +61,7 @@ _NO_KEYS: Final[dict[bytes, Value]] = {}
 _BLANK: Final[list[Slot]] = [_NO_KEYS] * SLOT_COUNT
 _HEAP_SLACK: Final = 64
 """Outdated deadlines that the heap may hold, beyond as many as there are live ones, before it is rebuilt."""
-REBUILD_AT_ONCE_MAX = 50_000
+REBUILD_AT_ONCE_MAX: Final = 50_000
 """A heap for more deadlines than this, which take 25 ms, is rebuilt in steps."""
 _REBUILD_STEP: Final = 4
 """Entries that each new deadline then looks at."""

@@ -29,7 +29,7 @@ import time
 from collections import deque
 from enum import Enum
 from queue import Empty, SimpleQueue
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from makoredis.base.errors import StorageError
 from makoredis.storage.engine import Batch, Ops, ops_size
@@ -40,12 +40,12 @@ WRITE_BYTES_MAX = 2 << 20
 """One write takes no more than this from the queue (but at least one submission), which bounds its latency and the
 memory for its copies."""
 SYNC_INTERVAL_SECONDS = 1.0
-DIRECT_SECONDS_MAX = 0.005
+DIRECT_SECONDS_MAX: Final = 0.005
 """While writes take no longer than this (a moving average), the loop may wait for them. All others wait meanwhile, also
 those who only read, as they do in redis-server with `appendfsync always`, however long that takes there."""
-DIRECT_BYTES_MAX = 1 << 20
+DIRECT_BYTES_MAX: Final = 1 << 20
 """Larger writes are the thread's."""
-AVERAGED_WRITES = 8
+AVERAGED_WRITES: Final = 8
 """So many writes make up that average."""
 
 T = TypeVar("T")
@@ -55,6 +55,7 @@ def copies_bytes_max(queued_bytes: int) -> int:
     """About the most memory that a queue takes beyond its operations: a batch of each submission, and the joined batch
     of the write under way, which LevelDB grows by doubling."""
     return queued_bytes + 3 * min(queued_bytes, WRITE_BYTES_MAX)
+_seconds: Final = time.perf_counter
 
 
 class Durability(Enum):
@@ -192,7 +193,7 @@ class DiskThread(Generic[T]):
             # The thread waits for its next order, so the store is this one's.
             number, ops = self._store.numbered(ops)
             try:
-                started = time.perf_counter()
+                started = _seconds()
                 self._store.write_numbered(ops, number, sync=self._is_synced)
                 self._note_write(started)
             except DiskFull as error:
@@ -319,7 +320,7 @@ class DiskThread(Generic[T]):
         if number == 0:
             return
         if len(group) == 1 and group[0].batch is None:
-            started = time.perf_counter()
+            started = _seconds()
             self._store.write_numbered(group[0].ops, number, sync=self._is_synced)
             self._after_write(started)
             return
@@ -331,7 +332,7 @@ class DiskThread(Generic[T]):
             if submission.batch is not None:
                 batches.append(submission.batch)
                 ops += submission.ops
-        started = time.perf_counter()
+        started = _seconds()
         self._store.write(batches, ops, number, sync=self._is_synced)
         self._after_write(started)
 
@@ -341,7 +342,7 @@ class DiskThread(Generic[T]):
             self._unsynced_since = time.monotonic()
 
     def _note_write(self, started: float) -> None:
-        seconds = time.perf_counter() - started
+        seconds = _seconds() - started
         self.last_write_seconds = seconds
         self.average_write_seconds += (seconds - self.average_write_seconds) / AVERAGED_WRITES
         self.write_count += 1

@@ -29,7 +29,7 @@ from concurrent.futures import Future, wait
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice, pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
@@ -55,7 +55,7 @@ BLOCK_CACHE_BYTES = 16 << 20
 OPEN_FILES_MAX = 74
 """The least that LevelDB takes. Open tables are mapped and count as resident, and requests never read them."""
 BLOOM_BITS_PER_KEY = 10
-OP_OVERHEAD_BYTES = 16
+OP_OVERHEAD_BYTES: Final = 16
 """What an operation counts for in limits beside its key and value."""
 COMPACTION_STEP_BYTES = 64 << 20
 """One step of `compact` covers about this much of the tables. It bounds how long `close` waits."""
@@ -374,10 +374,10 @@ class LevelDbEngine:
 
     def _batch(self, ops: Iterable[Op], *, sync: bool) -> "plyvel.WriteBatch":
         batch = self._db.write_batch(sync=sync)
-        put, delete = batch.put, batch.delete
+        put = batch.put
         for key, value in ops:
             if value is None:
-                delete(key)
+                batch.delete(key)
             else:
                 put(key, value)
         return batch

@@ -1,6 +1,7 @@
 """Who leads each shard, as far as a node has heard, how lately, and as of when it knows the shard's watermark."""
 
 from collections.abc import Callable
+from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
@@ -8,9 +9,9 @@ from makoredis.cluster.group.replica import Roster, ShardReplica
 from makoredis.cluster.net.messages import QuiescedGroup
 from makoredis.txn.commit.messages import Watermark
 
-QUIESCED_LOOK_SECONDS = 0.01
+QUIESCED_LOOK_SECONDS: Final = 0.01
 """How often a node that has much to do looks at shards that had fallen silent."""
-ANNOUNCER_SECONDS = 2.5
+ANNOUNCER_SECONDS: Final = 2.5
 """Who has announced a watermark since then leads the shard, for all that a node knows that hears of no leader."""
 SILENT_SECONDS_MIN = 0.3
 """A leader that has not announced its watermark since then does not answer either, perhaps."""

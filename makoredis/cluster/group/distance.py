@@ -1,8 +1,10 @@
 """Whether a leader's followers are far away, measured by what it waits for."""
 
-FAR_SECONDS = 0.005
+from typing import Final
+
+FAR_SECONDS: Final = 0.005
 """If entries are always chosen so much later than this leader has written them, it is the way that takes the time."""
-SAMPLES = 16
+SAMPLES: Final = 16
 """The shortest of so many waits counts: on a busy machine some are long, but never all."""
 
 

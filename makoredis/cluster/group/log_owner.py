@@ -22,7 +22,7 @@ from makoredis.consensus.types import Entry
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op
 
-ENTRY_TRANSACTIONS_WAIT = 128
+ENTRY_TRANSACTIONS_WAIT: Final = 128
 """So many transactions don't wait for anything: what an entry costs beside them is small then, and execution should go
 on while the entry before is written. An entry costs about as much as 50 SETs, over all nodes."""
 BARE_ENTRY_BYTES: Final = 64

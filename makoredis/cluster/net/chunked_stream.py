@@ -15,6 +15,7 @@ A piece is a frame of its own: `PIECE`, a `PieceHead`, and its bytes.
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from typing import Final
 from zlib import crc32
 
 import msgspec
@@ -24,10 +25,10 @@ from resp.encode import encode_command
 
 PIECE = b"piece"
 """How a frame begins that is one. No message does."""
-PIECE_BYTES = 64 * 1024
+PIECE_BYTES: Final = 64 * 1024
 """Whatever is longer goes in pieces. Others wait for one at most: 26 ms at 20 Mbit/s."""
 
-AHEAD_BYTES = 1024 * 1024
+AHEAD_BYTES: Final = 1024 * 1024
 """Longer values go ahead, or are lent."""
 LONG_BEGINS = b"\xc6"
 """How MessagePack begins bytes, with their length in four bytes."""

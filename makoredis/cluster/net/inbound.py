@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from hmac import compare_digest
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 
@@ -35,7 +35,7 @@ from resp.parser import RequestLimits, RequestParser
 if TYPE_CHECKING:
     from makoredis.cluster.net.transport import Transport
 
-READ_BYTES = 256 * 1024
+READ_BYTES: Final = 256 * 1024
 LIMITS = RequestLimits(bulk_bytes_max=4 << 30, query_buffer_bytes_max=8 << 30)
 """Of what peers say. They have limits of their own (`consensus.core.Limits`): if the largest entry were refused here,
 it would be sent again and again, and nothing behind it."""

@@ -25,9 +25,9 @@ SPARE_BYTES_MAX: Final = 16 * 1024
 two replicas is worth more."""
 SLOW_SECONDS: Final = 0.003
 """They go at once when an entry is not chosen by then, beside the time for two average writes."""
-LONG_ELEMENTS = 5_000
+LONG_ELEMENTS: Final = 5_000
 """Fewer are gone over in less time than others wait for a node, also on a busy machine."""
-ELEMENT_SECONDS = 50e-6
+ELEMENT_SECONDS: Final = 50e-6
 """What a command takes at most for each element that it goes over: RESTORE of a sorted set, on a busy machine."""
 BYTE_SECONDS = 200e-9
 """The same for each byte of a long value: some copies of it, in memory that the system has to find first."""

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from itertools import count
+from typing import Final
 
 from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
@@ -41,11 +42,11 @@ from makoredis.cluster.net.messages import (
 from makoredis.cluster.net.names import Lookup
 from resp.encode import encode_command
 
-QUEUE_BYTES_MAX = 64 * 1024 * 1024
+QUEUE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Waiting for one peer beside the longest frame; above it the connection is given up."""
 LANES_BYTES_MAX = 2 * 1024 * 1024 * 1024
 """The same for what leaves in pieces. Most of it are clients' requests and answers, which are in memory anyway."""
-PIECES_PER_TURN = 16
+PIECES_PER_TURN: Final = 16
 """Then everybody else has a turn, however fast the connection is."""
 BACKOFF_SECONDS_MIN = 0.05
 BACKOFF_SECONDS_MAX = 1.0

@@ -1,12 +1,14 @@
 """The function libraries and index definitions that a node's clients see."""
 
+from typing import Final
+
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.effects import DeleteDefinition, DeleteLibrary, PutDefinition, PutLibrary
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local, Snapshot
 
-CHANGES = (PutLibrary, DeleteLibrary, PutDefinition, DeleteDefinition)
+CHANGES: Final = (PutLibrary, DeleteLibrary, PutDefinition, DeleteDefinition)
 """The effects on them, which are each other's inverses."""
 
 

@@ -1,12 +1,12 @@
 """What values have in common whose types a module defines in Redis: JSON documents, Bloom filters."""
 
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, ClassVar, Self
+from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 if TYPE_CHECKING:
     from makoredis.data.rdb.module import ModuleReader, ModuleWriter
 
-BYTES_PER_ELEMENT = 256
+BYTES_PER_ELEMENT: Final = 256
 """A collection's element takes as long to encode as so many bytes take to be copied, where memory is slow."""
 TABLE_BYTES_MAX = 2 * 1024**3
 """Of a value that is a table of a size that a client chooses. Making one takes a second, and writing it several."""

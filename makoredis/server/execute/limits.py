@@ -10,11 +10,11 @@ ARGUMENTS_MANY: Final = 1000
 """With more a command may take long, whatever it is about (`Keyspace.begins_long`)."""
 LOGGED_BYTES_MAX: Final = 64 * 1024
 """A request that writes stops when its replies are this long, because the log keeps them for deduplication."""
-REPLY_BYTES_MAX = 1024 * 1024
+REPLY_BYTES_MAX: Final = 1024 * 1024
 """The same for a request that reads, and for all replies of one transaction: longer messages hold up heartbeats."""
-SECONDS_MAX = 0.05
+SECONDS_MAX: Final = 0.05
 """When a batch has run this long, its requests stop after their present step."""
-PIPELINE_SECONDS_MAX = 0.02
+PIPELINE_SECONDS_MAX: Final = 0.02
 """The same for a request outside a batch, and the most that a script may take inside one."""
 UNLIMITED: Final = 1 << 30
 """Seconds that no request reaches."""

@@ -8,7 +8,7 @@ Invariants:
 """
 
 import traceback
-from time import perf_counter_ns
+from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
@@ -38,9 +38,15 @@ from resp.replies import NULL_ARRAY, OK, QUEUED, Error
 
 _OK: Final = OK.encoded
 _QUEUED: Final = QUEUED.encoded
+_seconds: Final = perf_counter
 _NOBODY: Final = AwaitedKeys()
 _NEEDS_MORE: Final = SCRIPT | SELECT | BETWEEN | WATCH | UNWATCH | GUARD
 """The kinds for which it is not enough to call the handler on the keyspace."""
+
+
+def _nanoseconds() -> int:
+    """Compiled, this costs half of `perf_counter_ns`, which allocates a long integer."""
+    return int(_seconds() * 1e9)
 
 
 class Undeclared(Exception):
@@ -87,7 +93,7 @@ class Execution:
         self._noted_count = 0
         """How many effects the waiters were told of."""
         self._block: WouldBlock | None = None
-        self._clock = perf_counter_ns()
+        self._clock = _nanoseconds()
         self._deadline = self._clock + int(limits.SECONDS_MAX * 1e9)
 
     def limit(self, seconds: float, reply_bytes: int = -1) -> None:
@@ -176,7 +182,7 @@ class Execution:
             request.stop = Stop.DECLINED
         elif not at:
             on_timeout = encode(block.on_timeout, request.protocol)
-            started, self._clock = self._clock, perf_counter_ns()
+            started, self._clock = self._clock, _nanoseconds()
             nanos.append(self._clock - started)
             request.stop = Stop.BLOCKED
             request.blocked_on = Blocked(list(block.keys), block.timeout_ms, on_timeout, block.argv, block.again_ms)
@@ -250,7 +256,7 @@ class Execution:
             self._block = reply
             return None
         data = encode(reply, self.access.protocol)
-        started, self._clock = self._clock, perf_counter_ns()
+        started, self._clock = self._clock, _nanoseconds()
         nanos.append(self._clock - started if reply is not None else ~(self._clock - started))
         return data
 
@@ -292,7 +298,7 @@ class Execution:
         if before is not None and self.refusal is None:
             before(at, 0 if self.participant is None else self.participant.clock.last)
             self.access.notes_new = self.access.notes_new or self.handlers.conditions.notes_new
-            self._clock = perf_counter_ns()
+            self._clock = _nanoseconds()
 
     def _watching(self) -> Watching:
         watching = self.watching

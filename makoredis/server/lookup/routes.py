@@ -74,6 +74,8 @@ class Route(Counters):
             return handler(subject, argv[1], argv[2], argv[3])
         if count == 5:
             return handler(subject, argv[1], argv[2], argv[3], argv[4])
+        if count == 6:
+            return handler(subject, argv[1], argv[2], argv[3], argv[4], argv[5])
         return handler(subject, *argv[self.skip :])
 
     def accepts(self, word_count: int) -> bool:

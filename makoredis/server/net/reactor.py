@@ -58,6 +58,7 @@ BACKLOG_COMMANDS_MAX: Final = 1024
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
 _WRITABLE: Final[int] = select.EPOLLOUT
+_monotonic: Final = time.monotonic
 
 
 class Stages:
@@ -146,11 +147,11 @@ class Reactor:
             if self.node.is_congested():
                 # Requests are left in the sockets, which stay readable: this must not become a busy loop.
                 await trio.sleep(CONGESTION_SLEEP_SECONDS)
-            until = time.monotonic() + self.visit_seconds
+            until = _monotonic() + self.visit_seconds
             is_active = self.turn()
             timer = self.timer
             due = due_at = 0.0
-            while is_active and (now := time.monotonic()) < until and not self.node.is_congested():
+            while is_active and (now := _monotonic()) < until and not self.node.is_congested():
                 if due != timer.due:  # to ask trio's clock in each turn would be slow
                     due, due_at = timer.due, now + timer.seconds_left()
                 seconds_left = max(0.0, due_at - now)
@@ -255,14 +256,12 @@ class Reactor:
             self._broken(session)
 
     def _read(self, session: Session) -> None:
-        sock = session.sock
-        assert sock is not None
         if session.blocked is Wait.REPLY and len(session.backlog) > BACKLOG_COMMANDS_MAX and not session.is_ahead:
             session.is_ahead = True
             self._update_events(session)
             return
         try:
-            data = sock.recv(READ_BYTES)
+            data = session.receive(READ_BYTES)
         except BlockingIOError:
             return
         except OSError as error:

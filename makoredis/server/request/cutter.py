@@ -56,7 +56,9 @@ class Cutter:
         is_in_block = has_keys = False
         for at in range(first, end):
             argv = commands[at]
-            route = direct.get(argv[0]) or self.routes.find_valid(argv)
+            route = direct.get(argv[0])
+            if route is None:
+                route = self.routes.find_valid(argv)
             if route is None or not route.accepts(len(argv)):
                 break
             kind = route.kind

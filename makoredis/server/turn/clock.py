@@ -1,10 +1,11 @@
 """The wall clock as commands see it: it stands still within a transaction."""
 
 import time
+from typing import Final
 
 from makoredis.cluster.node import Node
 
-CHECK_US = 1_000_000
+CHECK_US: Final = 1_000_000
 """The system's clock is compared with the other nodes' whenever it has moved so far."""
 
 
