@@ -19,7 +19,7 @@ from setuptools.errors import BaseError, CCompilerError
 
 HOT = {
     "resp": "replies numbers encode parser",
-    "makoredis/base": "clock",
+    "makoredis/base": "clock sockets",
     "makoredis/data": "access keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
     "slot_table murmur json_text encoding tables sampling sizes",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
@@ -51,7 +51,7 @@ HOT = {
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",
     "makoredis/server/request": "accounts cutter dispatch fast_path in_flight long_requests recovery router "
-    "transactions waiting pause all_keys",
+    "transactions waiting waits pause all_keys",
     "makoredis/server/crossshard": "at_shards contention delta_fetch fetching member parts scheduler workspace",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""

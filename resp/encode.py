@@ -32,7 +32,6 @@ from resp.replies import (
     NullArray,
     Push,
     Raw,
-    Reply,
     SetReply,
     Simple,
     Verbatim,
@@ -52,8 +51,8 @@ _JOIN_COUNT_MIN: Final = 32
 """From this many elements on, an array of strings is joined at once; below, one by one is as fast."""
 
 
-def encode(reply: Reply, protocol: int) -> bytes:
-    """Encodes one reply for a session that speaks RESP `protocol` (2 or 3)."""
+def encode(reply: object, protocol: int) -> bytes:
+    """Encodes one `Reply` for a session that speaks RESP `protocol` (2 or 3)."""
     if type(reply) is bytes:  # compiled, these tests are quicker than the table
         return _bulk(reply)
     if type(reply) is Simple:

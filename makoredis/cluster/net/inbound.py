@@ -108,6 +108,7 @@ class _Caller:
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
+        self.receive_into = sock.recv_into
         self.emptied_at = 0.0
         """When everything that had come was read last."""
         self.held_bytes = 0
@@ -251,7 +252,7 @@ class Callers:
         # Into one buffer: `recv` would allocate, and give back, all of READ_BYTES for a message of a hundred bytes.
         now, self.came_since = self.now(), caller.emptied_at
         try:
-            size = caller.sock.recv_into(self._buffer)
+            size = caller.receive_into(self._buffer)
         except BlockingIOError:
             return
         except OSError:
@@ -261,7 +262,7 @@ class Callers:
             return
         if size <= READ_BYTES - RECORD_BYTES_MAX:
             caller.emptied_at = now  # with more in the buffer, a record might be left for which there was no room
-        data = self._buffer[:size].tobytes()
+        data = bytes(self._buffer[:size])
         try:
             self._hear(caller, data)
         except _Refused:

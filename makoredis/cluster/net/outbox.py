@@ -100,12 +100,17 @@ class Outbox:
 
     # -- leaving
 
+    def end_turn(self) -> None:
+        """Sends what this turn has for the peers, and what was held back if that is due."""
+        transport = self.transport
+        if transport is not None and transport.held_at:
+            self._release_if_due(transport)
+        self.flush()
+
     def flush(self) -> None:
-        """Sends what this turn has for the peers."""
+        """Sends what may not wait."""
         transport = self.transport
         if transport is not None:
-            if transport.held_at:
-                self._release_if_due(transport)
             if self._long_ends and self._has_spoken:
                 self._give_signs()
                 self._has_spoken = False

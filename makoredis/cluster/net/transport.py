@@ -22,6 +22,7 @@ from typing import Final
 from makoredis.base.addresses import address_text, family_of
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed
+from makoredis.base.sockets import bare_fd, send
 from makoredis.base.tls import READABLE, RECORD_BYTES_MAX, WRITABLE, Greetings, Poller, Tls
 from makoredis.cluster.net.batch_messages import Submit
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES, PIECE_BYTES, Bytes, Lanes
@@ -75,6 +76,7 @@ class _Link:
         self.lookup: Lookup | None = None
         """Where that is, while it is asked for."""
         self.sock: socket.socket | None = None
+        self.bare_fd = -1
         self.state = "down"
         """down, dialling, greeting (the TLS handshake is under way), on trial (`_up`) or up."""
         self.out: list[bytes] = []
@@ -99,6 +101,11 @@ class _Link:
         """What the peer has sent back on this connection."""
         self.failures = 0
         """Calls in a row that reached nobody, or were refused."""
+
+
+def _frame(messages: list[bytes]) -> bytes:
+    """A frame is a RESP array. Most have one message, and need no list of pieces."""
+    return b"*1\r\n$%d\r\n%b\r\n" % (len(messages[0]), messages[0]) if len(messages) == 1 else encode_command(messages)
 
 
 def _waiting_bytes(link: _Link) -> int:
@@ -388,8 +395,7 @@ class Transport:
 
     def _end_frame(self, link: _Link) -> None:
         if link.out:
-            frame = encode_command(link.out)
-            link.out.clear()
+            frame, link.out = _frame(link.out), []
             link.queue.append((self._due(link), frame))
             link.queued_bytes += len(frame)
 
@@ -409,7 +415,7 @@ class Transport:
                 pieces += 1
             frame = link.queue[0][1]
             try:
-                sent = 0 if pieces > PIECES_PER_TURN else sock.send(frame)
+                sent = 0 if pieces > PIECES_PER_TURN else send(sock, link.bare_fd, frame)
             except BlockingIOError:
                 sent = 0
             except OSError as error:
@@ -513,7 +519,7 @@ class Transport:
             return
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        link.sock = sock
+        link.sock, link.bare_fd = sock, bare_fd(sock)
         code = sock.connect_ex((host, port))
         if code not in (0, errno.EINPROGRESS):
             self._down(link, errno.errorcode.get(code, str(code)))
@@ -573,7 +579,7 @@ class Transport:
         except OSError as error:
             self._down(link, error.strerror or "error")
             return
-        link.sock = wrapped
+        link.sock, link.bare_fd = wrapped, bare_fd(wrapped)
         self.greetings.begin(wrapped, done, failed)
 
     def _up(self, link: _Link) -> None:

@@ -336,7 +336,9 @@ class Leader:
                 batch.of([request]).wait_at(JointGate(closed) if closed else None, ts)
             if rest.requests:
                 rest.wait_at(gate, ts)
-        for waiter in execution.served or ():
+        if execution.served is None:
+            return
+        for waiter in execution.served:
             served = waiter.request
             assert served is not None
             if served.is_write and gate is not None:

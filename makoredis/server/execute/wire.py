@@ -1,6 +1,5 @@
 """Requests as they travel to a leader. Only a request that leaves its node gets this form."""
 
-from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha1
 
@@ -73,11 +72,13 @@ def _with_script(scripting: Scripting, texts: dict[bytes, bytes], route: Route, 
             return [argv[0], UNKNOWN_SCRIPT + argv[1], *argv[2:]]
         texts[argv[1]] = script.body
         return argv
-    with suppress(ClientError):  # the leader says what is wrong with it
+    try:
         if route.name.startswith("EVAL"):
             scripts.evaluated(argv[1])
         elif route.name == "SCRIPT|LOAD":
             scripts.load(argv[2])
+    except ClientError:
+        pass  # the leader says what is wrong with it
     return argv
 
 

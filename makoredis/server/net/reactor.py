@@ -18,6 +18,7 @@ import trio
 
 from makoredis.base import console
 from makoredis.base.errors import Fatal
+from makoredis.base.sockets import receive
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import LONG_BYTES
 from makoredis.cluster.node import Node
@@ -57,6 +58,8 @@ BACKLOG_COMMANDS_MAX: Final = 1024
 """While more of a client's commands wait behind its request, the rest stays in its socket."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
+EVENTS_MAX: Final = 1024
+"""Of one turn. Each poll allocates room for its events, which costs less for a few."""
 _WRITABLE: Final[int] = select.EPOLLOUT
 _monotonic: Final = time.monotonic
 
@@ -101,6 +104,7 @@ class Reactor:
         self.long_requests = long_requests
         self.waits = waits
         self.epoll = select.epoll()
+        self._poll = self.epoll.poll
         self.sessions: dict[int, Session] = {}
         """By file descriptor."""
         self.flush_queue: list[Session] = []
@@ -173,7 +177,8 @@ class Reactor:
     def turn(self, linger_seconds: float = 0) -> bool:
         """One turn, waiting at most so long for something to do. Returns whether anything was."""
         has_work = bool(self.clients.resumed or self.clients.deferred)
-        events = self.epoll.poll(0 if has_work else linger_seconds)
+        events_max = min(EVENTS_MAX, 1 + len(self.sessions) + len(self._watched))
+        events = self._poll(0 if has_work else linger_seconds, events_max)
         if not events and not has_work and not self.node.is_gathering():
             return False
         self._turn(events)
@@ -256,12 +261,14 @@ class Reactor:
             self._broken(session)
 
     def _read(self, session: Session) -> None:
+        sock = session.sock
+        assert sock is not None
         if session.blocked is Wait.REPLY and len(session.backlog) > BACKLOG_COMMANDS_MAX and not session.is_ahead:
             session.is_ahead = True
             self._update_events(session)
             return
         try:
-            data = session.receive(READ_BYTES)
+            data = receive(sock, session.bare_fd, READ_BYTES)
         except BlockingIOError:
             return
         except OSError as error:
@@ -427,7 +434,7 @@ class Reactor:
         if self.waits.waiting:
             self.node.outbox.hurry()  # they count all replicas
         else:
-            self.node.outbox.flush()
+            self.node.outbox.end_turn()
 
     def _flush_sessions(self, queue: list[Session]) -> None:
         bytes_free = self.config.output_bytes_free

@@ -187,7 +187,7 @@ class Request:
         """Takes over a result. One that says `Stop.FAILED` has the error of the first step."""
         self.replies, self.count, self.nanos, self.stop = result.replies, result.count, result.nanos, result.stop
         self.blocked_on, self.sizes, self.notes = result.blocked, result.sizes, result.notes
-        if self.stop == Stop.FAILED and not self.count:
+        if not self.count and self.stop == Stop.FAILED:
             self.replies, self.count = self.replies_of_step(0, self.replies), self.step_end(0)
 
     def take_from(self, other: "Request") -> None:

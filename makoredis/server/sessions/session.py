@@ -4,7 +4,6 @@ A session has one request in flight, and gets its replies when they are final, s
 does not take stays in `unsent` until it is writable again, bounded by the output buffer limits of the client's class.
 """
 
-import os
 import socket
 from collections import deque
 from collections.abc import Callable
@@ -12,6 +11,7 @@ from enum import Enum, auto
 from itertools import islice
 from typing import Any, Final
 
+from makoredis.base.sockets import bare_fd, send
 from makoredis.base.tls import TlsSocket
 from makoredis.cluster.net.batch_messages import Result
 from makoredis.fastpath.quorum import Tally
@@ -33,8 +33,6 @@ REMOTE_BYTES_AT_FIRST: Final = 128 * 1024
 
 INTERNAL = "internal"
 """The address of a session of the server's own."""
-_read: Final = os.read
-_write: Final = os.write
 
 
 class Wait(Enum):
@@ -153,8 +151,7 @@ class Session(Request):
         """It gets no messages up to this timestamp: its MULTI block has subscribed behind them."""
         self.sock = sock
         self.fd = -1 if sock is None else sock.fileno()
-        self._is_bare = type(sock) is socket.socket
-        """Whether its descriptor is read and written directly, which costs a third less than the socket's methods."""
+        self.bare_fd = bare_fd(sock)
         self.remote_bytes = REMOTE_BYTES_AT_FIRST
         """How long the next reply may be, judged by the last ones."""
         self.seen_ts = 0
@@ -304,11 +301,6 @@ class Session(Request):
         """Everything that messages may come from; with any, a client of RESP2 may only subscribe and unsubscribe."""
         return len(self.channels) + len(self.patterns) + len(self.shard_channels)
 
-    def receive(self, size: int) -> bytes:
-        """Reads from an open connection. Raises: OSError, as `socket.recv` does."""
-        assert self.sock is not None
-        return _read(self.fd, size) if self._is_bare else self.sock.recv(size)
-
     # -- output
 
     def send_reply(self, reply: Any) -> None:
@@ -384,7 +376,7 @@ class Session(Request):
             data = out[0] if len(out) == 1 else b"".join(out)
             out.clear()
             try:
-                sent = _write(self.fd, data) if self._is_bare else sock.send(data)
+                sent = send(sock, self.bare_fd, data)
             except BlockingIOError:
                 sent = 0
             self.sent_bytes += sent

@@ -1,6 +1,6 @@
 """The wall clock as commands see it: it stands still within a transaction."""
 
-import time
+from time import time
 from typing import Final
 
 from makoredis.cluster.node import Node
@@ -24,7 +24,7 @@ class TurnClock:
 
     def advance(self) -> None:
         """Reads the system's clock."""
-        now_us = time.time_ns() // 1000
+        now_us = int(time() * 1e6 + 0.5)  # `time_ns` would allocate a long integer
         if not 0 <= now_us - self._checked_us < CHECK_US:
             now_us = self._checked_us = self._node.clocks.trusted_us(now_us, self._node.now())
         self.now = now_us / 1e6

@@ -55,7 +55,7 @@ class Epoll:
         self.candidates = found
         return [*found.items()]
 
-    def poll(self, seconds: float) -> list[tuple[int, int]]:
+    def poll(self, seconds: float, events_max: int = -1) -> list[tuple[int, int]]:
         if self.has_polled:
             raise Idle(seconds)
         self.has_polled = True

@@ -257,11 +257,11 @@ def test_waiting_until_an_entry_was_left_for_long_enough(space: Keyspace) -> Non
     access = access_at(space, 1600)
     access.may_block = True
     line = "XREADGROUP GROUP g bob BLOCK 0 CLAIM 5000 STREAMS s >"
-    assert run(access, line) == WouldBlock((b"s",), 0, NULL_ARRAY, again_ms=6000)
+    assert vars(run(access, line)) == vars(WouldBlock((b"s",), 0, NULL_ARRAY, again_ms=6000))
     setup(space, "XDEL s 1-0")
-    assert run(access, line) == WouldBlock((b"s",), 0, NULL_ARRAY, again_ms=6500)
+    assert vars(run(access, line)) == vars(WouldBlock((b"s",), 0, NULL_ARRAY, again_ms=6500))
     setup(space, "XACK s g 2-0")
-    assert run(access, line) == WouldBlock((b"s",), 0, NULL_ARRAY)
+    assert vars(run(access, line)) == vars(WouldBlock((b"s",), 0, NULL_ARRAY))
 
 
 @pytest.mark.parametrize(
