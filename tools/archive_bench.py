@@ -1,6 +1,6 @@
 """Measures continuous backup: what it costs the nodes, how current it is, and how fast a restore is.
 
-    python -m tools.archive_bench load       the `app` load on three shards, in turns without and with an archiver
+    python -m tools.archive_bench load       the `app` load on three shards, without and with an archiver
     python -m tools.archive_bench restore    --megabytes of data, from a full backup and then with ten times as much log
 
 It starts its own servers, and writes to TMPDIR. Linux only.
@@ -15,9 +15,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from random import Random
-from subprocess import PIPE
+from subprocess import DEVNULL, PIPE
 from typing import Any
 
 from makoredis.admin.archive.moments import moment_text
@@ -25,6 +27,7 @@ from tests.cluster.archiving import Archiver
 from tests.cluster.processes import ROOT, Cluster, Node
 
 VALUE_BYTES = 1000
+CATCH_UP_SECONDS = 1800
 
 
 def cpu_seconds(process: Any) -> float:
@@ -36,44 +39,46 @@ def memory_mb(process: Any, field: str = "VmRSS") -> int:
     return int(Path(f"/proc/{process.pid}/status").read_text().partition(f"{field}:")[2].split()[0]) // 1024
 
 
-def load(folder: Path, seconds: int, turns: int) -> None:
-    """The nodes' CPU time per command is their throughput, whatever else runs on the machine."""
-    with Cluster(folder, shards=3).start().wait_spread() as cluster, Archiver(folder, is_quick=False) as archiver:
-
-        def used() -> tuple[float, int]:
-            calls = sum(node.info("stats")["total_commands_processed"] for node in cluster.nodes)
-            return sum(cpu_seconds(node.process) for node in cluster.nodes), calls
-
+@contextmanager
+def loaded_cluster(folder: Path) -> Iterator[Cluster]:
+    with Cluster(folder, shards=3).start().wait_spread() as cluster:
         urls = [f"--url=redis://127.0.0.1:{node.port}" for node in cluster.nodes]
         words = [sys.executable, "-m", "makobench", "run", "app", *urls, "--seconds", "3600"]
-        bench = subprocess.Popen(words, cwd=ROOT, stdout=subprocess.DEVNULL, start_new_session=True)
-        costs: dict[bool, list[float]] = {False: [], True: []}
+        bench = subprocess.Popen(words, cwd=ROOT, stdout=DEVNULL, stderr=DEVNULL, process_group=0)
         try:
             while not any("cmdstat_get" in node.info("commandstats") for node in cluster.nodes):
+                assert bench.poll() is None, f"{words} has failed"
                 time.sleep(1)  # it loads the data first
-            for is_archiving in [True, False] * turns:
-                if is_archiving:
-                    archiver.start(cluster[1]).wait()
-                before, began, ages = used(), time.monotonic(), [0]
-                own = cpu_seconds(archiver.process) if is_archiving else 0.0
-                while time.monotonic() < began + seconds:
-                    time.sleep(0.25)
-                    ages += [archiver.status()["age_seconds"]] if is_archiving else []
-                cpu, calls = (after - earlier for after, earlier in zip(used(), before))
-                costs[is_archiving].append(1e6 * cpu / calls)
-                shown = {"commands_per_second": round(calls / seconds), "node_us": round(costs[is_archiving][-1], 1)}
-                if is_archiving:
-                    shown |= {"age_seconds_max": max(ages), "archiver_mb": memory_mb(archiver.process)}
-                    shown["archiver_us"] = round(1e6 * (cpu_seconds(archiver.process) - own) / calls, 1)
-                    archiver.stop()
-                    for node in cluster.nodes:
-                        node.client().execute_command("MAKO", "ARCHIVE", "FORGET", archiver.place[0])
-                print(json.dumps(shown), flush=True)
+            yield cluster
         finally:
             os.killpg(bench.pid, signal.SIGKILL)  # with its workers
             bench.wait()
-    without, with_ = statistics.median(costs[False]), statistics.median(costs[True])
-    print(f"node CPU time per command: {without:.1f} µs without, {with_:.1f} µs with ({with_ / without - 1:+.1%})")
+
+
+def used(cluster: Cluster) -> tuple[float, int]:
+    calls = sum(node.info("stats")["total_commands_processed"] for node in cluster.nodes)
+    return sum(cpu_seconds(node.process) for node in cluster.nodes), calls
+
+
+def load(folder: Path, seconds: int, turns: int) -> None:
+    """Two clusters run at once and take turns at being archived, so that the machine's noise affects both alike."""
+    ratios = []
+    with loaded_cluster(folder / "a") as first, loaded_cluster(folder / "b") as second:
+        for turn, pair in enumerate([(first, second), (second, first)] * turns):
+            with Archiver(Path(tempfile.mkdtemp(dir=folder)), is_quick=False) as archiver:
+                archiver.start(pair[0][1]).wait()
+                before, began, ages = [*map(used, pair)], time.monotonic(), []
+                while time.monotonic() < began + seconds:
+                    time.sleep(0.25)
+                    ages.append(archiver.status()["age_seconds"])
+                costs = [1e6 * (new[0] - old[0]) / (new[1] - old[1]) for new, old in zip(map(used, pair), before)]
+                ratios.append(costs[0] / costs[1])
+                shown = {"turn": turn, "node_us_with": round(costs[0], 1), "node_us_without": round(costs[1], 1)}
+                shown |= {"age_seconds_max": max(ages), "archiver_mb": memory_mb(archiver.process)}
+                print(json.dumps(shown), flush=True)
+            for node in pair[0].nodes:
+                node.client().execute_command("MAKO", "ARCHIVE", "FORGET", archiver.place[0])
+    print(f"node CPU time per command with an archiver: {statistics.geometric_mean(ratios) - 1:+.1%}")
 
 
 def write_all(node: Node, count: int, rng: Random) -> None:
@@ -104,11 +109,11 @@ def restore(folder: Path, megabytes: int, shards: int, rewrites: int) -> None:
     count, rng = megabytes * 1_000_000 // VALUE_BYTES, Random(1)
     with Cluster(folder, 1, shards=shards).start() as cluster, Archiver(folder, is_quick=False) as archiver:
         write_all(cluster[1], count, rng)
-        moments = [archiver.start(cluster[1], "--node-log-max", "20gb").wait()]
+        moments = [archiver.start(cluster[1], "--node-log-max", "20gb").wait(CATCH_UP_SECONDS)]
         print(json.dumps({"archiver_peak_mb": memory_mb(archiver.process, "VmHWM")}), flush=True)
         for _ in range(rewrites):
             write_all(cluster[1], count, rng)
-        moments.append(archiver.wait())
+        moments.append(archiver.wait(CATCH_UP_SECONDS))
         print(json.dumps({"archiver_peak_mb": memory_mb(archiver.process, "VmHWM")}), flush=True)
     first = archiver.status()["full_backups"][0]["at"]
     for name, ts in zip(("full backup", f"{rewrites} times as much log"), moments[: 1 + bool(rewrites)]):

@@ -72,7 +72,7 @@ class Archiver:
     def status(self, *options: str, status: int = 0) -> dict[str, Any]:
         return ctl("archive-status", *self.place, *options, status=status)
 
-    def wait(self) -> int:
+    def wait(self, seconds: float = WAIT_SECONDS) -> int:
         """Returns the present moment, as soon as it can be restored."""
 
         def newest_ts() -> int:
@@ -81,11 +81,11 @@ class Archiver:
             latest = self.status()["latest"] if "archiving" in self.output() else None
             return ts_of(latest) if latest else 0
 
-        wait_for(newest_ts, "a moment is restorable")
+        wait_for(newest_ts, "a moment is restorable", seconds)
         ts = now_ts()
-        wait_for(lambda: newest_ts() >= ts, "the present is restorable")
+        wait_for(lambda: newest_ts() >= ts, "the present is restorable", seconds)
         if not any(ts_of(each["from"]) <= ts <= ts_of(each["to"]) for each in self.status()["periods"]):
-            return self.wait()  # it was in a gap
+            return self.wait(seconds)  # it was in a gap
         return ts
 
     def restore(self, node: Node, at: int | str, status: int = 0) -> dict[str, Any]:
