@@ -7,7 +7,7 @@ A data directory:
     synced          number of the last synced batch, and the latest writes once more (see `synced.py`)
     processes.json  the latest processes that had it, where there are several shards
     archives        how far each archiver has fetched the logs, if there is one
-    unfetched/      log entries that only an archiver needs, where the store could not keep them
+    unfetched/      log entries that only an archiver needs, which came with a snapshot
     ballast         filler, given up when the disk is full
     db/             the ordered store (LevelDB)
 

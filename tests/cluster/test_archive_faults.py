@@ -123,7 +123,7 @@ def test_random_moments_under_kills_and_resharding(tmp_path: Path, seed: int) ->
 
 
 def test_replicas_move_to_a_new_node_while_the_archiver_is_down(tmp_path: Path) -> None:
-    """Each shard has one replica, so only the node that gave it away has the log, and then only the new node."""
+    """Each shard has one replica, and the new node is gone again before its log is fetched."""
     cluster = Cluster(tmp_path, replication_factor=1, **SETTINGS)
     with cluster.start(), Archiver(tmp_path).start(cluster[1]) as archiver:
         with Bank(cluster, 1) as bank:
@@ -137,9 +137,14 @@ def test_replicas_move_to_a_new_node_while_the_archiver_is_down(tmp_path: Path) 
             wait_for(lambda: any("deleted its replica" in node.output() for node in cluster.nodes), "a replica moves")
             bank.go_on()
             ctl("-p", new.port, "snapshot")
+            new.kill()  # with the log in its memory, so its shards leave as snapshots
+            cluster.start(new)
+            with cluster[1].client() as client:
+                wait_for(lambda: client.execute_command("MAKO", "REMOVE", new.id), "the new node is removed")
+            new.kill()
             archiver.start(cluster[1])
         restore_random_moments(tmp_path, archiver, bank, first_ts, Random(1))
-        wait_for(lambda: not any(node.info("mako")["archive_kept_log_bytes"] for node in cluster.nodes), "logs go")
+        wait_for(lambda: not any(node.info("mako")["archive_kept_log_bytes"] for node in cluster.running()), "logs go")
 
 
 def test_a_snapshot_does_not_replace_the_kept_log(tmp_path: Path) -> None:

@@ -84,9 +84,7 @@ class LocalReplicas:
 
     def can_create(self, shard: ShardId) -> bool:
         """Whether nothing is left of an earlier replica. A log that was kept of it has to make way now."""
-        orphans = self._retention.orphans
-        if self._store.is_open and self._retention.make_way(self._store.engine, shard, orphans.get(shard)):
-            orphans.pop(shard, None)
+        self._retention.orphans.pop(shard, None)
         return shard not in self._garbage
 
     def create(self, shard: ShardId, members: Configuration) -> None:

@@ -364,10 +364,6 @@ class ShardCheckpointer:
 
     # -- when a snapshot of the leader takes the state's place
 
-    def make_way(self) -> bool:
-        """One step of saving the entries that archivers need. Returns whether the log may be replaced now."""
-        return self.retention.make_way(self.store.engine, self.replica.shard, self.committed_log())
-
     def stop_for_snapshot(self) -> None:
         """What was written of the old state is of no use."""
         if self._capture is not None:

@@ -1,4 +1,4 @@
-"""Unfetched log entries that had to leave the store: a snapshot or a new replica of their shard has taken their place.
+"""Unfetched log entries that came with a snapshot. The store has only the log behind that snapshot.
 
 Each file has the rows of a range of indexes, with their checksums. Its name is `SHARD-BASE-LAST`.
 """
@@ -12,7 +12,7 @@ import msgspec
 
 from makoredis.base.files import replace_file, sync_directory
 from makoredis.base.ids import ShardId
-from makoredis.base.record import wire_decoder, wire_encode
+from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.storage.engine import Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
@@ -25,6 +25,14 @@ Range = tuple[int, int, int]
 """A shard, the index before the first, and the last."""
 
 _decode_rows: Callable[[bytes], list[bytes]] = wire_decoder(list[bytes])
+
+
+class LogPart(Wire):
+    """Consecutive rows of a log."""
+
+    base_index: int
+    """The one before the first."""
+    rows: list[bytes]
 
 
 def read_rows(reader: Reader, shard: int, after: int, last: int, bytes_max: int) -> list[bytes]:
@@ -62,27 +70,30 @@ class LogFiles:
         """The file that has the entry behind an index."""
         return next((each for each in self.sizes if each[0] == shard and each[1] <= after < each[2]), None)
 
-    def copy(self, reader: Reader, shard: int, after: int, last: int) -> bool:
-        """Writes one more file of these entries. Returns whether all are in files. Raises: OSError, StorageError."""
-        for _, base, end in sorted(each for each in self.sizes if each[0] == shard):
-            after = end if base <= after < end else after
-        if after >= last:
-            return True
-        rows = read_rows(reader, shard, after, last, FILE_BYTES)
+    def add(self, shard: int, part: LogPart) -> None:
+        """Writes the entries that no file has yet. Raises: OSError."""
+        after = part.base_index
+        while known := self.find(shard, after):
+            after = known[2]
+        rows = part.rows[after - part.base_index :]
+        if not rows:
+            return
         file, content = (shard, after, after + len(rows)), wire_encode(rows)
         if not self._folder.exists():
             self._folder.mkdir(0o700)
             sync_directory(self._folder.parent)
         replace_file(self._path(file), content, 0o600)
         self.sizes[file] = len(content)
-        return file[2] == last
 
     def read(self, file: Range, after: int) -> list[bytes]:
         """Its rows behind an index. Raises: Damaged."""
         try:
-            return _decode_rows(self._path(file).read_bytes())[after - file[1] :]
+            rows = _decode_rows(self._path(file).read_bytes())
         except (OSError, msgspec.DecodeError) as error:
             raise Damaged(str(self._path(file)), str(error)) from None
+        if len(rows) != file[2] - file[1]:
+            raise Damaged(str(self._path(file)), f"has {len(rows)} entries")
+        return rows[after - file[1] :]
 
     def delete(self, file: Range) -> None:
         del self.sizes[file]

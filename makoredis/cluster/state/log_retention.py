@@ -3,13 +3,17 @@
 An archiver places a *hold* on every node: for each group, the index up to which it has the log. A checkpoint truncates
 only what every hold has, and a destroyed replica leaves its log behind until then. Nothing here decides for how long:
 `server.transfer.archives` lets a hold lapse when it costs too much.
+
+A snapshot carries the unfetched entries before it, so every replica has them, however the shard moves.
 """
+
+from collections.abc import Iterator
 
 from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.base.record import Wire, field
 from makoredis.cluster.state.budget import UNLIMITED
-from makoredis.cluster.state.log_files import LogFiles
+from makoredis.cluster.state.log_files import FILE_BYTES, LogFiles, LogPart, read_rows
 from makoredis.storage.engine import Reader
 
 
@@ -63,15 +67,30 @@ class LogRetention:
         if log.last_index > max(log.base_index, self.fetched_index(shard)):
             self.orphans[shard] = log
 
-    def make_way(self, reader: Reader, shard: int, log: KeptLog | None) -> bool:
-        """A log is to be replaced: moves the next unfetched entries to a file. Returns whether it may go now."""
-        if log is None or self.files is None:
-            return True
+    def unfetched(self, reader: Reader, shard: int, log: KeptLog) -> Iterator[LogPart]:
+        """What archivers need of a log, and of the files before it."""
+        files, after = self.files, 0
         try:
-            return self.files.copy(reader, shard, max(log.base_index, self.fetched_index(shard)), log.last_index)
-        except (OSError, StorageError) as error:
-            console.log("warning", f"shard {shard}: its log cannot be kept for the archive: {error}")
-            return True
+            while files is not None and (after := max(after, self.fetched_index(shard))) < log.last_index:
+                if after >= log.base_index:
+                    rows = read_rows(reader, shard, after, log.last_index, FILE_BYTES)
+                elif file := files.find(shard, after):
+                    rows = files.read(file, after)
+                else:
+                    after = min([log.base_index, *(at for each, at, _ in files.sizes if each == shard and at > after)])
+                    continue
+                yield LogPart(after, rows)
+                after += len(rows)
+        except StorageError as error:
+            console.log("warning", f"shard {shard}: a snapshot lacks log that the archive needs: {error}")
+
+    def keep_part(self, shard: int, part: LogPart) -> None:
+        """Of a snapshot that is being installed."""
+        try:
+            if self.files is not None and part.base_index + len(part.rows) > self.fetched_index(shard):
+                self.files.add(shard, part)
+        except OSError as error:
+            console.log("warning", f"shard {shard}: log cannot be kept for the archive: {error}")
 
     def release(self) -> None:
         """Gives up the logs and files that no archiver needs any more."""

@@ -1,8 +1,9 @@
 """A snapshot as a stream of bytes: what a leader sends to a replica that is too far behind.
 
-    stream = frame(header) frame(row)* frame(end)
+    stream = frame(header) frame(row)* frame(log part)* frame(end)
 
 The header has the checkpoint's blob, each row is one of the state table's, tombstones too (`frames`).
+Log parts are for archivers (`log_retention`), so they need that feature level.
 """
 
 from collections.abc import Iterable, Iterator
@@ -13,6 +14,7 @@ import msgspec
 
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.cluster.state.frames import Chunks, FrameKind, ending, frame, read_frames
+from makoredis.cluster.state.log_files import LogPart
 from makoredis.storage.errors import Damaged
 from makoredis.storage.state import NEXT_PART, TOMBSTONE, Row, decode_row
 
@@ -27,17 +29,18 @@ class StreamHeader(Wire):
 
 
 _decode_header = wire_decoder(StreamHeader)
+_decode_part = wire_decoder(LogPart)
 
 
 class StreamWriter:
     """Makes the stream as its chunks are read."""
 
-    def __init__(self, blob: bytes, rows: Iterable[Row]) -> None:
+    def __init__(self, blob: bytes, rows: Iterable[Row], log: Iterable[LogPart] = ()) -> None:
         self.key_count = 0
         """Of the keys that have been read so far."""
-        self.chunks = Chunks(self._frames(blob, rows))
+        self.chunks = Chunks(self._frames(blob, rows, log))
 
-    def _frames(self, blob: bytes, rows: Iterable[Row]) -> Iterator[bytes]:
+    def _frames(self, blob: bytes, rows: Iterable[Row], log: Iterable[LogPart]) -> Iterator[bytes]:
         data = frame(FrameKind.HEAD, wire_encode(StreamHeader(STREAM_VERSION, blob)))
         crc = crc32(data)
         yield data
@@ -46,11 +49,15 @@ class StreamWriter:
             data = frame(FrameKind.ROW, wire_encode(row))
             crc = crc32(data, crc)
             yield data
+        for part in log:
+            data = frame(FrameKind.ENTRY, wire_encode(part))
+            crc = crc32(data, crc)
+            yield data
         yield ending(self.chunks.frame_count, crc)
 
 
-def read_stream(file: BinaryIO) -> tuple[bytes, Iterator[Row]]:
-    """The blob, and all rows in their order.
+def read_stream(file: BinaryIO) -> tuple[bytes, Iterator[Row | LogPart]]:
+    """The blob, and all rows and log parts in their order.
 
     Raises: Damaged, at the latest behind the last row, if these are not the bytes that were sent.
     """
@@ -64,9 +71,9 @@ def read_stream(file: BinaryIO) -> tuple[bytes, Iterator[Row]]:
     return header.blob, _rows(file, frames)
 
 
-def _rows(file: BinaryIO, frames: Iterator[tuple[int, bytes]]) -> Iterator[Row]:
-    for count, (_, body) in enumerate(frames):
+def _rows(file: BinaryIO, frames: Iterator[tuple[int, bytes]]) -> Iterator[Row | LogPart]:
+    for count, (kind, body) in enumerate(frames):
         try:
-            yield decode_row(body)
+            yield _decode_part(body) if kind == FrameKind.ENTRY else decode_row(body)
         except msgspec.DecodeError as error:
             raise Damaged(file.name, f"row {count} cannot be read ({error})") from error

@@ -28,6 +28,8 @@ from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import ShardLoader
+from makoredis.cluster.state.log_files import LogPart
+from makoredis.cluster.state.log_retention import KeptLog
 from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
@@ -63,7 +65,7 @@ RECEIVING_FILE = "snapshot.receiving"
 class _Outgoing:
     """One snapshot on its way. Keeps the last chunk, because that one may be asked for again."""
 
-    def __init__(self, engine: Engine, snapshot: Snapshot, table: StateTable, metadata: SnapshotMetadata) -> None:
+    def __init__(self, engine: Engine, snapshot: Snapshot, stream: StreamWriter, metadata: SnapshotMetadata) -> None:
         self.engine = engine
         self.snapshot = snapshot
         self.metadata = metadata
@@ -75,7 +77,7 @@ class _Outgoing:
         """0: as fast as it goes."""
         self.supplied_at, self.paid_until = inf, 0.0
         """When the last chunk left, and when it would have at that rate."""
-        self.stream = StreamWriter(table.checkpoint.blob, table.rows(snapshot))
+        self.stream = stream
 
     def read(self, offset: int, bytes_max: int) -> bool:
         """Makes `data` the chunk at an offset; False if it is not the last one again nor the one behind it."""
@@ -172,7 +174,9 @@ class SnapshotSender:
         table = StateTable(snapshot, self.host.shard)
         metadata = table.checkpoint.metadata
         if metadata is not None and metadata.index >= max(index_min, 1):
-            return _Outgoing(engine, snapshot, table, metadata)
+            kept = KeptLog(self.host.log.base_index, metadata.index)
+            log = self.checkpoints.retention.unfetched(snapshot, self.host.shard, kept)
+            return _Outgoing(engine, snapshot, StreamWriter(table.checkpoint.blob, table.rows(snapshot), log), metadata)
         snapshot.close()
         if not self.checkpoints.is_running:
             self.checkpoints.request()
@@ -253,7 +257,7 @@ class SnapshotReceiver:
     def _steps(self, file: BinaryIO, metadata: SnapshotMetadata) -> Iterator[None]:
         """Builds the new state, with a pause whenever the time is over, and has the disk switch to it."""
         host = self.host
-        while not (self.store.is_open and self.checkpoints.make_way()):  # a full disk closes the store for a while
+        while not self.store.is_open:  # after a full disk, until it can be opened again
             yield
         self.checkpoints.stop_for_snapshot()
         file.seek(0)
@@ -263,6 +267,10 @@ class SnapshotReceiver:
             loader, writer = host.new_loader(metadata, blob), self.table.replacement_writer()
             self.pace.start()
             for row in rows:
+                if isinstance(row, LogPart):
+                    self.checkpoints.retention.keep_part(host.shard, row)
+                    yield
+                    continue
                 writer.put(row)
                 loader.put(row)
                 if self.pace.is_over():

@@ -138,7 +138,7 @@ class Archives:
         """Of the log that is on the disk only for archivers."""
         orphaned = sum(log.bytes for log in self._retention.orphans.values())
         logs = {shard: self._log(shard) for shard in {file[0] for file in self._files.sizes}}
-        # While a log is being copied, it counts once.
+        # Until a snapshot is installed, the old log may have the same entries.
         moved = sum(size for (shard, base, _), size in self._files.sizes.items() if not _goes_on(logs[shard], base))
         return orphaned + moved + sum(each.kept_bytes() for each in self._node.keepers.checkpointers())
 
