@@ -144,6 +144,8 @@ class WakeWaiter(Wire, tag=31):
     shard: int
     incarnation: int
     session: int
+    key: bytes | None = None
+    """One that has an element for it. It is only a hint, which a node of level 1 skips."""
 
 
 class ForgetWaiter(Wire, tag=32):

@@ -91,11 +91,15 @@ class Waiters:
         awaited = self.participant.awaited
         self.by_origin[waiter.origin] = waiter
         for name in waiter.names:
-            self._queues.setdefault(name, {}).setdefault(waiter.queue, OrderedDict())[waiter.origin] = waiter
+            queues = self._queues.setdefault(name, {})
+            if waiter.queue not in queues:
+                queues[waiter.queue] = OrderedDict()
+            queues[waiter.queue][waiter.origin] = waiter
             awaited.names[name] = None
         if waiter.request is None and is_exact(waiter.queue):
-            awaited.ready.update(dict.fromkeys(waiter.names))  # something may have come since its last try
-            if any(self._has_wrong_type(name, waiter.queue) for name in waiter.names):
+            present = self._present(waiter)  # something may have come since its last try
+            awaited.ready.update(dict.fromkeys(present))
+            if any(not self._has_something(name, waiter.queue, 0) for name in present):  # it has the wrong type
                 self._wake(waiter)
         elif waiter.request is None and (is_new or (old is not None and old.request is not None)):
             self._wake(waiter)
@@ -154,7 +158,7 @@ class Waiters:
             request, stop = waiter.request, Stop.BLOCKED
             if request is None:
                 if waiter.tried is None or not is_exact(kind):
-                    tries.append(self._wake(waiter))
+                    tries.append(self._wake(waiter, name[1]))
                 kept_back += 1
             elif not self.participant.asked.is_last(*waiter.origin, waiter.sequence, request.attempt):
                 served.append(waiter)  # its node has sent a later attempt, or its client is gone
@@ -178,12 +182,12 @@ class Waiters:
             return isinstance(value, SortedSet) and len(value) > kept_back
         return kind != READERS or isinstance(value, Stream)
 
-    def _has_wrong_type(self, name: Name, kind: str) -> bool:
-        value = self.participant.space.databases[name[0]].get(name[1])
-        return value is not None and not (isinstance(value, List) if kind == LIST else isinstance(value, SortedSet))
+    def _present(self, waiter: Waiter) -> list[Name]:
+        databases = self.participant.space.databases
+        return [name for name in waiter.names if databases[name[0]].get(name[1]) is not None]
 
-    def _wake(self, waiter: Waiter) -> Gate:
-        self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin))
+    def _wake(self, waiter: Waiter, key: bytes | None = None) -> Gate:
+        self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key))
         if waiter.tried is None:
             waiter.tried, waiter.woken_us = Gate(), self.participant.now_us
             self._woken[waiter.origin] = waiter
@@ -191,7 +195,8 @@ class Waiters:
 
     def _pass_on(self, waiter: Waiter) -> None:
         if waiter.queue != READERS:
-            self.participant.awaited.ready.update(dict.fromkeys(waiter.names))
+            names = self._present(waiter) if is_exact(waiter.queue) else waiter.names
+            self.participant.awaited.ready.update(dict.fromkeys(names))
 
     def _end_try(self, waiter: Waiter) -> None:
         tried, waiter.tried = waiter.tried, None

@@ -7,6 +7,9 @@ polled.
 A try over several shards is a transaction in all their logs. So a worker that had to wait, and asks for the same keys
 again, only registers: the leaders wake it at once if they have something. It is tried before it may time out.
 
+A pop never looks behind its first key with an element. So a try leaves out the keys behind one that probably has some,
+which often leaves a single shard. If such a try finds nothing, the client registers for all its keys.
+
 This node keeps the timeout. To end a parked request it retries it with an operation that does nothing: the leader
 answers from its deduplication table if it has served the request, and never serves it afterwards.
 """
@@ -26,6 +29,7 @@ from makoredis.server.lookup.keys import Name, divide, lacks_leader
 from makoredis.server.lookup.routes import Route
 from makoredis.server.request.router import Router
 from makoredis.server.request.waits import UNBLOCKED
+from makoredis.server.sessions.request import SIGNED
 from makoredis.server.sessions.session import Session, State, Wait
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import blocking_seconds, failover_seconds
@@ -64,6 +68,10 @@ class BlockedClient:
     tried_at: float = 0.0
     """0: never."""
     is_woken: bool = False
+    woken_for: list[bytes] = field(default_factory=list)
+    """The keys in which leaders have found an element since it registered."""
+    is_shortened: bool = False
+    """Whether the last try has left out keys."""
     parked_attempt: int = 0
     """The attempt that its leader has parked; 0: none."""
     known_by: dict[int, tuple[int, int] | None] = field(default_factory=dict)
@@ -96,6 +104,8 @@ class Waiting:
         self.waiters: dict[int, BlockedClient] = {}
         """By session."""
         self.woken: list[BlockedClient] = []
+        self._served: list[BlockedClient] = []
+        """By their leaders. They end behind the turn's other results, which may hold the rest of the pusher's block."""
         self._idle: dict[int, tuple[BlockedClient, int]] = {}
         """By session, its last command and its protocol then, if that was a pop that waited for several shards."""
         self._trying: dict[int, BlockedClient] = {}
@@ -146,9 +156,36 @@ class Waiting:
             self.tracking.asks(session, [(waiter.route, waiter.argv)], is_retry=waiter.blocked is not None)
             session.tracking.is_caching = False
         session.clear()
-        session.set_commands([waiter.route], [waiter.argv])
+        argv = self._shortened(waiter)
+        waiter.is_shortened = argv is not waiter.argv
+        session.set_commands([waiter.route], [argv])
+        if waiter.is_shortened and session.shard_in(self.shards.slots.table):
+            session.way = SIGNED  # so that it is not parked
         session.then = partial(self._on_result, waiter)
         self.router.start(session)
+
+    def _shortened(self, waiter: BlockedClient) -> list[bytes]:
+        """A pop over several shards up to its first key that probably has an element; any other command as it is."""
+        session, argv, table = waiter.session, waiter.argv, self.shards.slots.table
+        if len(argv) <= 3 or table.sole_shard or waiter.route.name not in _POPS or session.tracking is not None:
+            return argv
+        if table.shard_of_all(argv[1:-1]) or self._needs_whole_try(waiter):
+            return argv
+        for end in range(2, len(argv) - 1):
+            if waiter.blocked is not None:
+                is_likely = argv[end - 1] in waiter.woken_for
+            elif table.shard_of(argv[end - 1]) == table.shard_of(argv[1]):
+                is_likely = self.router.snapshot.guess((session.database, argv[end - 1])) is not None
+            else:
+                break  # the replicas here may lag, and a spurious transaction over several shards is dear
+            if is_likely:
+                return [*argv[:end], argv[-1]]
+        return argv
+
+    @staticmethod
+    def _needs_whole_try(waiter: BlockedClient) -> bool:
+        """Whether the wait may end as soon as a try has found nothing."""
+        return waiter.ends_with is not None or waiter.session.has_ended or waiter.session.is_ahead
 
     def _begin_try(self, waiter: BlockedClient) -> None:
         waiter.is_trying, waiter.tried_at = True, self.node.now()
@@ -162,10 +199,17 @@ class Waiting:
         waiter.nanos += sum([max(each, ~each) for each in session.nanos])
         self._trying.pop(session.id, None)
         if session.count:
+            self.router.accounts.count_errors(session)
             if is_from_queue:
                 waiter.known_by.pop(session.shard, None)
-            self.router.accounts.count_errors(session)
-            self._end(waiter, session.replies)
+                waiter.is_trying = True  # nothing else may end it
+                self._served.append(waiter)
+            else:
+                self._end(waiter, session.replies)
+        elif waiter.is_shortened and (blocked is None or self._needs_whole_try(waiter)):
+            self._try(waiter)
+        elif waiter.is_shortened and blocked is not None:
+            self._on_blocked(waiter, changed(blocked, keys=waiter.argv[1:-1]))
         elif blocked is not None:
             if session.stop == Stop.PARKED:
                 waiter.parked_attempt = session.attempt
@@ -185,6 +229,7 @@ class Waiting:
         if blocked.again_ms:
             self._look_at(waiter, blocked.again_ms)
         waiter.blocked, waiter.argv = blocked, blocked.words or waiter.argv
+        waiter.woken_for.clear()
         session.block(Wait.KEYS)
         if waiter.ends_with is not None:
             self.finish(session, waiter.ends_with)
@@ -222,6 +267,8 @@ class Waiting:
             sequence = 1 << 62 if session is None else session.sequence
             self.shards.tell(sender, ForgetWaiter(message.shard, message.incarnation, message.session, sequence))
         else:
+            if message.key is not None:
+                waiter.woken_for.append(message.key)
             self._wake(waiter)
 
     def _wake(self, waiter: BlockedClient) -> None:
@@ -230,10 +277,14 @@ class Waiting:
         waiter.is_woken = True
 
     def has_work(self) -> bool:
-        return len(self.woken) > 0 or len(self.router.leader.woken) > 0
+        return len(self.woken) > 0 or len(self._served) > 0 or len(self.router.leader.woken) > 0
 
     def serve(self) -> None:
-        """Tries the commands of the woken clients."""
+        """Answers the clients that were served, and tries the commands of the woken ones."""
+        served, self._served = self._served, []
+        for waiter in served:
+            if self.waiters.get(waiter.session.id) is waiter:
+                self._end(waiter, waiter.session.replies)
         messages, self.router.leader.woken = self.router.leader.woken, []
         for message in messages:
             self.wake(self.shards.node, message)
@@ -313,7 +364,7 @@ class Waiting:
         waiter.ends_with = waiter.ends_with or reply
         if waiter.is_trying:
             return
-        if not waiter.tried_at and waiter.ends_with is _AS_TIMEOUT:
+        if (waiter.is_shortened or not waiter.tried_at) and waiter.ends_with is _AS_TIMEOUT:
             self._try(waiter)  # the reply says that all keys were empty at one moment
             return
         if not waiter.parked_attempt:
@@ -348,6 +399,7 @@ class Waiting:
 
     def _give_up(self, waiter: BlockedClient) -> None:
         assert waiter.ends_with is not None and waiter.blocked is not None
+        waiter.route.failed += waiter.ends_with.startswith(b"-")
         self._end(waiter, waiter.blocked.on_timeout if waiter.ends_with is _AS_TIMEOUT else waiter.ends_with)
 
     def _end(self, waiter: BlockedClient, reply: bytes) -> None:

@@ -77,6 +77,23 @@ def test_a_served_blpop_is_in_the_slow_log(world, keys):
     assert logged.count(f"BLPOP {keys} 0") == 1 and logged.count("LPUSH k x") == 1
 
 
+def test_an_unblocked_command_counts_as_failed(world):
+    waiting = world.send(world.node_id, "BLPOP k 0")
+    world.run(100)
+    ask(world, f"CLIENT UNBLOCK {waiting.session.id} ERROR")
+    world.until(lambda: replies(waiting))
+    assert info(world, "commandstats")["cmdstat_blpop"].endswith("failed_calls=1")
+
+
+def test_a_client_is_served_behind_the_whole_block_that_pushes(world):
+    ask(world, "CONFIG SET slowlog-log-slower-than 0")
+    waiting = world.send(world.node_id, "BLPOP k 0")
+    world.run(100)
+    ask(world, "MULTI", "LPUSH k x", "SLOWLOG RESET", "EXEC")
+    world.until(lambda: replies(waiting))
+    assert ask(world, "SLOWLOG GET")[0][3] == ["BLPOP", "k", "0"]
+
+
 def test_expired_keys_are_counted(world):
     def expire(count):
         ask(world, *[f"SET {{k}}{number} v PX 20" for number in range(count)], "SET a v PX 20", "SET b v PX 20")

@@ -29,7 +29,7 @@ def idle_worker(world, text="BRPOP a b c 0"):
     return worker
 
 
-def test_a_job_for_one_of_ten_workers_is_one_transaction_over_shards():
+def test_a_job_for_one_of_ten_workers_is_at_most_one_transaction_over_shards():
     world, rng, queues, done = SpreadWorld(), Random(1), [f"queue:{number}" for number in range(20)], Counter()
     workers = [Client(world.node(at % 3 + 1)) for at in range(10)]
 
@@ -51,7 +51,45 @@ def test_a_job_for_one_of_ten_workers_is_one_transaction_over_shards():
     work(10)
     before = begun(world)
     work(30)
-    assert begun(world) - before == 30 and len(done) == 10
+    assert begun(world) - before <= 30 and len(done) == 10
+
+
+def test_a_pop_needs_no_shard_behind_the_first_key_with_an_element():
+    world = SpreadWorld()
+    worker = idle_worker(world)
+    before = begun(world)
+    pop(worker)
+    world.run(100)
+    world.ask(2, "LPUSH a 1 2 3")
+    world.run(1500)  # until the followers have it
+    assert replies(worker) == [["a", "1"]]
+    assert [world.ask(node, "BRPOP {a}none a b c 0") for node in (1, 3)] == [["a", "2"], ["a", "3"]]
+    assert begun(world) == before
+
+
+def misled(world):
+    """Node 1 takes every key for one with an element."""
+    world.node(1).server.router.snapshot.guess = lambda name: (b"", 0)
+    return world
+
+
+def test_a_wrong_guess_changes_no_reply():
+    world = misled(SpreadWorld())
+    world.ask(2, "RPUSH b 1", "RPUSH c 2", "SET text v")
+    assert [world.ask(1, "BRPOP a b c 0.1") for _ in range(3)] == [["b", "1"], ["c", "2"], None]
+    assert str(world.ask(1, "BRPOP a b c text 0")).startswith("WRONGTYPE")
+    worker = world.send(1, "BRPOP a b c 0")
+    world.run(100)
+    assert world.ask(2, "RPUSH c 3", "LLEN c") == 0
+    world.until(lambda: replies(worker) == [["c", "3"]])
+
+
+@pytest.mark.parametrize("timeout", ["0.001", "0.2"])
+def test_a_shortened_try_is_not_enough_to_time_out(timeout):
+    world = misled(SpreadWorld())
+    world.ask(2, "RPUSH a there")
+    world.node(3).node.inbox.receivers[AwaitKeys] = lambda sender, message: None
+    assert world.ask(1, f"BRPOP b a {timeout}") == ["a", "there"]
 
 
 def test_a_repeated_pop_takes_what_is_there_in_the_order_of_its_keys():
