@@ -21,7 +21,7 @@ HOT = {
     "resp": "replies numbers encode parser",
     "makoredis/base": "clock sockets",
     "makoredis/data": "access keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
-    "slot_table murmur json_text encoding tables sampling sizes",
+    "slot_table murmur json_text encoding tables sampling sizes moves",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
     "bodies/streams bodies/strings",
     "makoredis/data/rdb": "lzf listpack reader writer module encode decode payload crc64 decode_stream "
@@ -40,18 +40,19 @@ HOT = {
     "makoredis/storage": "layout log disk engine synced store wal",
     "makoredis/txn": "gate commit/coordinator commit/two_phase dedup/table shard/awaited shard/held shard/history "
     "shard/in_place shard/locks shard/output shard/participant shard/pending shard/proposals shard/write_times "
-    "state/follower state/journal state/replica watermark/tracker watermark/vectors",
+    "state/follower state/journal state/replica watermark/tracker watermark/vectors encoding commit/timing "
+    "dedup/sessions shard/slot_routing",
     "makoredis/cluster": "node shards full_disk directory/leaders directory/slot_migration directory/slots "
     "group/batched_disk group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
     "net/inbound net/inbox net/outbox net/transport net/long_values state/definitions watermark/announcer",
     "makoredis/server": "server turn/agenda turn/clock turn/timer lookup/routes lookup/keys state/conditions "
     "state/monitors state/oversize stats/latencies stats/counters sessions/clients sessions/request sessions/session "
     "net/reactor notify/feed notify/source notify/stream scripts/scripting "
-    "acl/control settings/admission commands/transactions",
+    "acl/control settings/admission commands/transactions lookup/reach state/topology",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",
     "makoredis/server/request": "accounts cutter dispatch fast_path in_flight long_requests recovery router "
-    "transactions waiting waits pause all_keys",
+    "transactions waiting waits pause all_keys shares",
     "makoredis/server/crossshard": "at_shards contention delta_fetch fetching member parts scheduler workspace",
 }
 """What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""

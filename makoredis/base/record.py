@@ -32,20 +32,18 @@ if TYPE_CHECKING:
 
         def __init_subclass__(cls, tag: int | None = None, frozen: bool = True) -> None: ...
 
+    _Wire = TypeVar("_Wire", bound=Wire)
+
+    def changed(record: _Wire, /, **fields: Any) -> _Wire:
+        """The same with other values in these fields."""
+
 else:
     from msgspec import field as field
 
+    changed = msgspec.structs.replace
+
     class Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Base of all records with a binary form. Subclasses in a union carry a `tag`."""
-
-
-_Wire = TypeVar("_Wire", bound=Wire)
-
-
-def changed(record: _Wire, **fields: Any) -> _Wire:
-    """The same with other values in these fields."""
-    other: _Wire = msgspec.structs.replace(record, **fields)  # type: ignore[type-var]  # it is a Struct at run time
-    return other
 
 
 def wire_decoder(kind: Any) -> Callable[[bytes], Any]:
@@ -58,11 +56,3 @@ def wire_decoder(kind: Any) -> Callable[[bytes], Any]:
 
 wire_encode: Callable[[Any], bytes] = msgspec.msgpack.Encoder().encode
 """Raises: msgspec.EncodeError where a single string has 4 GB or more."""
-
-
-def is_encoded_within(size_max: int, value: Any) -> bool:
-    """Whether something can be encoded, in so many bytes."""
-    try:
-        return len(wire_encode(value)) <= size_max
-    except msgspec.EncodeError:
-        return False

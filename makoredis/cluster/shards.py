@@ -72,7 +72,7 @@ from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.output import Output, Reply, Turned
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
-from makoredis.txn.shard.slot_migration import moved
+from makoredis.txn.shard.slot_routing import moved
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
 
@@ -88,19 +88,25 @@ ANY_ATTEMPT = -1
 """Of a ticket whose answer is in the log: it is the same for all of them."""
 
 
-@record
 class Ticket:
     """Whose request it is: a client of a node. `node` is this one for its own clients."""
 
-    node: int
-    incarnation: int
-    session: int
-    sequence: int
-    attempt: int = 1
-    """Numbers how often it was asked, whomever."""
+    def __init__(self, node: int, incarnation: int, session: int, sequence: int, attempt: int = 1) -> None:
+        self.node = node
+        self.incarnation = incarnation
+        self.session = session
+        self.sequence = sequence
+        self.attempt = attempt
+        """Numbers how often it was asked, whomever."""
+
+    def _fields(self) -> tuple[int, int, int, int, int]:
+        return self.node, self.incarnation, self.session, self.sequence, self.attempt
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Ticket) and self._fields() == other._fields()
 
     def __hash__(self) -> int:
-        return hash((self.node, self.incarnation, self.session, self.sequence, self.attempt))
+        return hash(self._fields())
 
 
 @record
@@ -259,7 +265,7 @@ class Shards:
 
     def _is_data_member(self, shard: ShardId) -> bool:
         members, node = self.replicas[shard].core.state.configuration, self.node
-        return node not in members.witnesses and (members.votes(node) or node in members.learners)
+        return node not in members.witnesses and node in members.voters + members.outgoing + members.learners
 
     def _held(self) -> dict[ShardId, bool]:
         return {shard: self.holds(shard) for shard in self.slots.shards}

@@ -61,7 +61,7 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
             access.notify(events.GENERIC, b"del", key)
         return OK
     access.apply(PutValue(db, key, encode_value(value), deadline_ms))
-    if isinstance(value, TimeSeries):
+    if type(value) is TimeSeries:
         cut_ties(access, key)
     access.database.note_use(key, access.now_ms, options.idle_ms, options.use_count)
     access.notify(events.NEW, b"new", key)

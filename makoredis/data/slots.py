@@ -14,6 +14,7 @@ _HIGH: Final = bytes([_crc16(bytes([byte]), 0) >> 8 for byte in range(256)])
 _LOW: Final = bytes([_crc16(bytes([byte]), 0) & 0xFF for byte in range(256)])
 _OPENING_BRACE: Final = 0x7B
 """As an integer, since `b"{" in key` costs 0.24 µs and this 0.05 µs."""
+_CLOSING_BRACE: Final = 0x7D
 
 
 def _hashed(key: bytes) -> int:
@@ -31,18 +32,26 @@ def by_table(key: bytes) -> int:
     low: i64 = 0
     size: i64 = len(key)
     at: i64 = 0
+    tag_at: i64 = 0
     while at < size:
         byte: i64 = key[at]
-        if byte == _OPENING_BRACE:
-            return _hashed(key)
+        if byte >= _OPENING_BRACE:
+            if byte == _OPENING_BRACE and not tag_at:
+                high = low = 0
+                tag_at = at = at + 1
+                continue
+            if byte == _CLOSING_BRACE and tag_at:
+                break
         byte ^= high
         high = low ^ i64(_HIGH[byte])
         low = _LOW[byte]
         at += 1
+    if tag_at and not tag_at < at < size:
+        return _hashed(key)  # the tag is empty or has no end
     return (high << 8 | low) & _MASK
 
 
-_SHORT_BYTES: Final = 24 if isinstance(by_table, BuiltinFunctionType) else 0
+_SHORT_BYTES: Final = 40 if isinstance(by_table, BuiltinFunctionType) else 0
 """Up to this length the compiled loop is quicker than a call of `binascii`."""
 
 

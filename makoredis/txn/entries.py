@@ -3,10 +3,8 @@
 Fields are a file format: a new one goes last and has a default.
 """
 
-from msgspec import EncodeError
 
-from makoredis.base.errors import ClientError
-from makoredis.base.record import Wire, field, wire_decoder, wire_encode
+from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.data.effects import Effect
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.dedup.sessions import SessionRange
@@ -70,22 +68,6 @@ class EntryPayload(Wire):
     """Only in format 2; ignored."""
     closed_ranges: list[SessionRange] = field(default_factory=list)
     """Sessions that are gone."""
-
-
-_COPIED_BYTES_MIN = 4096
-
-
-def encode_payload(entry: EntryPayload) -> bytes:
-    """The bytes of an entry. Large ones are copied: the encoder's own have a fifth more memory behind them, which the
-    log would keep.
-
-    Raises: ClientError if a single string is too long.
-    """
-    try:
-        encoded = wire_encode(entry)
-    except EncodeError as error:
-        raise ClientError(f"ERR cannot write this to the log: {error}") from None
-    return encoded if len(encoded) < _COPIED_BYTES_MIN else bytes(memoryview(encoded))
 
 
 decode_payload = wire_decoder(EntryPayload)

@@ -27,7 +27,8 @@ from makoredis.storage.layout import FORMAT_VERSION, checkpoint_key, seal, shard
 from makoredis.storage.log import ShardLog, encode_record, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import Checkpoint, load_checkpoint
 from makoredis.storage.store import Store
-from makoredis.txn.entries import EntryPayload, TransactionRecord, encode_payload
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import EntryPayload, TransactionRecord
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.upgrade.exact_checkpoint import GROUP_0, Incomplete, blank_replica_ops, exact_checkpoint_ops
 from makoredis.upgrade.format2 import decode_blob, decode_notes, decode_payload

@@ -27,11 +27,13 @@ from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, Entry, EntryKind, Role, SnapshotMetadata, decode_configuration
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import ShardLog
-from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload, encode_payload
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.shard.output import Output, Turned
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
-from makoredis.txn.shard.slot_migration import Program, with_handovers
+from makoredis.txn.shard.slot_migration import Program
+from makoredis.txn.shard.slot_routing import with_handovers
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
 

@@ -16,7 +16,8 @@ from makoredis.cluster.node import Node
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.force import force
 from makoredis.consensus.types import Configuration, EntryKind
-from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload, encode_payload
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
 
 KEYS_MAX = 16
 """Of a transaction, so many keys are listed for each shard."""

@@ -11,7 +11,7 @@ It costs 0.15 µs per access more than a plain dict; collections of up to a hund
 from array import array
 from bisect import bisect_right
 from collections.abc import Iterator
-from typing import Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 from zlib import crc32
 
 from makoredis.data.tables import is_due, shrink
@@ -23,6 +23,8 @@ BUCKET_MAX = 170
 
 
 _HASH_BITS = 32
+_crc32: Final[Any] = crc32
+_bisect_right: Final = bisect_right
 
 
 class ScanDict(Generic[V]):
@@ -48,6 +50,11 @@ class ScanDict(Generic[V]):
             for key, value in pairs.items():
                 buckets[crc32(key) >> shift][key] = value
 
+    def _place(self, key: bytes) -> int:
+        """The number of a key's bucket."""
+        checksum: Any = _crc32(key)  # compiled, an `int` would be unboxed and boxed again
+        return _bisect_right(self._starts, checksum) - 1
+
     def __len__(self) -> int:
         return self._size
 
@@ -56,7 +63,7 @@ class ScanDict(Generic[V]):
             yield from bucket
 
     def __contains__(self, key: bytes) -> bool:
-        return key in self._buckets[bisect_right(self._starts, crc32(key)) - 1]
+        return key in self._buckets[self._place(key)]
 
     def items(self) -> Iterator[tuple[bytes, V]]:
         """All pairs, in no order that means anything."""
@@ -65,14 +72,14 @@ class ScanDict(Generic[V]):
 
     def get(self, key: bytes) -> V | None:
         """The value of a key, None if it is not there."""
-        return self._buckets[bisect_right(self._starts, crc32(key)) - 1].get(key)
+        return self._buckets[self._place(key)].get(key)
 
     def __setitem__(self, key: bytes, value: V) -> None:
         self.swap(key, value)
 
     def swap(self, key: bytes, value: V) -> V | None:
         """Sets a key's value. Returns the one it had, None if it is new."""
-        at = bisect_right(self._starts, crc32(key)) - 1
+        at = self._place(key)
         bucket = self._buckets[at]
         old = bucket.get(key)
         bucket[key] = value
@@ -93,7 +100,7 @@ class ScanDict(Generic[V]):
 
     def pop(self, key: bytes, default: None = None) -> V | None:
         """Removes a key. Returns its value, None if it was not there."""
-        at = bisect_right(self._starts, crc32(key)) - 1
+        at = self._place(key)
         bucket = self._buckets[at]
         value = bucket.pop(key, None)
         if value is not None:

@@ -262,7 +262,7 @@ class Fetching:
         if missing:
             names = dict.fromkeys(islice(missing.names, known_count, None))
             names = names if needs.missing is None else needs.missing.names | names
-            own = Missing(names, missing.sizes, set(missing.walks), dict(missing.ranges), missing.is_building)
+            own = missing.with_names(names)
             needs.missing = own if own else None
         needs.seconds = self.node.now() - began
         if needs.seconds > self.node.settings.tick_seconds:

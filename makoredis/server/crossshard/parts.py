@@ -8,7 +8,6 @@ on and says what else it wants; everything else raises `Undeclared`.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 
 from makoredis.data.keyspace import Database
 from makoredis.data.values import Value
@@ -16,20 +15,27 @@ from makoredis.server.execute.loop import Undeclared
 from makoredis.server.lookup.keys import Name, Wanted
 
 
-@dataclass(slots=True)
 class Missing:
     """What has to be fetched for the next run; if there is anything, this one counts for nothing."""
 
-    names: dict[Name, None] = field(default_factory=dict)
-    sizes: bool = False
-    """How many keys each database has."""
-    walks: set[int] = field(default_factory=set)
-    """Databases of which all keys' names are wanted."""
-    ranges: dict[Wanted, None] = field(default_factory=dict)
-    is_building: bool = False
-    """Whether a shard has yet to complete its ordered index."""
-    looks: int = 0
-    """How often a key was looked for that was not fetched."""
+    def __init__(self) -> None:
+        self.names: dict[Name, None] = {}
+        self.sizes = False
+        """How many keys each database has."""
+        self.walks: set[int] = set()
+        """Databases of which all keys' names are wanted."""
+        self.ranges: dict[Wanted, None] = {}
+        self.is_building = False
+        """Whether a shard has yet to complete its ordered index."""
+        self.looks = 0
+        """How often a key was looked for that was not fetched."""
+
+    def with_names(self, names: dict[Name, None]) -> "Missing":
+        """A copy for other keys, without `looks`."""
+        other = Missing()
+        other.names, other.sizes, other.is_building = names, self.sizes, self.is_building
+        other.walks, other.ranges = set(self.walks), dict(self.ranges)
+        return other
 
     def __bool__(self) -> bool:
         return bool(self.names) or self.needs_all_shards()

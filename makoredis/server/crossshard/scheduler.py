@@ -29,7 +29,7 @@ from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.commit.messages import Part, TransactionId
-from makoredis.txn.shard.slot_migration import decode_moved
+from makoredis.txn.shard.slot_routing import decode_moved
 from resp.encode import encode
 from resp.replies import NULL_ARRAY
 

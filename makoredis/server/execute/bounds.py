@@ -10,7 +10,6 @@ It is first tried in a batch (`leader`), within narrower bounds. Outside a batch
 it meets, a few times (`Participant.submit`).
 """
 
-import time
 from collections.abc import Sequence
 from typing import Final
 
@@ -33,7 +32,6 @@ FEW_NAMES: Final = 8
 """To compare a key with so many is quicker than to make a set of them."""
 CALLS_PER_LOOK: Final = 4
 """The clock is read before one in so many commands of a script."""
-_monotonic: Final = time.monotonic
 
 
 class Bounds(Limits):
@@ -86,7 +84,7 @@ class Bounds(Limits):
             space.scripting, space.libraries = scripting.engine, scripting.node.definitions().libraries
             scripting.bounds, scripting.session = self, scripting.nobody
             scripting.hold()
-            self._latest = _monotonic() + limits.PIPELINE_SECONDS_MAX
+            self._latest = scripting.node.now() + limits.PIPELINE_SECONDS_MAX
 
     def end(self, *, is_void: bool = False) -> bool:
         """Returns whether what was run counts: it has kept to them, and is not void. Then its scripts are heard."""
@@ -118,7 +116,7 @@ class Bounds(Limits):
 
     def check_time(self) -> None:
         """Raises: RunEnded if others have waited long enough."""
-        if self.is_shared and _monotonic() > self._latest:
+        if self.is_shared and self.scripting.node.now() > self._latest:
             self._cross()
 
     def _cross(self) -> None:

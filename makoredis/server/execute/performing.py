@@ -45,7 +45,7 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
-from makoredis.txn.shard.slot_migration import moved
+from makoredis.txn.shard.slot_routing import moved
 from resp.encode import encode
 from resp.replies import Error
 

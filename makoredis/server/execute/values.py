@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 
-from makoredis.base.record import is_encoded_within
 from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved, weight
@@ -11,6 +10,7 @@ from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stre
 from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
 from makoredis.server.execute.ranges import read_ranges
 from makoredis.server.lookup.keys import Name, Wanted
+from makoredis.txn.encoding import is_encoded_within
 from makoredis.txn.shard.participant import Participant
 
 NAMED_VALUES: tuple[Value, ...] = (

@@ -10,7 +10,9 @@ A question to an index is such a command: each shard finds what it has, and one 
 are part of the group that every node has; the shards are told them with each question.
 """
 
+from bisect import bisect_right
 from functools import partial
+from itertools import accumulate
 from typing import Any
 
 from makoredis.base.errors import ClientError
@@ -23,6 +25,7 @@ from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import QUESTIONS, Asker, index_asked, with_dialect
 from makoredis.commands.time_series.selections import SELECTIONS, parse, show
 from makoredis.data.effects import DeleteDefinition, Effect
+from makoredis.data.sampling import random_place
 from makoredis.data.slot_table import POSITION_MAX, position_of
 from makoredis.search.catalog import index_entry
 from makoredis.server.execute.handlers import Handlers
@@ -188,8 +191,8 @@ class AllKeys:
         if route.name == "KEYS":
             return [key for part in parts for key in part.keys]
         found = [part for part in parts if part.keys]
-        weights = [max(1, part.number) for part in found]
-        return self.node.rng.choices(found, weights)[0].keys[0] if found else None
+        ends = list(accumulate([max(1, part.number) for part in found]))
+        return found[bisect_right(ends, random_place(self.node.rng, ends[-1]))].keys[0] if found else None
 
     def answer(self, session: Session, route: Route, argv: list[bytes], reply: Any, micros: int) -> None:
         """Sends a reply, or a ClientError. Counts the slowest shard's time: they all work at once."""

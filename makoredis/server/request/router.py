@@ -55,7 +55,7 @@ from makoredis.server.state.topology import moved
 from makoredis.txn.commit.coordinator import Finished, Verdict
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.output import Reply
-from makoredis.txn.shard.slot_migration import decode_moved, is_moved
+from makoredis.txn.shard.slot_routing import decode_moved, is_moved
 from resp.encode import encode
 from resp.replies import Error
 

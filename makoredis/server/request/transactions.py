@@ -228,7 +228,10 @@ class _Block:
             data = b"*%d\r\n%b" % (len(replies), b"".join(replies))
         if session.hears_after_ts and not self.owner.shards.slots.sole_shard():
             router.clients.defer(partial(setattr, session, "hears_after_ts", 0))  # other shards have other clocks
-        self.owner.settings.reply_to_exec(session, data)
+        if session.id in self.owner.settings.in_exec:
+            self.owner.settings.reply_to_exec(session, data)
+        else:
+            router.clients.reply(session, data)
         self._caching.end()
         if has_run and any(route.name in FLUSHES for route, _ in self.queued):
             router.tracking.emptied(session.seen_ts)

@@ -90,7 +90,7 @@ class SharedSettings:
         """Number, leader and term."""
         self._sent_at = -inf
         self._held: list[_Held] = []
-        self._in_exec: dict[int, int] = {}
+        self.in_exec: dict[int, int] = {}
         """The sessions whose running EXEC has made an edit, each with the edit's number."""
         self._inbox: dict[NodeId, SettingsRequest] = {}
         """At the leader."""
@@ -127,7 +127,7 @@ class SharedSettings:
                 raise ClientError(f"MISCONF the change is applied, but could not be saved: {self.local.failure}")
             return reply
         if session.in_exec:
-            self._in_exec[session.id] = self.local.pending[-1].number
+            self.in_exec[session.id] = self.local.pending[-1].number
             return reply
         self._hold(session, encode(reply, session.protocol), self.local.pending[-1].number)
         return NO_REPLY
@@ -143,10 +143,8 @@ class SharedSettings:
             self.ask()
 
     def reply_to_exec(self, session: Session, data: bytes) -> None:
-        if session.id in self._in_exec:
-            self._hold(session, data, self._in_exec.pop(session.id))
-        else:
-            self._clients.reply(session, data)
+        """For a session in `in_exec`: the reply waits for the changes that its block has made."""
+        self._hold(session, data, self.in_exec.pop(session.id))
 
     def _hold(self, session: Session, data: bytes, number: int) -> None:
         self._agenda.announce(SETTINGS)

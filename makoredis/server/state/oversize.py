@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import is_encoded_within
 from makoredis.cluster.node import Node
 from makoredis.data.access import Access
+from makoredis.txn.encoding import is_encoded_within
 from resp.encode import encode
 
 MEASURED_SECONDS = 60.0

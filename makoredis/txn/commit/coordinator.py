@@ -22,7 +22,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from enum import IntEnum
 
-from makoredis.base.record import record, wire_encode
+from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
 from makoredis.txn.commit.messages import (
     Abort,
@@ -36,8 +36,8 @@ from makoredis.txn.commit.messages import (
     Refusal,
     Refused,
     TransactionId,
-    sending_us,
 )
+from makoredis.txn.commit.timing import sending_us
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, from_wire, join, join_into, to_wire
 
@@ -87,19 +87,27 @@ class Verdict(IntEnum):
     """Nothing was done: whoever combines the results has seen that nothing may be, or it was a tentative one."""
 
 
-@record
 class Finished:
     """The answer to a `begin`."""
 
-    ticket: Hashable
-    verdict: Verdict
-    results: dict[int, bytes]
-    ts: int = 0
-    """Of the transaction; what a later read of a snapshot must have seen."""
-    blocked: Sequence[KeyLock] = ()
-    """Of a tentative one: the locks in its way, if that is why it was declined. There may be more in other shards."""
-    is_late: bool = False
-    """Whether it was declined because a vote was late."""
+    def __init__(
+        self,
+        ticket: Hashable,
+        verdict: Verdict,
+        results: dict[int, bytes],
+        ts: int = 0,
+        blocked: Sequence[KeyLock] = (),
+        is_late: bool = False,
+    ) -> None:
+        self.ticket = ticket
+        self.verdict = verdict
+        self.results = results
+        self.ts = ts
+        """Of the transaction; what a later read of a snapshot must have seen."""
+        self.blocked = blocked
+        """Of a tentative one: the locks in its way, if that is why it was declined. Other shards may have more."""
+        self.is_late = is_late
+        """Whether it was declined because a vote was late."""
 
 
 class _Phase(IntEnum):

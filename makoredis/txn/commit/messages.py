@@ -13,16 +13,8 @@ from makoredis.data.slot_table import POSITION_MAX, SLOT_TABLE_DB, position_of
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.watermark.vectors import WireVector
 
-MEBIBYTE_US = 200_000
-"""So long each of a message's mebibytes may take to arrive, on a busy machine or a slow network."""
-
 TransactionId = tuple[int, int]
 """Incarnation of the coordinating node, and a number; every attempt has its own."""
-
-
-def sending_us(size: int) -> int:
-    """How long so many bytes may be on their way before they count as lost: no time at all below a mebibyte."""
-    return (size >> 20) * MEBIBYTE_US
 
 
 class Watermark(Wire):

@@ -43,8 +43,8 @@ from makoredis.txn.commit.messages import (
     Refused,
     ShardMessage,
     TransactionId,
-    sending_us,
 )
+from makoredis.txn.commit.timing import sending_us
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.shard.pending import PendingTransaction, latest_ts, vector_of
 from makoredis.txn.watermark.vectors import Vector, from_wire, join_into, to_wire

@@ -7,14 +7,14 @@ from makoredis.txn.commit.messages import Answer, CoordinatorMessage, Query, Wat
 from makoredis.txn.gate import Gate
 
 
-@record
 class Reply:
     """The answer to a `submit`: final, may be shown."""
 
-    ticket: Hashable
-    results: bytes
-    ts: int
-    """The leader's clock when it was executed: what a WATCH remembers."""
+    def __init__(self, ticket: Hashable, results: bytes, ts: int) -> None:
+        self.ticket = ticket
+        self.results = results
+        self.ts = ts
+        """The leader's clock when it was executed: what a WATCH remembers."""
 
 
 @record

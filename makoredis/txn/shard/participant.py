@@ -37,7 +37,8 @@ from makoredis.txn.commit.two_phase import TwoPhaseCommit
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.dedup.sessions import Interval
 from makoredis.txn.dedup.table import AskedLast
-from makoredis.txn.entries import CrossShard, EntryPayload, TransactionRecord, encode_payload
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import CrossShard, EntryPayload, TransactionRecord
 from makoredis.txn.gate import Gate, void
 from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.held import Held, Submission, Waiting
@@ -47,7 +48,8 @@ from makoredis.txn.shard.locks import LockTable, elsewhere
 from makoredis.txn.shard.output import Output, Turned
 from makoredis.txn.shard.pending import PendingList, PendingTransaction, latest_ts, vector_of
 from makoredis.txn.shard.proposals import Proposals
-from makoredis.txn.shard.slot_migration import Program, moved
+from makoredis.txn.shard.slot_migration import Program
+from makoredis.txn.shard.slot_routing import moved
 from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.replica import LoggedTransaction, Replica
 from makoredis.txn.state.stragglers import learn_omitted, passable_ts

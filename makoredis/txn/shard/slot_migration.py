@@ -38,10 +38,8 @@ Program = Callable[[Access, bytes], bytes]
 SCAN_KEYS = 64
 """Keys of a slot with many that are put in order at once."""
 
-_MOVED = b"\xc1"
-"""Begins results that say that keys are elsewhere: no MessagePack and no JSON begins like this."""
-_HANDOVER = b"\xc1"
-"""The same for operations."""
+HANDOVER = b"\xc1"
+"""Begins these operations: no MessagePack and no JSON begins like this."""
 
 
 class Leave(Wire, tag=1):
@@ -85,25 +83,6 @@ Operation = Leave | Arrive | Aim | Describe
 _decode: Callable[[bytes], Operation] = wire_decoder(Operation)
 decode_described: Callable[[bytes], Described] = wire_decoder(Described)
 _decode_left: Callable[[bytes], Left] = wire_decoder(Left)
-_decode_runs: Callable[[bytes], list[Run]] = wire_decoder(list[tuple[int, int, int]])
-
-
-# -- requests at the wrong shard
-
-
-def moved(runs: Iterable[Run]) -> bytes:
-    """The answer that says so."""
-    return _MOVED + wire_encode(sorted(set(runs)))
-
-
-def is_moved(results: bytes) -> bool:
-    """Whether a request was not executed, because its keys are elsewhere."""
-    return results[:1] == _MOVED
-
-
-def decode_moved(results: bytes) -> list[Run]:
-    """Where they are."""
-    return _decode_runs(results[1:])
 
 
 # -- moving
@@ -118,8 +97,8 @@ def batch(source: int, target: int, first: int, last: int) -> dict[int, Part]:
     """What two shards have to do for a run to go from one to the other."""
     locks = [table_lock(), KeyLock(0, None, True, first, last)]
     return {
-        source: Part(_HANDOVER + wire_encode(Leave(source, first, last, target)), locks),
-        target: Part(_HANDOVER + wire_encode(Arrive()), locks),
+        source: Part(HANDOVER + wire_encode(Leave(source, first, last, target)), locks),
+        target: Part(HANDOVER + wire_encode(Arrive()), locks),
     }
 
 
@@ -139,27 +118,18 @@ def batch_effects(
 
 def aim(shards: Iterable[int], goal: Goal | None) -> dict[int, Part]:
     """What all shards have to do for slots to be moved, wherever they are."""
-    return {shard: Part(_HANDOVER + wire_encode(Aim(shard, goal)), [table_lock()]) for shard in shards}
+    return {shard: Part(HANDOVER + wire_encode(Aim(shard, goal)), [table_lock()]) for shard in shards}
 
 
 def describe(shards: Iterable[int]) -> dict[int, Part]:
     """What all shards have to do to say at one moment whose slots are whose."""
     lock = KeyLock(SLOT_TABLE_DB, SLOT_TABLE_KEY, False)
-    return {shard: Part(_HANDOVER + wire_encode(Describe(shard)), [lock]) for shard in shards}
+    return {shard: Part(HANDOVER + wire_encode(Describe(shard)), [lock]) for shard in shards}
 
 
-def with_handovers(program: Program) -> Program:
-    """A program that does these operations beside its own."""
-
-    def run(access: Access, operation: bytes) -> bytes:
-        if operation[:1] == _HANDOVER:
-            return _perform(access, _decode(operation[1:]))
-        return program(access, operation)
-
-    return run
-
-
-def _perform(access: Access, operation: Operation) -> bytes:
+def perform(access: Access, encoded: bytes) -> bytes:
+    """Runs an operation that begins with `HANDOVER`."""
+    operation = _decode(encoded[1:])
     if type(operation) is Leave:
         return wire_encode(_leave(access.space, operation))
     if type(operation) is Describe:

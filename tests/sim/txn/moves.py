@@ -15,7 +15,8 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.slot_goals import Goal
 from makoredis.txn.commit.messages import KeyLock, Part
 from makoredis.txn.dedup.records import RequestRecord
-from makoredis.txn.shard.slot_migration import aim, decode_moved, is_moved
+from makoredis.txn.shard.slot_migration import aim
+from makoredis.txn.shard.slot_routing import decode_moved, is_moved
 from tests.sim.txn.cluster import ClusterWorld, Process
 from tests.sim.txn.workload import contents
 from tests.sim.txn.world import Machines, Options, Violation

@@ -26,7 +26,8 @@ from makoredis.cluster.state.log_retention import KeptLog
 from makoredis.data.effects import SetString
 from makoredis.server.transfer.archives import Description, Entries, ReadRequest
 from makoredis.txn.commit.messages import Watermark
-from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord, encode_payload
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
 
 MOMENT = 1_798_364_467_250_000
 KEY = bytes(range(32))

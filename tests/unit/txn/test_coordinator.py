@@ -14,18 +14,8 @@ from makoredis.txn.commit.coordinator import (
     Coordinator,
     Verdict,
 )
-from makoredis.txn.commit.messages import (
-    Abort,
-    Aborted,
-    Commit,
-    KeyLock,
-    Part,
-    Prepare,
-    Prepared,
-    Refusal,
-    Refused,
-    sending_us,
-)
+from makoredis.txn.commit.messages import Abort, Aborted, Commit, KeyLock, Part, Prepare, Prepared, Refusal, Refused
+from makoredis.txn.commit.timing import sending_us
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.watermark.tracker import Knowledge
 

@@ -7,7 +7,8 @@ from makoredis.txn.commit.messages import KeyLock, Part, Prepare, Refusal, Refus
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
-from makoredis.txn.shard.slot_migration import decode_moved, is_moved, keys_in
+from makoredis.txn.shard.slot_migration import keys_in
+from makoredis.txn.shard.slot_routing import decode_moved, is_moved
 from makoredis.txn.shard.write_times import WriteTimes
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.unit.txn.test_recovery import leader

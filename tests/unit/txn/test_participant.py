@@ -20,8 +20,8 @@ from makoredis.txn.commit.messages import (
     Refusal,
     Refused,
     Watermark,
-    sending_us,
 )
+from makoredis.txn.commit.timing import sending_us
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.watermark.tracker import Knowledge

@@ -1,0 +1,11 @@
+"""How long both sides of a two-phase commit wait for long messages."""
+
+from typing import Final
+
+MEBIBYTE_US: Final = 200_000
+"""So long each of a message's mebibytes may take to arrive, on a busy machine or a slow network."""
+
+
+def sending_us(size: int) -> int:
+    """How long so many bytes may be on their way before they count as lost: no time at all below a mebibyte."""
+    return (size >> 20) * MEBIBYTE_US
