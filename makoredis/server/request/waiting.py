@@ -14,7 +14,6 @@ This node keeps the timeout. To end a parked request it retries it with an opera
 answers from its deduplication table if it has served the request, and never serves it afterwards.
 """
 
-from dataclasses import dataclass, field
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
@@ -46,40 +45,49 @@ _POPS = frozenset(("BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"))
 """Their arguments are keys and a timeout."""
 
 
-@dataclass(slots=True, eq=False)
 class BlockedClient:
     """A blocking command from its first try to its reply."""
 
-    session: Session
-    route: Route
-    asked: list[bytes]
-    """As the client sent it."""
-    argv: list[bytes]
-    """For the next try."""
-    began: float
-    is_silent: bool
-    is_caching: bool
-    """Whether CLIENT CACHING was said of it."""
-    blocked: Blocked | None = None
-    """What the last try that found nothing has said."""
-    deadline_ms: int = 0
-    """0: never, or not known yet."""
-    is_trying: bool = False
-    tried_at: float = 0.0
-    """0: never."""
-    is_woken: bool = False
-    woken_for: list[bytes] = field(default_factory=list)
-    """The keys in which leaders have found an element since it registered."""
-    is_shortened: bool = False
-    """Whether the last try has left out keys."""
-    parked_attempt: int = 0
-    """The attempt that its leader has parked; 0: none."""
-    known_by: dict[int, tuple[int, int] | None] = field(default_factory=dict)
-    """By shard, the leader and term that may have it in a queue; None: the leader still has to be told."""
-    nanos: int = 0
-    """Of all tries."""
-    ends_with: bytes | None = None
-    """The reply if the present try finds nothing."""
+    def __init__(
+        self,
+        session: Session,
+        route: Route,
+        asked: list[bytes],
+        argv: list[bytes],
+        began: float,
+        is_silent: bool,
+        is_caching: bool,
+    ) -> None:
+        self.session = session
+        self.route = route
+        self.asked = asked
+        """As the client sent it."""
+        self.argv = argv
+        """For the next try."""
+        self.began = began
+        self.is_silent = is_silent
+        self.is_caching = is_caching
+        """Whether CLIENT CACHING was said of it."""
+        self.blocked: Blocked | None = None
+        """What the last try that found nothing has said."""
+        self.deadline_ms = 0
+        """0: never, or not known yet."""
+        self.is_trying = False
+        self.tried_at = 0.0
+        """0: never."""
+        self.is_woken = False
+        self.woken_for: list[bytes] = []
+        """The keys in which leaders have found an element since it registered."""
+        self.is_shortened = False
+        """Whether the last try has left out keys."""
+        self.parked_attempt = 0
+        """The attempt that its leader has parked; 0: none."""
+        self.known_by: dict[int, tuple[int, int] | None] = {}
+        """By shard, the leader and term that may have it in a queue; None: the leader still has to be told."""
+        self.nanos = 0
+        """Of all tries."""
+        self.ends_with: bytes | None = None
+        """The reply if the present try finds nothing."""
 
     def names(self) -> list[Name]:
         """The keys that it waits for."""
