@@ -183,7 +183,9 @@ class ShardReplica(LogOwner):
     def new_loader(self, metadata: SnapshotMetadata, blob: bytes) -> ShardLoader:
         """For a checkpoint that the leader sends."""
         space = self.snapshot.local[self.shard].space
-        return ShardLoader(self.shard, Keyspace(len(space.by_id), space.config), blob, metadata.index)
+        return ShardLoader(
+            self.shard, Keyspace(len(space.by_id), space.config, space.begins_long), blob, metadata.index
+        )
 
     def take_state(self, loader: ShardLoader, metadata: SnapshotMetadata) -> None:
         """Such a checkpoint takes the place of what is here."""

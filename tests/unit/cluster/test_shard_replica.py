@@ -70,3 +70,12 @@ def test_a_follower_takes_in_what_is_chosen_behind_what_its_leader_waits_for() -
     assert not core.has_ready() and (core.applied_index, replica.applied_index) == (0, 0)
     replica.follow()
     assert (core.applied_index, replica.applied_index, snapshot.local[SHARD].waiting_count()) == (1, 1, 1)
+
+
+def test_the_keyspace_of_a_received_snapshot_announces_long_commands() -> None:
+    told: list[int] = []
+    unused: Any = None
+    snapshot = Snapshot([Replica(SHARD, Keyspace(begins_long=told.append))], Knowledge([SHARD]))
+    replica = ShardReplica(SHARD, *[unused] * 4, Host(), Roster(unused), snapshot, unused, Random(1), 0)
+    replica.new_loader(SnapshotMetadata(Index(0), Term(0), Configuration()), b"").space.begins_long(7)
+    assert told == [7]
