@@ -16,8 +16,6 @@ from tests.cluster.processes import ROOT, Cluster, Node, wait_for
 from tests.cluster.test_backup import LIBRARY, contents, fill, writing
 
 SMALL = {"disk_ballast_bytes": 0, "checkpoint_log_bytes": 50_000}
-PROMPT = {"disk_ballast_bytes": 0, "max_clock_offset_ms": 20}
-"""A new leader's timestamps are ahead of the wall clock by that offset."""
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +38,10 @@ def test_the_recipe_undoes_a_flushall(tmp_path: Path, target: Node) -> None:
     page = (ROOT / "docs/operations.md").read_text()
     block = page.partition("### Undo a FLUSHALL")[2].split("```")[1]
     look, restore = [shlex.split(line)[2:] for line in block.splitlines() if line.startswith("$ makoctl")]
-    with Cluster(tmp_path, shards=3, **PROMPT).start() as cluster, Archiver(tmp_path).start(cluster[1]) as archiver:
+    with (
+        Cluster(tmp_path, shards=3, disk_ballast_bytes=0).start() as cluster,
+        Archiver(tmp_path).start(cluster[1]) as archiver,
+    ):
         with cluster[1].client(single_connection_client=True) as client:
             client.set("in the full backup", 1)
             empty_ts = archiver.wait()
