@@ -258,12 +258,12 @@ class Raft:
         """
         self.state.is_far = is_far
 
-    def spares(self) -> list[NodeId]:
+    def spares(self, preferred: int = 0) -> list[NodeId]:
         """Followers whose entries may be late: a majority has answered all that was sent before, so it will be enough.
 
         What is sent to the others may be kept back for a moment and sent together, in order.
         """
-        return replication.spares(self.state) if self.state.is_leader else []
+        return replication.spares(self.state, preferred) if self.state.is_leader else []
 
     def is_transferring(self) -> bool:
         """Whether this leader hands over at the moment, so that a proposal would be refused."""

@@ -74,11 +74,12 @@ def replicate(state: RaftState) -> None:
             state.outbox.append((node, Heartbeat(state.term, known, 0)))
 
 
-def spares(state: RaftState) -> list[NodeId]:
+def spares(state: RaftState, preferred: int) -> list[NodeId]:
     """Followers beside the fewest that make a majority with this leader, if those have answered all but the latest.
 
     Those whose logs are furthest are the ones that are needed: whoever is kept waiting stays a spare until one of the
     others falls behind (Egalitarian Paxos calls it thrifty to send to a quorum only).
+    Of two that are equally far, `preferred` is needed.
     """
     configuration = state.configuration
     if configuration.outgoing or state.has_witness or state.is_far or state.transfer_to is not None:
@@ -93,7 +94,7 @@ def spares(state: RaftState) -> list[NodeId]:
             spare.append(node)
             continue
         at = len(prompt)
-        while at and state.peers[prompt[at - 1]].match_index > progress.match_index:
+        while at and _rank(state, prompt[at - 1], preferred) > _rank(state, node, preferred):
             at -= 1
         prompt.insert(at, node)
     more = len(prompt) - len(voters) // 2
@@ -102,6 +103,10 @@ def spares(state: RaftState) -> list[NodeId]:
     for at in range(more):
         spare.append(prompt[at])
     return spare
+
+
+def _rank(state: RaftState, node: NodeId, preferred: int) -> int:
+    return 2 * state.peers[node].match_index + int(node == preferred)
 
 
 def on_append_response(state: RaftState, sender: NodeId, message: AppendResponse) -> None:

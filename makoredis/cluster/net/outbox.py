@@ -8,6 +8,7 @@ from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.net.batch_messages import BatchAnswered
 from makoredis.cluster.net.chunked_stream import AHEAD_BYTES
 from makoredis.cluster.net.messages import Consensus, PeerMessage, encode_long, encode_peer_message
 from makoredis.cluster.net.transport import Transport
@@ -51,6 +52,9 @@ class Outbox:
         self._now = now
         self._disk = disk
         self._spare_seconds = min(SPARE_SECONDS, settings.tick_seconds)
+        self._answered = 0
+        """The node that last got results of its clients. Its entries would leave with the next ones in any case, so
+        nothing is saved by making it a spare."""
         self._said_alive_at = 0.0
         self._long_ends = 0.0
         """When what has begun since the last tick will be done at the latest (`begin_long`); 0: nothing long has."""
@@ -66,7 +70,7 @@ class Outbox:
             return
         self._has_spoken = True
         group = self.groups.get(shard)
-        spares = [] if group is None or shard == METADATA else group.core.spares()
+        spares = [] if group is None or shard == METADATA else group.core.spares(self._answered)
         last, encoded = None, b""
         for node, message in messages:
             lane, may_wait = None, False
@@ -95,6 +99,8 @@ class Outbox:
 
     def send(self, node: NodeId, message: PeerMessage) -> None:
         """With the next `flush`."""
+        if type(message) is BatchAnswered:
+            self._answered = node
         if self.transport is not None:
             self.transport.send(node, message)
 

@@ -1,0 +1,35 @@
+"""What a lone SET through another node costs in peer messages, with one shard and with three."""
+
+import pytest
+
+from tests.sim.cluster.spread import SpreadWorld
+from tests.sim.cluster.world import World
+
+SETS = 100
+
+
+def messages_per_set(world: World, node: int) -> float:
+    taken = []
+    for process in world.up():
+        take = process.node.inbox.take
+        process.node.inbox.take = lambda sender, message, take=take: (taken.append(message), take(sender, message))
+    world.delay_us = lambda sender, to: 100
+    client = world.send(node, "PING")
+    world.run(300)
+    taken.clear()
+    for _ in range(SETS):
+        client.replies = b""
+        client.say([b"SET", b"a", b"1"])
+        while not client.replies:
+            world.run_until(world.clock.now + 50)
+    return len(taken) / SETS
+
+
+@pytest.mark.parametrize("which", [0, 1])
+@pytest.mark.parametrize(("kind", "shard"), [(World, 1), (SpreadWorld, 3)])
+def test_the_node_that_forwards_is_the_one_that_acknowledges(kind: type[World], shard: int, which: int) -> None:
+    """Request, two entries, acknowledgement, commit index and result; the rest is periodic. As a spare, the node would
+    get each entry with the result, and add an acknowledgement and a commit index."""
+    world = kind()
+    followers = [process.id for process in world.up() if process is not world.leader(shard)]
+    assert 6 <= messages_per_set(world, followers[which]) < 7.5
