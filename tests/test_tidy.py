@@ -72,7 +72,6 @@ SET_LATER = {
     "handler": "a decorator of the FUNCTION commands",
     "batch": "the batch that one request is in",
     "on_event": "the handler of one socket",
-    "snapshots": "a replica's snapshot transfers need its checkpointer, which needs the replica",
 }
 """Attributes that may be given a callback from outside their object, each with its reason."""
 

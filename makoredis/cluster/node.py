@@ -47,6 +47,7 @@ from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
 from makoredis.consensus.progress import LONG_AGO
 from makoredis.consensus.raft import Raft
+from makoredis.consensus.ready import Ready
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
@@ -409,6 +410,9 @@ class Node(Host):
         """Followers write while this node does. If other shards are led here, their entries leave together instead."""
         if not any(each.is_leader and each.shard != shard for each in self.shards.replicas.values()):
             self.outbox.flush()
+
+    def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
+        self.keepers.of[shard].perform(ready)
 
     def disk_written(self) -> None:
         """Tells the cores what the disk thread has written.

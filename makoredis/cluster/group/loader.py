@@ -160,7 +160,7 @@ class GroupLoader:
         replica.note_configuration(metadata.configuration)
         replica.note_log(entries, table.checkpoint.index)
         replica.applied_index = table.checkpoint.index
-        checkpointer = ShardCheckpointer(replica, self.store, table)
+        checkpointer = ShardCheckpointer(replica, self.store, table, self.keepers.retention)
         shards.add(replica)
         self.keepers.add(checkpointer)
         return checkpointer

@@ -60,12 +60,6 @@ class Disk(Protocol):
         ...
 
 
-class SnapshotTransfer(Protocol):
-    """Who sends and receives snapshots (`makoredis.cluster.state.snapshots`)."""
-
-    def perform(self, ready: Ready) -> None: ...
-
-
 class Host:
     """The events of a replica that concern its node."""
 
@@ -74,6 +68,10 @@ class Host:
 
     def followed(self) -> None:
         """A replica has taken in a portion of its log."""
+
+    def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
+        """A core wants a snapshot sent, written or installed."""
+        raise TypeError("only a node transfers snapshots")
 
 
 class LogOwner:
@@ -94,7 +92,6 @@ class LogOwner:
         self.disk = disk
         self.send = send
         self.host = host
-        self.snapshots: SnapshotTransfer | None = None
         self.now: Callable[[], float] = time.monotonic
         self.term = Term(0)
         self.leader: NodeId | None = None
@@ -164,8 +161,7 @@ class LogOwner:
         if ready.must_sync or ready.messages_after_persist:
             self._write(ready)
         if ready.chunk_requests or ready.closed_transfers or ready.chunk_writes or ready.install is not None:
-            assert self.snapshots is not None
-            self.snapshots.perform(ready)
+            self.host.transfer_snapshots(self.shard, ready)
 
     def _write(self, ready: Ready) -> None:
         if ready.must_sync and self.is_leader:

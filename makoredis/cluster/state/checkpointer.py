@@ -136,7 +136,9 @@ class _Capture:
 class ShardCheckpointer:
     """Writes one shard's checkpoints, one at a time."""
 
-    def __init__(self, replica: ShardReplica, store: Store, table: StateTable) -> None:
+    def __init__(
+        self, replica: ShardReplica, store: Store, table: StateTable, retention: LogRetention | None = None
+    ) -> None:
         self.replica = replica
         self.store = store
         self.table = table
@@ -155,7 +157,7 @@ class ShardCheckpointer:
         """Of the changed keys that the checkpoint under way began with."""
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
-        self.retention = LogRetention()
+        self.retention = LogRetention() if retention is None else retention
         self._kept: deque[tuple[int, int]] = deque()
         """Checkpoints whose log is not truncated yet: the index of each, and the bytes since the one before."""
         self.disposal = Disposal()

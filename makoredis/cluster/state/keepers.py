@@ -22,7 +22,6 @@ class Keepers:
 
     def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
-        checkpointer.retention = self.retention
         checkpointer.note_kept_log()
         self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
 

@@ -315,12 +315,10 @@ class Snapshots:
     """Both directions, for one shard."""
 
     def __init__(self, checkpointer: ShardCheckpointer) -> None:
-        """Attaches itself to the checkpointer's replica."""
         replica = checkpointer.replica
         self.checkpointer = checkpointer
         self.sender = SnapshotSender(replica, checkpointer.store, checkpointer)
         self.receiver = SnapshotReceiver(replica, checkpointer.store, checkpointer.table, checkpointer)
-        replica.snapshots = self
 
     def perform(self, ready: Ready) -> None:
         """What a `Ready` wants of snapshots."""

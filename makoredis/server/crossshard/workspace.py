@@ -299,8 +299,7 @@ class Scratch:
         self.node = node
         self.handlers = handlers
         config = self.node.definitions()
-        self.space = Keyspace(0, config.config)
-        self.space.begins_long = config.begins_long
+        self.space = Keyspace(0, config.config, config.begins_long)
         self.missing = Missing()
         self.space.by_id = [Part(id, self.missing) for id in range(len(config.by_id))]
         counts = self._survey(values.surveys)

@@ -33,6 +33,7 @@ from makoredis.cluster.state.loading import load_replica
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.messages import decode_message, encode_message
 from makoredis.consensus.raft import Raft
+from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import Configuration, EntryKind, HardState, SnapshotMetadata
 from makoredis.data.keyspace import Keyspace
 from makoredis.storage.log import load_hard_states, load_log
@@ -117,7 +118,7 @@ class SimulatedShards(Shards):
         self.incarnation = own
 
 
-class Process:
+class Process(Host):
     """One node's life: its shards, its disk, and turns whenever something has arrived."""
 
     def __init__(self, world: "ClusterWorld", id: int, skew_us: int) -> None:
@@ -184,6 +185,9 @@ class Process:
         patience_us = shards.coordinator.give_up_after_us
         shards.coordinator = machines.coordinator(self.id, shards.incarnation, knowledge, patience_us)
 
+    def transfer_snapshots(self, shard: ShardId, ready: Ready) -> None:
+        self.keepers[self.held.index(shard)].snapshots.perform(ready)
+
     def _load(self, shard: ShardId) -> ShardReplica:
         members = Configuration(voters=tuple(self.world.members(shard)))
         table = open_table(self.rows, shard, SnapshotMetadata(Index(0), Term(0), members))
@@ -212,7 +216,7 @@ class Process:
             loaded.log,
             self.joint_disk,
             self._send_consensus,
-            Host(),
+            self,
             self.shards.roster,
             self.shards.snapshot,
             program,
