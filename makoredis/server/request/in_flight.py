@@ -143,6 +143,8 @@ class Requests:
             return
         shards.wake(shard)  # the leader may be gone unnoticed
         if self.fast_path.is_on and (recorded := self.fast_path.choose(shard, term, requests)):
+            if shards.roster.is_archived:  # a recovered request gets the lowest timestamp that it may have
+                after_ts = max(after_ts, shards.wall_us)
             now_ms = self.fast_path.record(shard, recorded, leader, term, after_ts)
             self._forward(NodeId(leader), shard, term, recorded, after_ts, now_ms)
             requests = [each for each in requests if not (each.is_recorded and each.attempt == 1)]

@@ -114,6 +114,18 @@ def test_a_snapshot_at_the_acknowledged_timestamp_has_a_recovered_write() -> Non
     assert 0 < group.participant.written.of(0, b"k") <= client.session.seen_ts
 
 
+def test_an_archive_has_a_recovered_write_no_earlier_than_it_began() -> None:
+    story = Story()
+    story.silence_leader()
+    client, began_us = Client(story.near), story.near.wall_us()
+    story.near.node.shards.roster.is_archived = True
+    assert _is_fast(story, "SET k v", client)
+    story.lose_entries()
+    group = story.successor().group()
+    story.until(group.is_settled)
+    assert began_us < group.participant.written.of(0, b"k") <= client.session.seen_ts
+
+
 def test_all_recovered_requests_are_in_the_first_entry() -> None:
     """Also at a leader that gives each transaction its own. The pools are emptied when that entry is committed."""
     story = Story()
