@@ -262,7 +262,7 @@ class Callers:
             return
         if size <= READ_BYTES - RECORD_BYTES_MAX:
             caller.emptied_at = now  # with more in the buffer, a record might be left for which there was no room
-        data = bytes(self._buffer[:size])
+        data = self._buffer[:size].tobytes()
         try:
             self._hear(caller, data)
         except _Refused:
