@@ -13,6 +13,8 @@ ARCHIVE: Final = 2
 """Continuous backup."""
 RETRIES: Final = 2
 """Idempotency keys, conditions and rollback in MULTI."""
+WAKE_HINTS: Final = 2
+"""A blocked client is told which key it is woken for."""
 
 LEVEL_MAX: Final = 2
 """CONTRIBUTING.md says how to add a level."""

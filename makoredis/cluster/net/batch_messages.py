@@ -145,7 +145,7 @@ class WakeWaiter(Wire, tag=31):
     incarnation: int
     session: int
     key: bytes | None = None
-    """One that has an element for it. It is only a hint, which a node of level 1 skips."""
+    """One that has an element for it. It is only a hint, from the level `WAKE_HINTS` on."""
 
 
 class ForgetWaiter(Wire, tag=32):

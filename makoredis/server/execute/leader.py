@@ -13,6 +13,8 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import WAKE_HINTS
+from makoredis.base.record import changed
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import Ticket
@@ -369,7 +371,7 @@ class Leader:
         if node == self.shards.node:
             self.woken.append(message)
         else:
-            self.shards.send(node, message)
+            self.shards.send(node, message if self.node.levels.active >= WAKE_HINTS else changed(message, key=None))
 
     def _waiters_of(self, participant: Participant) -> Waiters:
         waiters = self.waiters.get(participant.shard)
