@@ -1,7 +1,6 @@
 """Requests that wait for keys, on a server that has turns only when it is asked to."""
 
 import socket
-import time
 
 import pytest
 
@@ -47,7 +46,7 @@ def test_one_who_waits_for_time_to_pass(server: Server, monkeypatch: pytest.Monk
     assert due_ms is not None and 0 <= server.now_ms + 60_000 - due_ms < 30_000
 
     def count_at(now_ms: int) -> int:
-        monkeypatch.setattr(time, "time_ns", lambda: now_ms * 1_000_000)
+        monkeypatch.setattr("makoredis.server.turn.clock.time", lambda: now_ms / 1000)
         server.begin_turn()
         waiting.tick()
         server.pause.end_if_over()
