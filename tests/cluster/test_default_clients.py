@@ -68,6 +68,9 @@ def test_sentinel_clients_hear_of_the_successor_of_a_hung_master(tmp_path: Path)
             listener.subscribe("+switch-master")
             assert listener.get_message(timeout=60)["type"] == "subscribe"
         wait_for(lambda: all(node.info("mako")["quiesced_groups"] for node in others), "the cluster is idle")
+        for listener in listeners:  # the last switch of the start may be published a tick late
+            while earlier := listener.get_message(timeout=0.3):
+                assert earlier["data"].endswith(b" %d" % old.port)
         old.pause()
         deadline = time.monotonic() + 10
         messages = [listener.get_message(timeout=max(0.1, deadline - time.monotonic())) for listener in listeners]

@@ -35,7 +35,7 @@ def stream_payload(tree: Tree) -> object:
     if not isinstance(stream, Stream):
         return tree
     assert not stream.groups, "their consumers are others in 7.2"
-    nodes = [(node.key, node.read(0, node.count)) for node in stream.nodes.values()]
+    nodes = [(node.key, node.read(0, node.count)) for node in stream.nodes]
     return nodes, stream.length, stream.last_id, stream.max_deleted_id, stream.entries_added
 
 

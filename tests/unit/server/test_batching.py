@@ -69,6 +69,7 @@ def one_moment(monkeypatch: pytest.MonkeyPatch) -> None:
     """All servers have the same time, so that they set the same deadlines."""
     now_ns = time.time_ns()
     monkeypatch.setattr(time, "time_ns", lambda: now_ns)
+    monkeypatch.setattr("makoredis.server.turn.clock.time", lambda: now_ns / 1e9)
 
 
 @pytest.fixture
