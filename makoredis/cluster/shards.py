@@ -12,7 +12,7 @@ The pure machines in `makoredis.txn` say what to do; here it is done. Invariants
 
 from collections.abc import Callable
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from makoredis.base.ids import NodeId, ShardId, Term
 from makoredis.base.record import record, wire_encode
@@ -79,7 +79,7 @@ from makoredis.txn.watermark.tracker import Knowledge
 AUTHORS_KEEP_US = 1_000_000
 """The author of a transaction is known until the snapshot is so far past it: it has been reported by then."""
 
-_WAKE = encode_message(Wake(Term(0)))
+_WAKE: Final = encode_message(Wake(Term(0)))
 """Restarts the timers of a quiesced replica, in whatever term."""
 
 Program = Callable[[Access], bytes]

@@ -21,7 +21,7 @@ from makoredis.base.record import wire_encode
 from makoredis.data.slot_goals import Goal, StoredTable, decode_table
 from makoredis.data.slots import slot_of, tag_start
 
-HASH_BITS = 32
+HASH_BITS: Final = 32
 HASH_MAX = (1 << HASH_BITS) - 1
 POSITION_MAX = (SLOT_COUNT << HASH_BITS) - 1
 

@@ -12,10 +12,12 @@ costs next to nothing, and clients that never come back soon are hardly ever wai
 clients all this brings half as many SET/s again as not to wait.
 """
 
-PAUSES_MAX = 5
+from typing import Final
+
+PAUSES_MAX: Final = 5
 """The longest wait, in `seconds`."""
 
-PAUSE_ENTRIES_MAX = 64
+PAUSE_ENTRIES_MAX: Final = 64
 """So many entries do not wait after one that has waited in vain, as several before it had: one after the first, then
 twice as many each time."""
 

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from makoredis.base.errors import Fatal
 from makoredis.data import parts, sizes
@@ -15,7 +16,7 @@ from makoredis.txn.state.journal import Journals
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 
-PROGRESS_SECONDS = 1.0
+PROGRESS_SECONDS: Final = 1.0
 """Between lines on how far a start is."""
 KEYS_BETWEEN_LOOKS = 4096
 

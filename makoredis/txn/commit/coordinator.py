@@ -21,6 +21,7 @@ as a new attempt. Without either, after the time limit, the outcome is unknown a
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from enum import IntEnum
+from typing import Final
 
 from makoredis.base.record import wire_encode
 from makoredis.data.effects import Effect
@@ -51,19 +52,19 @@ PREPARE_TIMEOUT_US = 250_000
 """An attempt that is not prepared everywhere by then is given up and started again."""
 LATE_FACTOR = 4
 """A vote is late after so many times as long as those of its shard have taken lately, and `RESEND_AFTER_US`."""
-ORDERED_PATIENCE = 8
+ORDERED_PATIENCE: Final = 8
 """So many times as long if it waits in queues: what it waits for moves on, and its place would be lost."""
 GIVE_UP_AFTER_US = 2_000_000
 """A transaction that has no outcome by then is answered as failed, or as unknown if it may have committed."""
-PATIENCE_PER_KEY_US = 100
+PATIENCE_PER_KEY_US: Final = 100
 """So much longer everybody waits, coordinator and participants, for every key that a transaction locks beyond the few
 that are usual: to fetch and to send many values takes its time, and to begin anew would take it again."""
-FEW_KEYS = 100
-PATIENCE_MAX_US = 10_000_000
+FEW_KEYS: Final = 100
+PATIENCE_MAX_US: Final = 10_000_000
 """But no longer: the locks of a coordinator that has died are held for as long, too."""
 SLOW_PATIENCE_MAX_US = 2_000_000
 """So much longer they wait at most because earlier attempts took too long."""
-AUTHORS_MAX = 10_000
+AUTHORS_MAX: Final = 10_000
 """Of so many transactions that wrote it is known whose they were, the last ones."""
 ABORTS_MAX = 64
 """So many aborts are repeated, the last ones."""

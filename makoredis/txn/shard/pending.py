@@ -11,7 +11,7 @@ Invariants:
 
 from collections import deque
 from collections.abc import Hashable, Iterable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from makoredis.data.effects import AssignSlots, Undo
 from makoredis.data.keyspace import Keyspace
@@ -23,7 +23,7 @@ from makoredis.txn.gate import Gate
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.txn.watermark.vectors import Vector, join
 
-NO_SHARDS: frozenset[int] = frozenset()
+NO_SHARDS: Final[frozenset[int]] = frozenset()
 
 
 class PendingTransaction:

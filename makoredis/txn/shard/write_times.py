@@ -21,11 +21,11 @@ from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 from makoredis.txn.state.journal import Journals
 
-WRITES_MAX = 200_000
+WRITES_MAX: Final = 200_000
 """Keys per generation."""
-ENTRY_BYTES = 120
+ENTRY_BYTES: Final = 120
 """What a key takes in a generation beside its name."""
-DELETED_BYTES = 80
+DELETED_BYTES: Final = 80
 """What a deleted key takes besides: the keyspace no longer shares the object that holds its name."""
 RUNS_MAX = 128
 """Runs of keys that were handed over lately."""

@@ -10,6 +10,7 @@ When the snapshot stands still, `ts` goes on without it. What is undecided then 
 
 from collections import OrderedDict
 from collections.abc import Mapping
+from typing import Final
 
 from makoredis.data.effects import Delete
 from makoredis.data.keyspace import Keyspace
@@ -22,13 +23,13 @@ from makoredis.txn.state.stragglers import is_decided, learn_omitted, passable_t
 from makoredis.txn.watermark.tracker import FACTS_MAX, Knowledge
 from makoredis.txn.watermark.vectors import from_wire
 
-COMMITTED_KEEP_US = 40_000_000
+COMMITTED_KEEP_US: Final = 40_000_000
 """How long it is remembered what was committed over several shards; longer than a coordinator asks."""
-COMMITTED_MAX = 500_000
+COMMITTED_MAX: Final = 500_000
 """How much of it; beyond that the oldest goes first."""
-STEP_EFFECTS = 1000
+STEP_EFFECTS: Final = 1000
 """So many changes become visible in one step: it takes about a millisecond."""
-STEP_SHARE = 8
+STEP_SHARE: Final = 8
 """But at least one in so many of the transactions that wait, since each step goes over all of them."""
 
 

@@ -19,7 +19,7 @@ from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.watermark.vectors import Vector, join_into
 
-FACTS_MAX = 100
+FACTS_MAX: Final = 100
 """How many of a shard's leaderships are remembered however long ago they ended."""
 FACTS_KEEP_US = 600_000_000
 """How long the others are."""
