@@ -102,7 +102,7 @@ def extensions() -> list[Extension]:
     ]
     files = [file for group, _ in groups for file in group]
     try:
-        found: list[Extension] = mypycify([*options, *files], opt_level="1", debug_level="0", separate=groups)
+        found: list[Extension] = mypycify([*options, *files], opt_level="2", debug_level="0", separate=groups)
     except SystemExit as error:  # how mypyc reports errors
         fall_back(f"{error}\nmypyc failed")
         return []
