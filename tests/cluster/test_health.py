@@ -61,16 +61,24 @@ def test_metrics_name_the_shard_whose_watermark_stands_still(tmp_path: Path) -> 
         found = re.findall(pattern, _get(port, "/metrics")[1], re.MULTILINE)
         return {shard: float(lag) for shard, lag in found}
 
+    def replicas():
+        info = cluster[1].info("mako")
+        return [info[f"shard{number}"] for number in (1, 2, 3)]
+
     def is_settled() -> bool:
-        shards = [cluster[1].info("mako")[f"shard{number}"] for number in (1, 2, 3)]
+        shards = replicas()
         return [each["leader"] for each in shards] == [1, 2, 3] and len({each["watermark"] for each in shards}) == 1
 
     def pause_others_at_rest() -> bool:
-        """A leader may append an entry of its own just before it is paused; then its shard rightly lags too."""
+        """A leader may append an entry of its own just before it is paused; then its shard rightly lags too.
+
+        The lag does not show that entry at once, because a new leader's clock starts ahead of real time.
+        """
         for node in (cluster[2], cluster[3]):
             node.pause()
         shards = json.loads(_get(port, "/status")[1])["status"]["shards"]  # a scrape would wait for the paused nodes
-        if shards[0]["leader"] == 1 and [shard["watermark_lag_us"] for shard in shards] == [0, 0, 0]:
+        is_committed = all(each["last"] == each["commit"] for each in replicas())
+        if is_committed and shards[0]["leader"] == 1 and [shard["watermark_lag_us"] for shard in shards] == [0, 0, 0]:
             return True
         for node in (cluster[2], cluster[3]):
             node.resume()
