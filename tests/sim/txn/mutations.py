@@ -311,9 +311,9 @@ class ShowsRowsAsTheyAre(Participant):
 class ExecutesLateCopies(Participant):
     """Executes a late copy of a request whose answer the client has had."""
 
-    def submit(self, ticket: Any, part: Any, request: Any = None, attempt: int = 1) -> bool:
+    def submit(self, ticket: Any, part: Any, request: Any = None, attempt: int = 1, program: Any = None) -> bool:
         self.asked = AskedLast()
-        return super().submit(ticket, part, request, attempt)
+        return super().submit(ticket, part, request, attempt, program)
 
     def _answer_again(self, submission: Any, request: Any) -> bool:
         answer = self.requests.find(request.incarnation, request.session, request.sequence)
@@ -331,16 +331,16 @@ class ForgetsClosedSessions(Participant):
 class TakesEveryCopy(Participant):
     """Executes a request again that has changed nothing, though its client has the answer and has gone on."""
 
-    def submit(self, ticket: Any, part: Any, request: Any = None, attempt: int = 1) -> bool:
+    def submit(self, ticket: Any, part: Any, request: Any = None, attempt: int = 1, program: Any = None) -> bool:
         self.asked = AskedLast()
-        return super().submit(ticket, part, request, attempt)
+        return super().submit(ticket, part, request, attempt, program)
 
 
 class ForgetsWhatClientsSaw(Participant):
     """Takes its own clock's word for when a client does something, whatever the client has seen in other shards."""
 
-    def submit(self, ticket: Any, part: Any, request: Any = None, attempt: int = 1) -> bool:
-        return super().submit(ticket, _changed(part, after_ts=0), request, attempt)
+    def submit(self, ticket: Any, part: Any, request: Any = None, attempt: int = 1, program: Any = None) -> bool:
+        return super().submit(ticket, _changed(part, after_ts=0), request, attempt, program)
 
     def step(self, message: Any) -> None:
         is_prepare = isinstance(message, Prepare)
