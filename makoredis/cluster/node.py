@@ -45,6 +45,7 @@ from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.definitions import CommittedDefinitions
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import PROGRESS_SECONDS, Progress
+from makoredis.cluster.state.log_files import LogFiles
 from makoredis.consensus.progress import LONG_AGO
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.ready import Ready
@@ -123,7 +124,7 @@ class Node(Host):
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
         self.rng = Random(SystemRandom().getrandbits(64))
-        self.keepers = Keepers()
+        self.keepers = Keepers(LogFiles(store.directory.path))
         self._databases = databases
         self._records_databases: ShardCheckpointer | None = None
         self._config = config

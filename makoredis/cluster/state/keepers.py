@@ -3,6 +3,7 @@
 from makoredis.base.ids import ShardId
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
@@ -11,12 +12,13 @@ from makoredis.storage.disk import DiskState
 class Keepers:
     """All of one node."""
 
-    def __init__(self) -> None:
+    def __init__(self, log_files: LogFiles) -> None:
         self.of: dict[ShardId, Snapshots] = {}
         """By group; each has the group's checkpointer."""
         self.has_room = False
         """Whether a checkpoint fits on the disk although writes are refused. The reclaimer sets it."""
-        self.retention = LogRetention()
+        self.log_files = log_files
+        self.retention = LogRetention(log_files)
         self._finished_at = 0.0
         self._budget = Budget()
 

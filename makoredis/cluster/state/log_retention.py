@@ -49,13 +49,13 @@ class KeptLog(Wire):
 class LogRetention:
     """One node's holds, and the logs of its destroyed replicas."""
 
-    def __init__(self) -> None:
+    def __init__(self, files: LogFiles | None = None) -> None:
         self.holds: dict[str, Hold] = {}
         """By the archive's location."""
         self.orphans: dict[int, KeptLog] = {}
         """By shard. `LocalReplicas` deletes such a log when it is no longer listed."""
-        self.files: LogFiles | None = None
-        """Loaded with the holds."""
+        self.files = files
+        """None: snapshots neither carry nor leave any log."""
 
     def fetched_index(self, shard: int) -> int:
         """Up to where a group's log may be deleted."""

@@ -21,7 +21,7 @@ from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encod
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
-from makoredis.cluster.state.log_files import LogFiles, Range, read_rows
+from makoredis.cluster.state.log_files import Range, read_rows
 from makoredis.cluster.state.log_retention import Hold, KeptLog
 from makoredis.consensus.types import EntryKind
 from makoredis.storage.disk import Durability
@@ -118,7 +118,7 @@ class Archives:
         self._path = node.store.directory.path / HOLDS_FILE
         self._look_due = self._save_due = 0.0
         self._forgotten_us: dict[str, int] = {}
-        self._files = self._retention.files = LogFiles(node.store.directory.path)
+        self._files = node.keepers.log_files
         self._load()
         node.shards.roster.is_archived = bool(self._retention.holds)
         self._saved = self._state()
