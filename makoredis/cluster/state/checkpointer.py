@@ -47,7 +47,7 @@ from makoredis.txn.state.replica import Replica
 from makoredis.txn.state.stragglers import first_writes
 
 CAPTURE_SECONDS_PER_TICK = 0.02
-"""Share of a tick (0.1 s) that capturing may take from serving."""
+"""How much of a tick capturing may take from serving, for all shards of a node together."""
 CAPTURE_KEYS_BETWEEN_LOOKS = 16
 CAPTURED_BATCHES_MAX = 64
 """Capturing pauses while so many batches (of 1 MiB) wait for their entries or for the disk."""
@@ -175,6 +175,11 @@ class ShardCheckpointer:
         """Whether all that has been replaced is freed in memory, and its deletions are handed to the disk."""
         return self.cleaner.is_clean() and not self.disposal.has_work()
 
+    def needs_time(self, log_bytes_max: int) -> bool:
+        """Whether the next tick has keys to capture, or anything to delete."""
+        is_due = self.is_requested or self.replica.log_size.bytes > log_bytes_max
+        return self.is_capturing() or (is_due and not self.is_running) or not self.is_clean()
+
     def changes(self) -> int:
         """Transactions that no checkpoint holds yet."""
         return self.replica.snapshot.local[self.replica.shard].version - self._versions[0]
@@ -204,10 +209,10 @@ class ShardCheckpointer:
         """The shard's state with its history, whether or not it is led here."""
         return replica_of(self.replica.snapshot.local[self.replica.shard])
 
-    def tick(self, log_bytes_max: int) -> None:
-        """Goes on with the checkpoint under way, or begins one if it is due."""
+    def tick(self, log_bytes_max: int, share: float = 1.0) -> None:
+        """Goes on with the checkpoint under way, or begins one if it is due, for a share of a tick's time for that."""
         local = self.replica.snapshot.local[self.replica.shard]
-        self._free_values(local.space)
+        self._free_values(local.space, share)
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
             self.is_requested = True
@@ -216,16 +221,16 @@ class ShardCheckpointer:
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             self._begin(local)
         # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
-        self.cleaner.clean_up(self.cleaning_pace.start(), self.budget.buffer_bytes, is_log_only=self.is_running)
+        self.cleaner.clean_up(self.cleaning_pace.start(share), self.budget.buffer_bytes, is_log_only=self.is_running)
         if self._capture is not None:
-            self._proceed(self._capture)
+            self._proceed(self._capture, share)
 
-    def _free_values(self, space: Keyspace) -> None:
+    def _free_values(self, space: Keyspace, share: float) -> None:
         """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
         memory that is about to be free."""
         for database in space.by_id:
             database.disposal = self.disposal if self.budget.group_bytes == UNLIMITED else None
-        pace = self.cleaning_pace.start()
+        pace = self.cleaning_pace.start(share)
         while self.disposal.step() and not pace.is_over():
             continue
 
@@ -281,12 +286,12 @@ class ShardCheckpointer:
         names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
         return _Capture(local, metadata, self.table.writer(before.ts), names, before)
 
-    def _proceed(self, capture: _Capture) -> None:
+    def _proceed(self, capture: _Capture, share: float) -> None:
         if capture.batches and self._is_final(capture):
             self._hand_over(capture)  # before more rows make it wait for the watermark again
         batches_max = min(CAPTURED_BATCHES_MAX, self.budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
         if not capture.is_done and len(capture.batches) < batches_max:
-            capture.capture(self.pace.start(), batches_max)
+            capture.capture(self.pace.start(share), batches_max)
         is_final = self._is_final(capture)
         if capture.before is None or is_final:
             self._hand_over(capture)

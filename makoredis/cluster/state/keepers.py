@@ -40,11 +40,12 @@ class Keepers:
         log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
         self.finished_at()
         is_full = disk is DiskState.FULL or (is_refusing and not self.has_room)
+        share = 1 / max(1, sum(each.checkpointer.needs_time(log_bytes_max) for each in self.of.values()))
         for snapshots in self.of.values():
             snapshots.tick()
             checkpointer = snapshots.checkpointer
             if not snapshots.receiver.is_installing and (not is_full or checkpointer.is_running):
-                checkpointer.tick(log_bytes_max)
+                checkpointer.tick(log_bytes_max, share)
 
     def set_budget(self, budget: Budget) -> None:
         """Limits the history of every group. A group without other members keeps no log for them."""

@@ -16,9 +16,9 @@ class Pace:
         self._until = 0.0
         self._pieces = 0
 
-    def start(self) -> "Pace":
-        """A tick begins. Returns: itself."""
-        self._until = time.monotonic() + self.seconds
+    def start(self, share: float = 1.0) -> "Pace":
+        """A tick begins, in which this work has that share of `seconds`. Returns: itself."""
+        self._until = time.monotonic() + share * self.seconds
         self._pieces = 0
         return self
 

@@ -22,7 +22,7 @@ class Steps(Pace):
         super().__init__(0.0)
         self._rng = rng
 
-    def start(self) -> Pace:
+    def start(self, share: float = 1.0) -> Pace:
         return self
 
     def is_over(self) -> bool:
