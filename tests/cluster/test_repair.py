@@ -66,6 +66,11 @@ def test_a_damaged_replica_gets_its_data_anew(tmp_path: Path) -> None:
                 client.mset({f"key{100 * hundred + number}": "x" * 500 for number in range(100)})
         cluster.wait_equal()
         wait_for(lambda: _is_cut(leader), "the log is cut")
+        # Only small writes have copies, so the last one must not be a checkpoint's.
+        with broken.client() as client:
+            wait_for(client.save, "it has a checkpoint of everything")
+            client.set("key0", "x" * 500)
+        cluster.wait_equal()
         broken.kill()
         shutil.copytree(broken.data / "db", tmp_path / "whole")
         damage(broken, cut_short)
