@@ -130,7 +130,7 @@ class Dispatcher:
             self._queue(session, route, argv)
             return
         if self.admission.holds(session, route, argv):
-            self.admission.park(session, argv)
+            self.admission.park(session, route, argv)
             return
         if self.pause.holds(session, route, argv):
             self.pause.park(session, argv)

@@ -45,8 +45,8 @@ class Admission:
         self.is_confirmed = not node.is_replicated
         """Whether the users here are as of this process's start or later."""
         acl.early_logins = None if self.is_confirmed else {}
-        self._parked: list[tuple[Session, int, float]] = []
-        """Each with the request that it waits for, and since when in monotonic seconds."""
+        self._parked: list[tuple[Session, Route, int, float]] = []
+        """Each with its command's route, the request that it waits for, and since when in monotonic seconds."""
         self._cleared: dict[int, list[bytes]] = {}
         """By session, the command that has waited."""
 
@@ -98,11 +98,11 @@ class Admission:
         user = self._acl.users.get(credentials[0])
         return user is None or not user.accepts(credentials[1])
 
-    def park(self, session: Session, argv: list[bytes]) -> None:
+    def park(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Keeps a command, and with it all of the session's that follow."""
         session.block(Wait.SETTINGS)
         session.backlog.appendleft(argv)
-        self._parked.append((session, self._settings.ask(), self._node.now()))
+        self._parked.append((session, route, self._settings.ask(), self._node.now()))
 
     def tick(self) -> None:
         """Resumes the sessions that the leader has answered. After `request-timeout-ms` their commands are overdue."""
@@ -110,14 +110,16 @@ class Admission:
         if answered and not self.is_confirmed:
             self.is_confirmed = True
             self._acl.check_early_logins()
-        for session, number, since in parked:
+        for session, route, number, since in parked:
             if session.blocked is not Wait.SETTINGS or session.closed_reason is not None:
                 continue
             if number <= answered:
                 self._cleared[session.id] = session.backlog[0]
                 self._clients.release(session)
+            elif not self.is_confirmed and not self.holds(session, route, session.backlog[0]):
+                self._clients.release(session)  # it has become exempt, for example because the leader is gone
             elif self._node.now() - since < self._config.request_timeout_seconds:
-                self._parked.append((session, number, since))
+                self._parked.append((session, route, number, since))
             else:
                 session.note_timeout()
                 self._clients.release(session)

@@ -43,3 +43,8 @@ def test_mutation_a_stranger_that_is_not_screened_is_noticed(monkeypatch: pytest
 def test_much_more_of_it(seed: int) -> None:
     for kind in (Crowd, LostMajority):
         kind(seed).run()
+
+
+def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it():
+    """With this seed, a restarted node holds MAKO RECOVER for a leader that has lost its majority."""
+    LostMajority(238509158).run()
