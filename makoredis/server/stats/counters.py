@@ -54,5 +54,6 @@ def reply_of(error: ClientError, errors: list[str]) -> Error:
     """The reply for an error. What `Stats.count_error` needs of it is appended to `errors`."""
     error.__traceback__ = None  # constants are raised again and again, and would gather tracebacks for ever
     if type(error) is not CountedError:
-        errors.append(error.text[: _CODE_LETTERS_MAX + 1])
+        # The text may quote any bytes, and a message to a peer takes only UTF-8.
+        errors.append(error.text[: _CODE_LETTERS_MAX + 1].encode("utf-8", "replace").decode())
     return Error(error.text)
