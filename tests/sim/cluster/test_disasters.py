@@ -47,4 +47,6 @@ def test_much_more_of_it(seed: int) -> None:
 
 def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it():
     """With this seed, a restarted node holds MAKO RECOVER for a leader that has lost its majority."""
-    LostMajority(238509158).run()
+    world = LostMajority(238509158)
+    world.run()
+    assert world.events["forced groups"]
