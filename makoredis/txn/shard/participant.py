@@ -640,6 +640,7 @@ class Participant:
         self.voided_count += len(voided)
         self.history.clear()
         ts = self.clock.tick(self.wall_us)
+        self.want(ts)  # checkpoints and watches of these keys wait for the watermark to get there
         for item in voided:
             self._note_rolled_back(item, ts)
             self._unlock_item(item)

@@ -100,3 +100,12 @@ def test_what_a_checkpoint_says_is_decided_is_final_though_nobody_says_how() -> 
     replica, _ = participant.step_down()
     assert (replica.ts, list(replica.undecided)) == (60, [])
     assert list(replica.space.by_id[0].get(b"k")) == [b"1", b"2"]  # type: ignore[call-overload]
+
+
+def test_the_log_closes_the_timestamp_of_a_rollback_whose_fact_it_has_already() -> None:
+    """A checkpoint and a WATCH of the key wait for that, also on an idle shard."""
+    beyond_own_end = CrossShard((1, 1), [(0, 1, 70), (1, 1, 70)])
+    participant = leader([EntryPayload(1, 60, [pushed(70, b"void", beyond_own_end)])], Knowledge([0, 1]))
+    assert participant.voided_count == 1
+    participant.take_entry()
+    assert participant.closed_ts >= participant.row_ts(0, b"k")
