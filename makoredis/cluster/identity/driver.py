@@ -233,6 +233,15 @@ class NodeIdentity:
                 f"node {node} reports that the cluster has declared this node lost; move its directory away to let it "
                 "rejoin as a new replica"
             )
+        if refusal.reason and self._may_follow_stranger():
+            self._has_met_data = True
+            with suppress(StorageError):
+                self._save(cluster_id="")
+
+    def _may_follow_stranger(self) -> bool:
+        """Whether this node has never voted, and has its cluster's id only from a caller that is gone."""
+        is_learnt = bool(self._store.identity.cluster_id) and not self._settings.invitation.cluster_id
+        return is_learnt and self.standing < Standing.FOUNDING and not self.callers()
 
     def passes(self, message: PeerMessage) -> bool:
         """Whether a node that is not admitted handles a message."""
@@ -261,11 +270,9 @@ class NodeIdentity:
         transport = self._transport
         if transport is None:
             return
-        for hello in self.callers():
-            if self._refusal_of(hello) is not None:  # its next call is refused with the reason
-                transport.callers.hang_up(NodeId(hello.node))
+        self._drop_refused(transport)
         with suppress(StorageError):  # the disk is full; the next tick tries again
-            self._learn_cluster()
+            self._learn_cluster(transport)
             self._advance(transport)
         if self._membership.metadata.is_settled():
             with suppress(Retryable, ClientError):
@@ -282,7 +289,12 @@ class NodeIdentity:
         if self._transport is not None:
             self._busy_until = self._transport.now() + BUSY_SECONDS
 
-    def _learn_cluster(self) -> None:
+    def _drop_refused(self, transport: Transport) -> None:
+        for hello in self.callers():
+            if self._refusal_of(hello) is not None:  # its next call is refused with the reason
+                transport.callers.hang_up(NodeId(hello.node))
+
+    def _learn_cluster(self, transport: Transport) -> None:
         if self._store.identity.cluster_id:
             return
         noted = self._committed().cluster_id
@@ -290,6 +302,7 @@ class NodeIdentity:
         found += [hello.credentials.cluster_id for hello in self.callers()]
         if cluster_id := next(filter(None, found), ""):
             self._save(cluster_id=cluster_id)
+            self._drop_refused(transport)  # another cluster's record must not admit this node
 
     def _advance(self, transport: Transport) -> None:
         own = [each for each in self._records() if each.id == self.directory_id]
@@ -323,7 +336,8 @@ class NodeIdentity:
 
     def _may_found(self, transport: Transport) -> bool:
         first, callers, now = self._latest(), self.callers(), transport.now()
-        self._has_met_data |= any(hello.credentials.standing is Standing.MEMBER for hello in callers)
+        standings = {hello.credentials.standing for hello in callers}
+        self._has_met_data |= not standings.isdisjoint((Standing.MEMBER, Standing.REPLACING))
         empty = {self._settings.id, *(NodeId(hello.node) for hello in callers)}
         if self.cluster_id or self._has_met_data or not first.votes(self._settings.id) or not has_quorum(first, empty):
             self._quorum_since = None

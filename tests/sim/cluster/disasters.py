@@ -72,11 +72,7 @@ class Mistakes(faults.World):
                 elsewhere = {node: (f"127.0.1.{100 + node}", 7100) for node in member.peers()}
                 stranger.settings = replace(member.settings, addresses=member.settings.addresses | elsewhere)
             else:
-                shutil.copytree(member.folder, stranger.folder, dirs_exist_ok=True)
-                stranger.rows = member.rows.snapshot()
-                file = stranger.folder / "identity.json"
-                other = {"cluster_id": "another", "directory_id": "another"}
-                file.write_text(json.dumps(json.loads(file.read_text()) | other))
+                copy_into_another_cluster(member, stranger)
             stranger.start()
             before = _history(stranger)
             self.run_until(self.clock.now + self.rng.randint(50, 1500) * MS)
@@ -99,6 +95,14 @@ class Mistakes(faults.World):
             recorded = {node: directory.id for node, directory in each.directories.items()}
             left += [f"{recorded} are recorded, of {directories}"] * (recorded != directories or bool(each.goal))
         return left
+
+
+def copy_into_another_cluster(member: Process, stranger: Process) -> None:
+    shutil.copytree(member.folder, stranger.folder, dirs_exist_ok=True)
+    stranger.rows = member.rows.snapshot()
+    file = stranger.folder / "identity.json"
+    other = {"cluster_id": "another", "directory_id": "another"}
+    file.write_text(json.dumps(json.loads(file.read_text()) | other))
 
 
 def _history(process: Process) -> tuple[object, ...]:

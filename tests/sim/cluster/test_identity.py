@@ -14,6 +14,7 @@ from makoredis.cluster.membership.members import notes_of
 from makoredis.cluster.net.messages import Standing
 from makoredis.consensus.core import ElectionRule
 from makoredis.storage.log import hard_state_op, load_hard_states
+from tests.sim.cluster.disasters import copy_into_another_cluster
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.sockets import PeerSocket
 from tests.sim.cluster.world import Network, World, replies
@@ -197,3 +198,23 @@ def test_a_new_node_at_a_dead_members_address_is_not_taken_over() -> None:
     assert (stranger.node.identity.standing, stranger.node.identity.cluster_id) == (Standing.EMPTY, "")
     assert sum("refused a peer" in line for line in stranger.lines) == 2
     assert world.leader().group().core.status().configuration.voters == (1, 2, 3)
+
+
+def test_an_emptied_node_that_has_met_a_stranger_first_rejoins_its_own_cluster() -> None:
+    world = World()
+    write_keys(world, 1)
+    for process in world.up():
+        process.crash()
+    member, emptied = world.node(1), world.node(3)
+    stranger = world.strangers[member.id] = Process(world, member.settings)
+    copy_into_another_cluster(member, stranger)
+    stranger.start()
+    emptied.wipe()
+    emptied.start()
+    world.until(lambda: emptied.node.identity.cluster_id == "another")
+    world.run(1000)
+    world.strangers.pop(member.id).crash()
+    member.start(), world.node(2).start()
+    world.until(lambda: votes_everywhere(world, emptied), 40_000)
+    assert emptied.node.identity.cluster_id == member.node.identity.cluster_id
+    assert world.ask(3, ["MGET", *KEYS]) == KEYS
