@@ -394,6 +394,8 @@ class World(Network):
                     status = group.participant.status()
                     counts = {name: status[name] for name in ("pending", "prepared", "locks", "waiting", "outcomes")}
                     left += [f"group {number}: {counts}"] * any(counts.values())
+                    table = group.participant.space.slot_table
+                    left += [f"shard {number} has slots to move"] * bool(table and table.goals)
             left += [f"{name} coordinates"] * bool(len(shards.coordinator))
             left += [f"{name} changes its shards"] * node.resizer.is_busy()
             left += [f"{name} lacks a watermark"] * bool({*shards.slots.shards} - {*shards.knowledge.watermarks})

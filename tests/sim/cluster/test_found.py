@@ -15,6 +15,9 @@ FOUND = {
     "a restarted node served nobody after a failed leadership transfer": ("listening", 7011),
     "abandoned attempts in a lock queue blocked a shard for ten seconds each": ("crowd", 20003),
     "a demoted voter got its vote back without having answered since": ("placed-replicas", 20002),
+    "the checker read the replicas during a slot migration": ("listening", 727941635),
+    "a checkpoint waited for ever for the timestamp of a rollback": ("lost-majority", 727940342),
+    "an emptied node kept the cluster id of a stranger": ("mistakes", 727941525),
 }
 
 
