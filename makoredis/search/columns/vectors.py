@@ -100,8 +100,8 @@ def _rows_of(places: Places, among: Places) -> Places:
     """Where some documents are, which are in order, as all places are."""
     if len(among) < len(places) >> 4:
         return spread(places.searchsorted(among), places.searchsorted(among, side="right"))
-    if not len(places):
-        return places
+    if not len(places) or not len(among):
+        return places[:0]
     is_meant = np.zeros(max(places[-1], among[-1]) + 1, np.bool_)
     is_meant[among] = True
     return np.flatnonzero(is_meant[places])

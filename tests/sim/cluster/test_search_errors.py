@@ -32,3 +32,12 @@ def test_dropping_documents_returns_the_error_of_any_shard(monkeypatch: pytest.M
     monkeypatch.undo()
     assert world.ask(1, "FT.DROPINDEX index DD") == "OK"
     assert world.ask(2, "FT._LIST") == []
+
+
+def test_the_filter_of_a_vector_query_may_match_nothing_on_a_shard() -> None:
+    world = ShardsWorld()
+    assert world.ask(1, "FT.CREATE index SCHEMA t TAG v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2") == "OK"
+    world.ask(1, "HSET a t x v AAAA", "HSET b t y v BBBB")
+    options = ["NOCONTENT", "PARAMS", "2", "near", "BBBB", "DIALECT", "2"]
+    assert world.ask(1, ["FT.SEARCH", "index", "@t:{x}=>[KNN 2 @v $near]", *options]) == [1, "a"]
+    assert world.ask(1, ["FT.SEARCH", "index", "@t:{z}=>[KNN 2 @v $near]", *options]) == [0]
