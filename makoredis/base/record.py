@@ -56,3 +56,12 @@ def wire_decoder(kind: Any) -> Callable[[bytes], Any]:
 
 wire_encode: Callable[[Any], bytes] = msgspec.msgpack.Encoder().encode
 """Raises: msgspec.EncodeError where a single string has 4 GB or more."""
+
+
+def to_wire_text(text: str) -> str:
+    """For a `str` field that may quote a client's bytes (`printable`): msgpack refuses text that is not UTF-8."""
+    return text.encode(errors="surrogateescape").decode("latin-1")
+
+
+def from_wire_text(text: str) -> str:
+    return text.encode("latin-1", "replace").decode(errors="surrogateescape")

@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from makoredis.base.record import Wire, field
+from makoredis.base.record import Wire, field, from_wire_text, to_wire_text
 from makoredis.commands.search.cursors import cursor_figures
 from makoredis.commands.search.engine import engine_of
 from makoredis.commands.search.questions import Asker, question
@@ -82,7 +82,7 @@ def _find(access: Access, definition: Definition, words: Sequence[bytes]) -> Fig
 
 def _refusals(found: Iterable[tuple[bytes, str]]) -> Refusals:
     pairs = list(found)
-    return Refusals(len(pairs), pairs[-1][1], pairs[-1][0]) if pairs else Refusals()
+    return Refusals(len(pairs), to_wire_text(pairs[-1][1]), pairs[-1][0]) if pairs else Refusals()
 
 
 # -- how it is shown
@@ -239,7 +239,7 @@ def _errors_reply(refusals: Sequence[Refusals], *, has_status: bool = False) -> 
     last = next((each for each in refusals if each.count), None)
     rows: list[tuple[bytes, Any]] = [
         (b"indexing failures", sum(each.count for each in refusals)),
-        (b"last indexing error", Simple(last.text if last else _NO_ERROR)),
+        (b"last indexing error", Simple(from_wire_text(last.text) if last else _NO_ERROR)),
         (b"last indexing error key", last.key if last else _NO_ERROR),
     ]
     if has_status:

@@ -134,6 +134,7 @@ class Looked(Wire):
     keys: list[bytes]
     number: int
     error: str = ""
+    """One character per byte (`to_wire_text`)."""
     micros: int = 0
     """How long it took."""
     series: list[Found] = field(default_factory=list)

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
-from makoredis.base.record import changed, wire_encode
+from makoredis.base.record import changed, to_wire_text, wire_encode
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
@@ -241,7 +241,7 @@ def _failed(operation: object, error: Error) -> bytes:
         return wire_encode(Voted([encode(error, 2)], [], is_refused=True))
     if operation is None or type(operation) is RunOnDefinitions:
         return wire_encode(Result(encode(error, 2), 0, [], Stop.FAILED))
-    return wire_encode(Looked([], 0, error.text.decode())) if type(operation) is Look else b""
+    return wire_encode(Looked([], 0, error.text.decode("latin-1"))) if type(operation) is Look else b""
 
 
 def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
@@ -252,7 +252,7 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     try:
         looked = _look(handlers, access, operation)
     except ClientError as error:
-        looked = Looked([], 0, as_sent(error, operation.words).text)
+        looked = Looked([], 0, to_wire_text(as_sent(error, operation.words).text))
     return changed(looked, micros=int((perf_counter() - started) * 1e6))
 
 
@@ -275,4 +275,4 @@ def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
         return Looked([], reply)
     if reply is None or isinstance(reply, bytes):
         return Looked([] if reply is None else [reply], access.database.size)
-    return Looked([], 0, reply.text.decode())
+    return Looked([], 0, reply.text.decode("latin-1"))

@@ -16,7 +16,7 @@ from itertools import accumulate
 from typing import Any
 
 from makoredis.base.errors import ClientError
-from makoredis.base.record import wire_encode
+from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.commands.scan import SCAN_TAKES
 from makoredis.commands.scan_options import parse_scan_options
@@ -177,7 +177,7 @@ class AllKeys:
         """One reply of what the shards have found. Raises: ClientError."""
         for part in parts:
             if part.error:
-                raise ClientError(part.error)
+                raise ClientError(from_wire_text(part.error))
         if operation.definition is not None:
             question = QUESTIONS[route.name]
             asker = Asker(session.protocol, self.clock.now_ms, engine_of(self.node.definitions()).kept)
@@ -244,7 +244,7 @@ class _Scan:
         self.runs += 1
         self.micros += looked.micros
         if looked.error:
-            self._answer(ClientError(looked.error))
+            self._answer(ClientError(from_wire_text(looked.error)))
             return
         self.found += [key for key in looked.keys if position_of(key) <= last]
         if 0 < looked.number <= last:
