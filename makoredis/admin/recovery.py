@@ -5,6 +5,7 @@ plan, which is then made again, can no longer change. An interrupted recovery is
 """
 
 import argparse
+import sys
 from collections.abc import Callable, Collection
 from contextlib import closing
 from dataclasses import replace
@@ -62,12 +63,19 @@ def run(client: Client, options: argparse.Namespace) -> Facts:
     nodes = _Nodes(client.address, status)
     recovery = Recovery(nodes.ask, status["answered_by"], options.lost)
     if not options.yes:
-        return recovery.describe(recovery.plan(), "Nothing was changed. To carry this out, add --yes.")
-    report = recovery.carry_out()
-    if not options.no_wait:
+        recovery.audit()
+        return recovery.report("Nothing was changed. To carry this out, add --yes.")
+    recovery.carry_out()
+    done = "The plan is carried out."
+    if options.no_wait:
+        return recovery.report(done)
+    try:
         client.wait_for(recovery.unfinished, lambda left: not left, "the lost nodes are still being removed")
-        report["text"] += "\nEvery shard has a leader. Add nodes to restore the number of replicas."
-    return report
+    except BaseException:  # a second run cannot list the partial transactions
+        report = recovery.report(done)
+        print(msgspec.json.encode(report).decode() if options.json else report["text"], file=sys.stderr)
+        raise
+    return recovery.report(f"{done}\nEvery shard has a leader. Add nodes to restore the number of replicas.")
 
 
 class _Nodes:
@@ -107,6 +115,9 @@ class Recovery:
         self._first = first
         self._lost = sorted(lost)
         self._survivors: dict[int, Survivor] = {}
+        self._orders: list[Order] = []
+        self._audits: dict[int, Audit] = {}
+        self._is_carried_out = False
 
     def plan(self) -> list[Order]:
         """Asks all survivors. Raises: Failed."""
@@ -129,32 +140,38 @@ class Recovery:
         except ClientError as error:
             raise Failed(str(error)) from None
 
-    def carry_out(self) -> Facts:
-        """Returns the report. Raises: Failed."""
+    def audit(self) -> None:
+        """Plans, and has the survivors search their logs for the `report`. Raises: Failed."""
+        self._orders = self.plan()
+        closed_ts = {order.shard: order.replica.closed_ts for order in self._orders if order.shard}
+        self._audits = {node: self._step(node, Audit, b"AUDIT", closed_ts) for node in self._survivors if closed_ts}
+
+    def carry_out(self) -> None:
+        """Raises: Failed."""
         self.plan()
         number = 1 + max((number for each in self._survivors.values() for number in each.lost.values()), default=0)
         for node in self._survivors:
             self._step(node, bool, b"FENCE", dict.fromkeys(self._lost, number))
-        orders = self.plan()
-        report = self.describe(orders, "The plan is carried out.")
-        for order in orders:
+        self.audit()
+        for order in self._orders:
             self._step(order.node, bool, b"FORCE", order)
-        return {**report, "is_carried_out": True}
+        self._is_carried_out = True
 
     def unfinished(self) -> list[str]:
         """What is still to happen after `carry_out`."""
-        states = [self._state(node) for node in self._survivors]
+        self._survivors = {node: self._state(node) for node in self._survivors}
+        states = self._survivors.values()
         led = {shard for each in states for shard, replica in each.replicas.items() if replica.is_leading}
         groups = {0, *max((each.shard_set for each in states), key=lambda each: each.version).replicated()}
         left = [f"{group_name(ShardId(shard))} has no leader" for shard in sorted(groups - led)]
         leaders = [each for each in states if each.replicas[0].is_leading]
         return left + [f"node {node} is still a member" for each in leaders for node in each.leaving]
 
-    def describe(self, orders: list[Order], ending: str) -> Facts:
-        """The plan for people and scripts. Raises: Failed."""
-        closed_ts = {order.shard: order.replica.closed_ts for order in orders if order.shard}
-        audits = {node: self._step(node, Audit, b"AUDIT", closed_ts) for node in self._survivors if closed_ts}
-        partial, unlisted_ts = partial_transactions(orders, audits), unlisted_until(orders, audits.values())
+    def report(self, ending: str) -> Facts:
+        """The plan for people and scripts, by what the survivors have said last."""
+        orders, audits = self._orders, self._audits
+        facts = {fact for each in self._survivors.values() for fact in each.facts}
+        partial, unlisted_ts = partial_transactions(orders, audits, facts), unlisted_until(orders, audits.values())
         lines = [f"lost: {_list(self._lost)}; surviving: {_list(sorted(self._survivors))}", *map(_order_line, orders)]
         lines.append(f"{'all other groups' if orders else 'all groups'} keep their majority and their data")
         for each in partial[:PARTIAL_LINES_MAX]:
@@ -164,7 +181,7 @@ class Recovery:
             lines.append(f"and {len(partial) - PARTIAL_LINES_MAX:,} more partial transactions; --json lists all")
         if unlisted_ts:
             lines.append(f"transactions up to {_time(unlisted_ts)} may be partial too: they are in no log any more")
-        elif closed_ts and not partial:
+        elif audits and not partial:
             lines.append("no cross-shard transaction is partial")
         return {
             "lost": self._lost,
@@ -172,7 +189,7 @@ class Recovery:
             "shards": [_order_facts(order) for order in orders],
             "partial_transactions": [msgspec.structs.asdict(each) for each in partial],  # type: ignore[arg-type]
             "unlisted_until_us": unlisted_ts or None,
-            "is_carried_out": False,
+            "is_carried_out": self._is_carried_out,
             "text": "\n".join([*lines, ending]),
         }
 

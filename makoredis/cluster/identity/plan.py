@@ -155,12 +155,17 @@ def _order(
     return Order(shard, node, replicas[node], nodes, term, max(timestamps), watermarks, facts, number, newest)
 
 
-def partial_transactions(orders: Iterable[Order], audits: Mapping[int, Audit]) -> list[Partial]:
-    """
+def partial_transactions(
+    orders: Iterable[Order], audits: Mapping[int, Audit], facts: Collection[ClosedEpochs]
+) -> list[Partial]:
+    """While a shard has no leader, they include transactions that its next leader will void everywhere.
+
     Args:
         audits: by survivor.
+        facts: all that the survivors know.
     """
     forced = {order.shard: order for order in orders}
+    intact = [fact for fact in facts if fact.shard not in forced]
     records: dict[tuple[int, int], dict[int, Transaction]] = {}
     for node, audit in audits.items():
         for each in audit.transactions:
@@ -171,12 +176,18 @@ def partial_transactions(orders: Iterable[Order], audits: Mapping[int, Audit]) -
         one = next(iter(by_shard.values()))
         if any(shard in forced and _is_broken(forced[shard], epoch, ts) for shard, epoch, ts in one.dependencies):
             continue
+        if any(_is_beyond(fact, *dependency) for dependency in one.dependencies for fact in intact):
+            continue
         participants = {shard for shard, _, ts in one.dependencies if ts == one.ts} - by_shard.keys()
         missing = sorted(each for each in participants & forced.keys() if one.ts > forced[each].replica.closed_ts)
         if missing:
             keys = [key for _, each in sorted(by_shard.items()) for key in each.keys]
             found.append(Partial(one.ts, sorted(by_shard), missing, keys))
     return sorted(found, key=lambda each: each.ts)
+
+
+def _is_beyond(fact: ClosedEpochs, shard: int, epoch: int, ts: int) -> bool:
+    return shard == fact.shard and fact.first <= epoch <= fact.last and ts > fact.final_ts
 
 
 def _is_broken(order: Order, epoch: int, ts: int) -> bool:

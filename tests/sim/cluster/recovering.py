@@ -35,8 +35,9 @@ def recovery(world: Network, lost: Collection[int]) -> Recovery:
 def recover(world: Network, lost: Collection[int]) -> dict[str, Any]:
     """With `--yes`. Returns the report once the recovery is over."""
     tool = recovery(world, lost)
-    report, end = tool.carry_out(), world.clock.now + PATIENCE_MS * MS
+    tool.carry_out()
+    end = world.clock.now + PATIENCE_MS * MS
     while left := tool.unfinished():
         assert world.clock.now < end, left
         world.run_until(world.clock.now + 200 * MS)
-    return report
+    return tool.report("")

@@ -18,6 +18,7 @@ FOUND = {
     "the checker read the replicas during a slot migration": ("listening", 727941635),
     "a checkpoint waited for ever for the timestamp of a rollback": ("lost-majority", 727940342),
     "an emptied node kept the cluster id of a stranger": ("mistakes", 727941525),
+    "a transaction that an intact shard's failover had voided was listed as partial": ("lost-majority", 367655610),
 }
 
 

@@ -1,9 +1,13 @@
 """`makoctl recover`, against simulated nodes."""
 
+from argparse import Namespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
+from makoredis.admin import recovery as command
+from makoredis.admin.makoctl import NotYet
 from makoredis.admin.wire import Failed
 from makoredis.base.errors import Fatal
 from makoredis.base.record import changed
@@ -100,6 +104,16 @@ def read_after_restarts(world: World, keys: list[str]) -> list[str]:
         process.start()
     world.run(3000)
     return world.ask(world.members[0], ["MGET", *keys])
+
+
+def test_the_list_is_shown_even_if_the_wait_times_out(monkeypatch, capsys) -> None:
+    world = five()
+    lost, keys = lagging_survivor(world)
+    monkeypatch.setattr(command, "Recovery", lambda *_: recovery(world, lost))
+    client = MagicMock(**{"wait_for.side_effect": NotYet("still in progress")})
+    with pytest.raises(NotYet):
+        command.run(client, Namespace(lost=lost, yes=True, no_wait=False, json=False))
+    assert f"lost on shard 1; keys: {keys[1]}" in capsys.readouterr().err
 
 
 def test_a_transaction_that_is_lost_on_one_shard_is_listed() -> None:
