@@ -73,8 +73,9 @@ class Admission:
             return True
         if route.name == "MAKO|RECOVER" or (route.name == "MAKO|JOIN" and argv[2].upper() == b"FIND"):
             # They are needed when no leader can confirm anything. Only then do the last known users decide.
-            leader = self._node.metadata.leader
-            return leader is None or not self._node.is_connected(leader)
+            leader, state = self._node.metadata.leader, self._node.metadata.core.state
+            is_heard = state.is_leader_live or state.is_quiesced  # a learner never campaigns, so it keeps its `leader`
+            return leader is None or not is_heard or not self._node.is_connected(leader)
         is_tuning = route.name == "CONFIG|SET" and _TUNED.issuperset(name.lower() for name in argv[2::2])
         if (is_tuning or route.name == "SHUTDOWN") and session.sock is not None and is_local(session.sock):
             return True

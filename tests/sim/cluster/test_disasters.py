@@ -45,8 +45,9 @@ def test_much_more_of_it(seed: int) -> None:
         kind(seed).run()
 
 
-def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it():
-    """With this seed, a restarted node holds MAKO RECOVER for a leader that has lost its majority."""
-    world = LostMajority(238509158)
+@pytest.mark.parametrize("seed", [238509158, 780002226], ids=["voter", "learner"])
+def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it(seed):
+    """With these seeds, a restarted node holds MAKO RECOVER for a leader that has lost its majority."""
+    world = LostMajority(seed)
     world.run()
     assert world.events["forced groups"]
