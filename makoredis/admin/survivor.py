@@ -3,7 +3,8 @@
 Nobody is left who could agree to that, so somebody has to decide it. In this order:
 
 1. the log of every group here gets one more entry, by which this node is its only member: whatever is in the log before
-   counts as committed. The entry has a new cluster id, and declares the other members lost;
+   counts as committed. The entry has a new cluster id, and declares the other members lost. In a shard, an entry
+   before it says how far the other shards know it to have come;
 2. the directory takes that id, so a node of the old cluster that turns up after all is refused.
 
 What is missing is what the lost nodes had acknowledged without this one. What was interrupted is simply begun again.
@@ -11,6 +12,7 @@ Several survivors, none of which need have every shard, use `recovery` instead.
 """
 
 import secrets
+from collections.abc import Iterable
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -25,6 +27,8 @@ from makoredis.base.ids import Index, ShardId, Term
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA, refounded
 from makoredis.cluster.group.loader import stored_set, stored_shards
+from makoredis.cluster.identity.evidence import first_contradiction, learn_from_log
+from makoredis.cluster.identity.plan import TERMS_AHEAD
 from makoredis.cluster.membership.members import (
     located,
     notes_of,
@@ -44,12 +48,18 @@ from makoredis.consensus.types import (
     encode_configuration,
 )
 from makoredis.data.config import DataConfig
+from makoredis.data.keyspace import Keyspace
 from makoredis.placement.model import Placement
 from makoredis.storage.directory import DataDirectory, Identity, worker_directories
 from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import EntryPayload, decode_payload
+from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade.migration import migrate
 
 
@@ -106,14 +116,48 @@ def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
         raise Fatal(f"--alone: node {name} has no data: it was a witness or not a member")
     alone = _sole_member(store, {shard: present for shard, (_, present) in groups.items()}, address, name)
     ops: Ops = []
+    knowledge = _stored_knowledge(store, groups.keys() - {METADATA})
     for shard, (log, present) in groups.items():
         if present.members() == alone.members():
             continue
         state = states.get(shard, HardState())
-        term, index = Term(state.term + 1), Index(log.last_index + 1)
-        ops += log.append_ops([Entry(term, index, EntryKind.CONFIGURATION, encode_configuration(alone))])
+        term, index, entries = Term(state.term + 1), Index(log.last_index + 1), []
+        if shard != METADATA:
+            entries = [_closing_entry(store, shard, knowledge, term, index)]
+            term, index = entries[0].term, Index(entries[0].index + 1)
+        ops += log.append_ops([*entries, Entry(term, index, EntryKind.CONFIGURATION, encode_configuration(alone))])
         ops.append(hard_state_op(shard, HardState(term, own, state.commit)))
     return ops
+
+
+def _stored_knowledge(store: Store, shards: Iterable[ShardId]) -> Knowledge:
+    knowledge = Knowledge([])
+    for shard in shards:
+        saved, entries = _stored_shard(store, shard)
+        tell_known(saved, knowledge)
+        learn_from_log(knowledge, shard, saved.facts, [record for _, record in saved.undecided], entries)
+    return knowledge
+
+
+def _closing_entry(store: Store, shard: ShardId, knowledge: Knowledge, term: Term, index: Index) -> Entry:
+    """Brings a log up to what the other shards know of it. It has at least this term, and at most this index."""
+    saved, entries = _stored_shard(store, shard)
+    facts = knowledge.closed.get(shard, [])
+    watermarks = [(epoch, ts) for (each, epoch), ts in knowledge.proven.items() if each == shard]
+    ends = [*watermarks, *((fact.last, fact.final_ts) for fact in facts)]
+    last = next((entry for entry in reversed(entries) if entry.kind == EntryKind.NORMAL), None)
+    closed_ts = saved.closed_ts if last is None else decode_payload(last.payload).closed_ts
+    final_ts = max(closed_ts, saved.rows_ts, knowledge.global_ts, *(ts for _, ts in ends))
+    term = Term(max([term, *(epoch for epoch, _ in ends)]) + TERMS_AHEAD)
+    payload = encode_payload(EntryPayload(term, final_ts, [], facts=facts))
+    return Entry(term, first_contradiction(entries, shard, facts, watermarks) or index, EntryKind.NORMAL, payload)
+
+
+def _stored_shard(store: Store, shard: ShardId) -> tuple[ShardCheckpoint, list[Entry]]:
+    """A shard's checkpoint, and the entries behind it."""
+    stored = StateTable(store.engine, shard).checkpoint
+    saved = decode_checkpoint(stored.blob) if stored.blob else Replica(shard, Keyspace()).checkpoint()
+    return saved, [entry for entry in load_log(store.engine, shard).entries if entry.index > stored.index]
 
 
 def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Address, name: str) -> Configuration:

@@ -8,7 +8,8 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers.
 `once` resends transfers under MAKO ONCE.
-`mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`.
+`mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
+`--alone`, after the survivors have restarted.
 Says how to repeat what fails.
 Consensus alone has `tests.sim.consensus.run`.
 """
@@ -47,6 +48,7 @@ SERVERS = {
     "once": once.World,
     "mistakes": disasters.Crowd,
     "lost-majority": disasters.LostMajority,
+    "restarted": disasters.Restarted,
     "upgrades": upgrades.Crowd,
 }
 KINDS = ("model", "cluster", *SERVERS)

@@ -8,6 +8,7 @@ from makoredis.base.ids import Index, NodeId, ShardId, Term
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.identity.evidence import first_contradiction, learn_from_log
 from makoredis.cluster.identity.plan import Audit, Order, ReplicaState, Survivor, Transaction
 from makoredis.cluster.identity.registry import without_lost
 from makoredis.cluster.membership.members import notes_of, numbered, wanted_members, with_notes, with_shards
@@ -15,9 +16,12 @@ from makoredis.cluster.net.messages import Standing
 from makoredis.cluster.node import Node
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.force import force
-from makoredis.consensus.types import Configuration, EntryKind
+from makoredis.consensus.types import Configuration, Entry, EntryKind
 from makoredis.txn.encoding import encode_payload
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
+from makoredis.txn.state.checkpoint import known_facts
+from makoredis.txn.state.follower import replica_of
+from makoredis.txn.watermark.tracker import Knowledge
 
 KEYS_MAX = 16
 """Of a transaction, so many keys are listed for each shard."""
@@ -30,7 +34,7 @@ def survey(node: Node) -> Survivor:
     shards, identity = node.shards, node.identity
     watermarks: dict[int, list[tuple[int, int]]] = {}
     facts: list[ClosedEpochs] = []
-    for knowledge in (shards.knowledge, shards.definitions.knowledge):
+    for knowledge in (shards.knowledge, shards.definitions.knowledge, _logged_knowledge(node)):
         for shard, mark in knowledge.watermarks.items():
             watermarks.setdefault(shard, []).append(mark)
         for (shard, epoch), ts in knowledge.proven.items():
@@ -54,6 +58,17 @@ def survey(node: Node) -> Survivor:
         shards.knowledge.global_ts,
         facts,
     )
+
+
+def _logged_knowledge(node: Node) -> Knowledge:
+    knowledge = Knowledge([])
+    knowledge.learn(known_facts(node.shards.knowledge))
+    for shard, group in node.shards.replicas.items():
+        if _state_of(group).has_data:
+            local = group.snapshot.local[shard]
+            replica = replica_of(local)
+            learn_from_log(knowledge, shard, replica.facts, local.unsettled(), _entries(node, group, replica.index))
+    return knowledge
 
 
 def _state_of(group: ShardReplica) -> ReplicaState:
@@ -95,11 +110,17 @@ def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
 
 def _records(node: Node, group: ShardReplica) -> Iterator[TransactionRecord]:
     yield from group.snapshot.local[group.shard].unsettled()
-    for entry in group.core.state.log.entries:
-        if not entry.index % ENTRIES_PER_HEARTBEAT:
-            node.keep_alive()
+    for entry in _entries(node, group, 0):
         if entry.kind == EntryKind.NORMAL:
             yield from decode_payload(entry.payload).transactions
+
+
+def _entries(node: Node, group: ShardReplica, after: int) -> Iterator[Entry]:
+    log = group.core.state.log
+    for entry in log.entries[max(0, after - log.base_index) :]:
+        if not entry.index % ENTRIES_PER_HEARTBEAT:
+            node.keep_alive()
+        yield entry
 
 
 def carry_out(node: Node, order: Order) -> None:
@@ -112,7 +133,9 @@ def carry_out(node: Node, order: Order) -> None:
     has_changed = state.log.last_term != seen.last_term or state.log.last_index < seen.last_index
     if has_changed or state.term >= order.term or state.installing is not None:
         raise ClientError(f"ERR {group_name(group.shard)} has changed since the plan was made; run the command again")
-    keep = _last_consistent(group, order)
+    uncommitted = state.log.entries[state.log.commit_index - state.log.base_index :]
+    wrong = first_contradiction(uncommitted, group.shard, order.facts, order.watermarks)
+    keep = state.log.last_index if wrong is None else Index(wrong - 1)
     current = state.membership.at(keep)
     members = _forced_cluster(node, current, order) if group.shard == METADATA else _forced_shard(current, order)
     final_ts = max(order.final_ts, _state_of(group).closed_ts)
@@ -120,20 +143,6 @@ def carry_out(node: Node, order: Order) -> None:
     group.announce()
     force(state, Term(order.term), keep, closing, members)
     console.log("warning", f"{group_name(group.shard)} has lost its majority, and continues from this node's replica")
-
-
-def _last_consistent(group: ShardReplica, order: Order) -> Index:
-    """An uncommitted entry of a failed leader may close an epoch elsewhere than the group has closed it since."""
-    log = group.core.state.log
-    for entry in log.entries[log.commit_index - log.base_index :]:
-        for fact in decode_payload(entry.payload).facts if entry.kind == EntryKind.NORMAL else ():
-            if fact.shard != group.shard or fact in order.facts:
-                continue
-            overlaps = any(each.first <= fact.last and fact.first <= each.last for each in order.facts)
-            is_passed = any(fact.first <= epoch <= fact.last and ts > fact.final_ts for epoch, ts in order.watermarks)
-            if overlaps or (is_passed and fact.last):
-                return Index(entry.index - 1)
-    return log.last_index
 
 
 def _forced_shard(current: Configuration, order: Order) -> Configuration:

@@ -14,8 +14,8 @@ from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import notes_of, placement_of
 from tests.sim.cluster import crowd, faults
 from tests.sim.cluster.node import Process
-from tests.sim.cluster.recovering import recover, recovery
-from tests.sim.cluster.world import MS, Client, replies
+from tests.sim.cluster.recovering import continue_alone, recover, recovery
+from tests.sim.cluster.world import MS, Client, replies, requests
 
 
 class Mistakes(faults.World):
@@ -217,3 +217,47 @@ class LostMajority(faults.World):
             process.crash()
         super()._make_peace()
         assert self._stored() == stored, "a restart has changed the data"
+
+
+class Restarted(LostMajority):
+    """The same where the survivors restart at once, so that only their disks tell how far the lost nodes had come.
+
+    Other transactions build on each other in a few lists. A sole survivor may continue with `--alone`.
+    """
+
+    LISTS = ("a", "b", "c", "d")
+
+    def _draw_faults(self) -> list[Callable[[], None]]:
+        return [*super()._draw_faults(), self._slow_down, self._transfer]
+
+    def _write(self) -> None:
+        super()._write()
+        for process in [] if self.is_over else self._any_up():
+            (one, other), value = self.rng.sample(self.LISTS, 2), len(self._writes)
+            both = f"MULTI / RPUSH {one} {value} / RPUSH {other} {value} / EXEC"
+            Client(process, requests(self.rng.choice((both, f"LSET {one} -1 {value}", f"LPOP {one} 2"))))
+
+    def heal(self) -> None:
+        for process in self.up() if self.is_over and not self._report else ():
+            process.crash()
+        super().heal()
+
+    def _recover(self, lost: list[NodeId]) -> None:
+        if len(self.members) > 1 or self.rng.random() < 0.3:
+            super()._recover(lost)
+            return
+        [survivor] = self.up()
+        survivor.crash()
+        continue_alone(survivor)
+        survivor.start()
+        self.events["alone"] += 1
+        shards = [{"id": shard} for shard in survivor.node.shards.slots.shards]
+        self._report = {"shards": shards, "partial_transactions": [], "unlisted_until_us": self.clock.now}
+
+    def _stored(self) -> set[str]:
+        found = {
+            str([[*(space.databases[0].get(name.encode()) or ())] for space in spaces for name in self.LISTS])
+            for spaces in self.copies()
+        }
+        assert len(found) == 1, "the replicas' lists differ"
+        return super()._stored() | found

@@ -1,4 +1,4 @@
-"""Runs `makoctl recover` against simulated nodes."""
+"""Runs `makoctl recover` and `makoredis --alone` against simulated nodes."""
 
 from collections.abc import Collection
 from typing import Any
@@ -6,7 +6,11 @@ from typing import Any
 import hiredis
 
 from makoredis.admin.recovery import Recovery
+from makoredis.admin.survivor import carry_on
 from makoredis.admin.wire import Refused
+from makoredis.base.config import FileConfig, NodeConfig
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.system import System
 from tests.sim.cluster.world import MS, Client, Network, replies
 
 PATIENCE_MS = 30_000
@@ -41,3 +45,9 @@ def recover(world: Network, lost: Collection[int]) -> dict[str, Any]:
         assert world.clock.now < end, left
         world.run_until(world.clock.now + 200 * MS)
     return tool.report("")
+
+
+def continue_alone(process: Process) -> None:
+    """For a stopped node."""
+    System.current = process
+    carry_on(FileConfig(), NodeConfig(name="survivor", id=process.id), process.folder)
