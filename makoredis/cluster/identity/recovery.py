@@ -23,8 +23,8 @@ from makoredis.txn.state.checkpoint import known_facts
 from makoredis.txn.state.follower import replica_of
 from makoredis.txn.watermark.tracker import Knowledge
 
-KEYS_MAX = 16
-"""Of a transaction, so many keys are listed for each shard."""
+KEYS_MAX = 4096
+"""Of a transaction, so many keys are listed for each shard. It may be a group commit of many clients."""
 ENTRIES_PER_HEARTBEAT = 256
 """A search of the log lets the node's followers know this often that it lives."""
 

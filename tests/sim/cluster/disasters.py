@@ -209,7 +209,11 @@ class LostMajority(faults.World):
             kept, shards = stored.intersection(keys), {slots.shard_of(key.encode()) for key in keys}
             if len(kept) == 1:
                 assert shards & forced and (kept <= listed or report["unlisted_until_us"]), f"{keys} is partial"
-            assert not listed.intersection(keys) or len(kept) == 1, f"{keys} is listed, and not partial"
+            for each in report["partial_transactions"]:
+                if not {*each["keys"]}.isdisjoint(keys):
+                    # A partial group commit may have members that need none of its missing shards.
+                    expected = 2 if shards.isdisjoint(each["missing"]) else 1
+                    assert len(kept) == expected, f"{keys} is listed, and {kept} is kept"
             if replies(client) == ["OK"]:
                 self.answered += 1
                 assert len(kept) == 2 or shards & forced, f"{keys} is lost on shards that have kept their majority"

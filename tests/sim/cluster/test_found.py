@@ -19,6 +19,7 @@ FOUND = {
     "a checkpoint waited for ever for the timestamp of a rollback": ("lost-majority", 727940342),
     "an emptied node kept the cluster id of a stranger": ("mistakes", 727941525),
     "a transaction that an intact shard's failover had voided was listed as partial": ("lost-majority", 367655610),
+    "the checker took every member of a partial group commit for partial": ("lost-majority", 654664424),
 }
 
 
