@@ -16,5 +16,14 @@ RETRIES: Final = 2
 WAKE_HINTS: Final = 2
 """A blocked client is told which key it is woken for."""
 
-LEVEL_MAX: Final = 2
+AGREED_ORDER: Final = 3
+"""Shards take transactions in an agreed timestamp order."""
+KEYED_GUARDS: Final = 3
+"""The forms of the guards that cluster clients keep in one block."""
+RESTORE: Final = 3
+"""What a restore and an archiver need of a node beyond level 2."""
+CHANGE_FEED: Final = 3
+"""Consumers of the change feed."""
+
+LEVEL_MAX: Final = 3
 """CONTRIBUTING.md says how to add a level."""
