@@ -19,7 +19,8 @@ from tests.cluster.test_tour import READY, Desk, steps_of
 from tools.ports import free_ports
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-OPERATIONS = (ROOT / "docs/operations.md").read_text(encoding="utf-8")
+PAGES = ("operations", "cluster-changes", "recovery", "security", "connecting", "monitoring", "tuning")
+OPERATIONS = "".join((ROOT / f"docs/{page}.md").read_text(encoding="utf-8") for page in PAGES)
 
 
 def blocks(page: str, language: str) -> list[str]:
@@ -77,7 +78,7 @@ def test_the_recipes_work_in_order(
 
 
 def test_the_metrics_and_fields_to_watch_exist(cluster: Cluster) -> None:
-    section = OPERATIONS.split("## Metrics and health")[1].split("\n## ")[0]
+    section = (ROOT / "docs/monitoring.md").read_text(encoding="utf-8").split("## Read the log")[0]
     first_cells = "".join(re.findall(r"^\|[^|]*", section, re.MULTILINE))
     named = {*re.findall(r"`([a-z]+_\w+)", first_cells), *re.findall(r"makoredis_\w+", section)}
     assert named

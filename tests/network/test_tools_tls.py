@@ -37,7 +37,7 @@ def test_the_host_name_counts_with_the_systems_authorities(
 def test_a_client_that_checks_names_accepts_the_certificate_of_the_docs(
     new_server: ServerFactory, tmp_path: Path
 ) -> None:
-    (recipe,) = re.findall(r"```\n(\$ openssl .*?)```", (ROOT / "docs/operations.md").read_text("utf-8"), re.DOTALL)
+    (recipe,) = re.findall(r"```\n(\$ openssl .*?)```", (ROOT / "docs/security.md").read_text("utf-8"), re.DOTALL)
     commands = "HOSTNAME=node1\n" + re.sub(r"(?m)^\$ ", "", recipe)
     subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True, capture_output=True)
     files = {"tls-cert-file": "node.crt", "tls-key-file": "node.key", "tls-ca-cert-file": "ca.crt"}
