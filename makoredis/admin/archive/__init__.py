@@ -5,5 +5,5 @@
 * writing: `archiver` drives `follower`, which fetches the logs from `nodes`, and `full_backups`; `pruning` has the
   rule for `--keep`
 * reading: `status` and `restore`, which uses `replay`; `moments` parses and prints times
-* `commands` has the command lines
+* `overview` shows what a cluster knows of its archives, and `commands` has the command lines
 """

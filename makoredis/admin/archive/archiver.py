@@ -17,7 +17,7 @@ from math import inf
 from threading import Thread
 
 from makoredis.admin.archive.archive import Archive, Stopped, report
-from makoredis.admin.archive.follower import Fetched, Follower, Gap, first_cursor
+from makoredis.admin.archive.follower import Fetched, Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import (
     FLUSHES_MAX,
     FULL_FOLDER,
@@ -68,6 +68,7 @@ class Archiver:
         self._attempts = self._failures = 0
         """Full backups that this run has begun, and how many of the last have failed."""
         self._backup_due = 0.0
+        self._backup_wanted_ts = 0
         self._advanced = (0, time.monotonic())
         """The newest restorable moment, and when it was last advanced or reported as stalled."""
         self.manifest: Manifest
@@ -148,7 +149,9 @@ class Archiver:
 
     def _round(self) -> bool:
         """Returns whether the nodes have more already."""
-        answers = self._nodes.hold(HoldRequest(self.manifest.history, self._archive.location, self._hold()))
+        request = HoldRequest(self.manifest.history, self._archive.location, self._hold(), self.manifest.id)
+        answers = self._nodes.hold(request)
+        self._backup_wanted_ts = max([self._backup_wanted_ts, *(each.backup_wanted_ts for each in answers.values())])
         failures = [link.failure for link in self._nodes.links.values()]
         if all(text.startswith(OTHER_HISTORY) for text in failures):
             raise self._other_history(failures[0])
@@ -166,11 +169,9 @@ class Archiver:
         return has_more
 
     def _hold(self) -> Hold:
-        cursor, restorable_ts = self.manifest.cursor, self.manifest.restorable_ts()
-        if cursor is None:
-            return Hold(self._policy.node_log_bytes, restorable_ts=restorable_ts)
-        fetched = {shard: position.index for shard, position in cursor.positions.items()}
-        return Hold(self._policy.node_log_bytes, fetched, cursor.last_shard, restorable_ts)
+        manifest = self.manifest
+        hold = hold_at(manifest.cursor, self._policy.node_log_bytes, manifest.restorable_ts())
+        return changed(hold, full_backup_ts=manifest.backups[-1].ts if manifest.backups else 0)
 
     def _followed(self, manifest: Manifest, answers: Answers) -> tuple[Manifest, bool]:
         if manifest.cursor is None:
@@ -236,7 +237,7 @@ class Archiver:
             return True
         last = manifest.backups[-1]
         is_log_long = manifest.log_bytes - last.log_bytes_before > max(LOG_BYTES_MIN, LOG_FACTOR * last.bytes)
-        return is_log_long or chain.end_ts - last.ts >= self._policy.full_every_us
+        return is_log_long or last.ts < self._backup_wanted_ts or chain.end_ts - last.ts >= self._policy.full_every_us
 
     def _with_finished_job(self, manifest: Manifest) -> Manifest:
         job = self._job

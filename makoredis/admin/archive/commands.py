@@ -1,4 +1,4 @@
-"""makoctl's commands on archives: `archive`, `archive-status` and `restore --at`."""
+"""makoctl's commands on archives: `archive`, `archive-status`, `full-backup` and `restore --at`."""
 
 import argparse
 import signal
@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Thread
 
+from makoredis.admin.archive import overview
 from makoredis.admin.archive.archive import Archive, Stopped, open_store
 from makoredis.admin.archive.archiver import Archiver, Policy
 from makoredis.admin.archive.moments import LATEST, duration_us, parse_moment
@@ -17,6 +18,7 @@ from makoredis.admin.backup_tool import Outcome
 from makoredis.admin.wire import Address, Failed
 from makoredis.base import scalars
 
+COMMANDS = ("archive", "archive-status", "full-backup")
 _PLACE = "a directory, or s3://BUCKET/PREFIX"
 
 
@@ -42,13 +44,20 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser], restore_pars
 def is_meant(options: argparse.Namespace) -> bool:
     """Whether a command line is about an archive."""
     if options.command != "restore":
-        return options.command in ("archive", "archive-status")
+        return options.command in COMMANDS
     is_archive = options.file.startswith("s3://") or Path(options.file).is_dir()
     return is_archive or options.at is not None or options.key_file is not None
 
 
+def status_lines(status: Outcome) -> list[str]:
+    """For `makoctl status`."""
+    return overview.status_lines(status)
+
+
 def run(address: Address, options: argparse.Namespace) -> Outcome:
     """Raises: Failed, Refused, OSError."""
+    if options.command == "full-backup":
+        return overview.full_backup(address, options.name, options.timeout, waits=not options.no_wait)
     if options.command == "restore" and options.at is None:
         raise Failed(f"{options.file}: to restore from an archive, name a moment: --at TIME, or --at {LATEST}")
     if Path(options.file).is_file():

@@ -13,6 +13,7 @@ from makoredis.admin.archive.nodes import Answers, Link, is_complete
 from makoredis.admin.wire import Refused
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
+from makoredis.cluster.state.log_retention import Hold
 from makoredis.data.effects import FlushDatabase
 from makoredis.server.transfer.archives import DIVERGED, Entries, ReadRequest
 from makoredis.txn.entries import ClosedEpochs, decode_payload
@@ -50,6 +51,14 @@ def first_cursor(answers: Answers) -> Cursor | None:
             return None
         positions[int(shard)] = Position(max(ends))
     return Cursor(positions, known.last, known.version, max(each.recoveries for each in answers.values()))
+
+
+def hold_at(cursor: Cursor | None, bytes_max: int, ts: int) -> Hold:
+    """Keeps the logs behind a cursor. Without one, it keeps all that they have."""
+    if cursor is None:
+        return Hold(bytes_max, restorable_ts=ts)
+    fetched = {shard: position.index for shard, position in cursor.positions.items()}
+    return Hold(bytes_max, fetched, cursor.last_shard, ts)
 
 
 class Follower:

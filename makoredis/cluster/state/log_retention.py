@@ -32,6 +32,10 @@ class Hold(Wire):
     """Whether this node has stopped keeping the log for it."""
     placed_us: int = 0
     """When a node got it from the archiver. Nodes pass their holds on, and the latest counts."""
+    location: str = ""
+    """Of an archive that is known by its id. Before the feature level `RESTORE`, the location is the hold's name."""
+    full_backup_ts: int = 0
+    """Of the newest full backup; 0: none, or unknown."""
 
     def fetched_index(self, shard: int) -> int:
         return self.fetched.get(shard, 0 if shard > self.last_shard else UNLIMITED)
@@ -51,7 +55,7 @@ class LogRetention:
 
     def __init__(self, files: LogFiles | None = None) -> None:
         self.holds: dict[str, Hold] = {}
-        """By the archive's location."""
+        """By name: the archive's id."""
         self.orphans: dict[int, KeptLog] = {}
         """By shard. `LocalReplicas` deletes such a log when it is no longer listed."""
         self.files = files

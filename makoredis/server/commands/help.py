@@ -200,8 +200,10 @@ _TEXTS = {
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
         "ARCHIVE HOLD|READ <request>",
         "    Keep and return this node's committed log; `makoctl archive` sends it.",
-        "ARCHIVE FORGET <location>",
+        "ARCHIVE FORGET <id>|<place>",
         "    Stop keeping this node's log for an archive that is no longer used.",
+        "ARCHIVE BACKUP <id>|<place>",
+        "    Have an archiver take a full backup; `makoctl full-backup` sends it.",
     ),
     "MEMORY": (
         "DOCTOR",

@@ -97,6 +97,7 @@ def local_status(server: "Server") -> Map:
             (b"shard_set", None if notes.shard_set is None else _set_status(notes.shard_set)),
             (b"placement", view.status()),
             *versions.cluster_status(),
+            *server.archives.status(),
         ]
     )
 

@@ -16,7 +16,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import ARCHIVE
+from makoredis.base.levels import ARCHIVE, RESTORE
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.messages import Advance, Holds
@@ -28,7 +28,7 @@ from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
 from makoredis.storage.log import decode_record
-from resp.replies import Reply
+from resp.replies import Map, Reply
 
 HOLDS_FILE = "archives"
 SAVE_SECONDS = 30.0
@@ -54,6 +54,8 @@ class HoldRequest(Wire):
     location: str
     hold: Hold | None
     """None only asks for the description."""
+    id: str = ""
+    """Of the archive. An archiver of level 2 sends none."""
 
 
 class Description(Wire):
@@ -69,6 +71,8 @@ class Description(Wire):
     led: list[int]
     recoveries: int
     """The number of the last recovery from a lost majority, which may have dropped committed entries."""
+    backup_wanted_ts: int = 0
+    """When this node was last asked for a full backup of the archive."""
 
 
 class ReadRequest(Wire):
@@ -118,6 +122,7 @@ class Archives:
         self._path = node.store.directory.path / HOLDS_FILE
         self._look_due = self._save_due = 0.0
         self._forgotten_us: dict[str, int] = {}
+        self._backup_wanted_ts: dict[str, int] = {}
         self._files = node.keepers.log_files
         self._load()
         node.shards.roster.is_archived = bool(self._retention.holds)
@@ -133,6 +138,25 @@ class Archives:
             "archive_age_ms": max(0, self._node.shards.wall_us // 1000 - restorable_ms) if holds else 0,
             "archive_kept_log_bytes": self._kept_bytes(),
         }
+
+    def status(self) -> list[tuple[Reply, Reply]]:
+        """Fields of MAKO STATUS."""
+        return [(b"archives", [self._archive_status(*pair) for pair in sorted(self._retention.holds.items())])]
+
+    def _archive_status(self, name: str, hold: Hold) -> Map:
+        return Map(
+            [
+                (b"id", name.encode() if hold.location else None),
+                (b"place", (hold.location or name).encode()),
+                (b"restorable_ts", hold.restorable_ts),
+                (b"age_ms", self._age_ms(hold) if hold.restorable_ts else None),
+                (b"full_backup_ts", hold.full_backup_ts),
+                (b"has_lapsed", int(hold.has_lapsed)),
+            ]
+        )
+
+    def _age_ms(self, hold: Hold) -> int:
+        return max(0, self._node.shards.wall_us - hold.restorable_ts) // 1000
 
     def _kept_bytes(self) -> int:
         """Of the log that is on the disk only for archivers."""
@@ -154,18 +178,18 @@ class Archives:
                 return _in_parts(self._read(_decode_read(argument)))
             if action == b"FORGET":
                 return int(self._forget(argument.decode()))
+            if action == b"BACKUP":
+                return self._want_backup(argument.decode())
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise ClientError("ERR invalid archive request") from None
-        raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET location")
+        raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET name | BACKUP name")
 
     def _hold(self, request: HoldRequest) -> Description:
-        node, holds = self._node, self._retention.holds
+        node = self._node
         history = self._checked_history(request.history)
         led = [int(shard) for shard, group in node.shards.groups.items() if group.is_settled()]
         if request.hold is not None:
-            if request.location not in holds and len(holds) >= HOLDS_MAX:
-                raise ClientError(f"ERR this node serves {HOLDS_MAX} archives; drop one with MAKO ARCHIVE FORGET")
-            holds[request.location] = changed(request.hold, placed_us=self._next_us(request.location))
+            self._place(request, request.hold)
             self._close_logs(led)
         logs = {shard: log for shard in (*node.shards.groups, *self._retention.orphans) if (log := self._log(shard))}
         if request.hold is not None and request.hold.fetched:
@@ -174,7 +198,30 @@ class Archives:
                     logs[shard] = KeptLog(*file[1:])
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         recoveries = max(node.identity.lost().values(), default=0)
-        return Description(history, node.settings.id, members, node.shards.slots.set, logs, led, recoveries)
+        wanted_ts = self._backup_wanted_ts.get(request.id, 0)
+        return Description(history, node.settings.id, members, node.shards.slots.set, logs, led, recoveries, wanted_ts)
+
+    def _place(self, request: HoldRequest, hold: Hold) -> None:
+        holds = self._retention.holds
+        if request.id and self._node.levels.active >= RESTORE:
+            name, hold = request.id, changed(hold, location=request.location)
+            if name not in holds and request.location in holds:  # its name at the earlier level
+                self._retire(request.location)
+        else:
+            name, hold = request.location, changed(hold, location="", full_backup_ts=0)
+        if name not in holds and len(holds) >= HOLDS_MAX:
+            raise ClientError(f"ERR this node serves {HOLDS_MAX} archives; drop one with MAKO ARCHIVE FORGET")
+        holds[name] = changed(hold, placed_us=self._next_us(name))
+
+    def _want_backup(self, name: str) -> list[Reply]:
+        """Returns the request's timestamp, and the ids of the archives. Their next holds pick the request up."""
+        self._node.levels.require(RESTORE, "MAKO ARCHIVE BACKUP")
+        holds, now_ts = self._retention.holds, self._node.shards.wall_us
+        ids = [id for id, hold in holds.items() if hold.location and name in ("", id, hold.location)]
+        if not ids:
+            raise ClientError("ERR no such archive has an archiver of this version; `makoctl status` lists them")
+        self._backup_wanted_ts.update(dict.fromkeys(ids, now_ts))
+        return [now_ts, *(id.encode() for id in ids)]
 
     def _read(self, request: ReadRequest) -> Entries:
         node, shard, after = self._node, ShardId(request.shard), request.after_index
@@ -262,14 +309,23 @@ class Archives:
     def _next_us(self, location: str) -> int:
         return max(self._node.shards.wall_us, self._changed_us(location) + 1)
 
-    def _forget(self, location: str) -> bool:
-        is_known = location in self._retention.holds or location in self._forgotten_us
-        if is_known:  # a node with a faster clock may have got the last hold
-            self._drop(location, self._next_us(location) + 1000 * self._node.settings.max_clock_offset_ms)
-        return is_known
+    def _forget(self, name: str) -> bool:
+        """By an archive's id or its location."""
+        names = [each for each, hold in self._retention.holds.items() if name in (each, hold.location or each)]
+        if len(names) > 1:
+            raise ClientError(f"ERR several archives have this place; name one by its id: {', '.join(names)}")
+        if names or name in self._forgotten_us:
+            self._retire(names[0] if names else name)
+            return True
+        return False
+
+    def _retire(self, name: str) -> None:
+        """A node with a faster clock may have got the last hold."""
+        self._drop(name, self._next_us(name) + 1000 * self._node.settings.max_clock_offset_ms)
 
     def _drop(self, location: str, at_us: int) -> None:
         self._retention.holds.pop(location, None)
+        self._backup_wanted_ts.pop(location, None)
         if self._node.is_replicated:
             latest = sorted({**self._forgotten_us, location: at_us}.items(), key=lambda pair: pair[1])
             self._forgotten_us = dict(latest[-FORGOTTEN_MAX:])
@@ -285,7 +341,8 @@ class Archives:
         self._release()
         for location, hold in sorted(retention.holds.items(), key=lambda pair: pair[1].restorable_ts):
             if not hold.has_lapsed and (reason := self._reason_to_lapse(hold)):
-                console.log("warning", f"the log is no longer kept for the archive {location}: {reason}")
+                place = hold.location or location
+                console.log("warning", f"the log is no longer kept for the archive {place}: {reason}")
                 retention.holds[location] = changed(hold, has_lapsed=True)
                 self._release()
                 self._reclaim()
