@@ -13,6 +13,7 @@ from contextlib import closing
 from pathlib import Path
 from types import FrameType
 
+from makoredis.admin.arguments import directory, host_and_port
 from makoredis.admin.key_tools import add_server_options, address_of, carry_out
 from makoredis.admin.progress import Progress
 from makoredis.admin.replay import Replay, history_parser
@@ -20,7 +21,7 @@ from makoredis.admin.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.tls_options import add_options, tls_of
 from makoredis.admin.verify import verify
 from makoredis.admin.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
-from makoredis.base.addresses import address_text, read_address
+from makoredis.base.addresses import address_text
 
 
 def main(arguments: list[str]) -> int:
@@ -45,7 +46,8 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source Redis")
     parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
-    parser.add_argument("--folder", help="directory for the temporary copy of the data (default: the system's)")
+    folder = "directory for the temporary copy of the data (default: the system's)"
+    parser.add_argument("--folder", type=directory, help=folder)
     parser.add_argument("--replace", action="store_true", help="overwrite existing keys")
     parser.add_argument("--verify", action="store_true", help="compare all values with the source at the end")
     add_options(parser, "source-")
@@ -55,10 +57,8 @@ def _parser() -> argparse.ArgumentParser:
 
 def _place(text: str) -> tuple[str, int]:
     host, _, port = text.rpartition(":")
-    try:
-        return read_address(f"{host or '127.0.0.1'}:{port}")
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
+    is_local = not host and port.isdigit()
+    return host_and_port(f"127.0.0.1:{port}" if is_local else text)
 
 
 class Follower:

@@ -5,14 +5,16 @@ import os
 import sys
 from collections.abc import Callable
 
+from makoredis.admin import arguments
 from makoredis.admin.tls_options import add_options, tls_of
 from makoredis.admin.wire import Address, Failed, Refused
 
 
 def add_server_options(parser: argparse.ArgumentParser) -> None:
     """For `address_of`."""
-    parser.add_argument("--host", default="127.0.0.1", help="host of the makoredis server (default: 127.0.0.1)")
-    parser.add_argument("--port", type=int, default=6380, help="port of the makoredis server (default: 6380)")
+    of_server = "of the makoredis server (default: %(default)s)"
+    parser.add_argument("--host", type=arguments.host, default="127.0.0.1", help=f"host {of_server}")
+    parser.add_argument("--port", type=arguments.port, default=6380, help=f"port {of_server}")
     parser.add_argument("--user", default="default", help="ACL user name (default: the user `default`)")
     secret = os.environ.get("MAKOREDIS_PASSWORD", "")
     parser.add_argument("--password", default=secret, help="password (default: $MAKOREDIS_PASSWORD)")

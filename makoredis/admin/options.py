@@ -5,14 +5,12 @@ for nothing. The options that all commands share may come before a command or be
 """
 
 import argparse
-import math
 import os
 from collections.abc import Sequence
 
-from makoredis.admin import balancing, recovery, resharding
+from makoredis.admin import arguments, balancing, recovery, resharding
 from makoredis.admin.archive import commands as archive_commands
 from makoredis.admin.tls_options import add_options
-from makoredis.base.addresses import PORT_MAX, read_address
 from makoredis.base.config import DEFAULT_PORT
 from makoredis.base.ids import NODE_ID_MAX
 
@@ -22,10 +20,10 @@ STATUS_SECONDS = 5.0
 DEFAULTS = {"host": "127.0.0.1", "port": DEFAULT_PORT, "user": None, "timeout": None, "no_wait": False, "json": False}
 
 
-def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
+def parse(words: Sequence[str] | None) -> argparse.Namespace:
     """What the command line says; ends the process with status 2 if that is nothing."""
     parser = _parser()
-    options = parser.parse_args(arguments)
+    options = parser.parse_args(words)
     if options.timeout is None:
         options.timeout = STATUS_SECONDS if options.command in ("status", "health") else CHANGE_SECONDS
     if options.command == "each" and not any(options.words):
@@ -69,10 +67,13 @@ def _parser() -> argparse.ArgumentParser:
     commands.add("snapshot", "write a checkpoint on the node at --host and --port")
     each = commands.add("each", "run a Redis command on every node, to change per-node settings such as users")
     each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")
-    commands.add("backup", "write a consistent backup to a file").add_argument("file", help="the file to write")
-    commands.add("check", "verify a backup and show what it holds").add_argument("file", help="the backup file")
+    backup = commands.add("backup", "write a consistent backup to a file")
+    backup.add_argument("file", type=arguments.file, help="the file to write")
+    check = commands.add("check", "verify a backup and show what it holds")
+    check.add_argument("file", type=arguments.file, help="the backup file")
     restore = commands.add("restore", "load a backup, or a moment of an archive, into an empty cluster")
-    restore.add_argument("file", metavar="FILE|PLACE", help="a file of `makoctl backup`, or an archive")
+    source = "a file of `makoctl backup`, or an archive"
+    restore.add_argument("file", type=arguments.archive_place, metavar="FILE|PLACE", help=source)
     restore.add_argument("--replace", action="store_true", help="delete all data in the cluster first")
     archive_commands.add_parsers(commands.add, restore)
     return parser
@@ -96,13 +97,13 @@ def _shared() -> argparse.ArgumentParser:
     """The options of all commands. What is not given leaves no trace, so that neither place overrules the other; for
     that each place needs options of its own, as defaults are theirs."""
     shared = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
-    shared.add_argument("--host", help="host of any node of the cluster (default: 127.0.0.1)")
-    shared.add_argument("-p", "--port", type=_port, help=f"client port of that node (default: {DEFAULT_PORT})")
+    shared.add_argument("--host", type=arguments.host, help="host of any node of the cluster (default: 127.0.0.1)")
+    shared.add_argument("-p", "--port", type=arguments.port, help=f"client port of that node (default: {DEFAULT_PORT})")
     shared.add_argument("--user", help="ACL user name (default: the user `default`)")
     shared.add_argument("-a", "--password", help="password (default: $MAKOREDIS_PASSWORD)")
     add_options(shared)
     patience = "seconds to wait (default: 120; status, health: 5)"
-    shared.add_argument("--timeout", type=_seconds, metavar="S", help=patience)
+    shared.add_argument("--timeout", type=arguments.timeout, metavar="S", help=patience)
     shared.add_argument("--no-wait", action="store_true", help="return as soon as a change is accepted")
     shared.add_argument("--json", action="store_true", help="print JSON")
     return shared
@@ -118,28 +119,14 @@ def _node(text: str) -> int:
     return _whole_number(text, NODE_ID_MAX, "the id of a node")
 
 
-def _port(text: str) -> int:
-    return _whole_number(text, PORT_MAX, "a port")
-
-
 def _shard(text: str) -> str:
     return text if text.lower() == "all" else str(_whole_number(text, NODE_ID_MAX, "'all' or the id of a shard"))
 
 
-def _seconds(text: str) -> float:
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = -1.0
-    if not 0 <= seconds < math.inf:
-        raise argparse.ArgumentTypeError(f"'{text}' is not a number of seconds")
-    return seconds
-
-
 def _address(text: str) -> str:
     try:
-        read_address(text)
-    except ValueError:
+        arguments.host_and_port(text)
+    except argparse.ArgumentTypeError:
         raise argparse.ArgumentTypeError(f"'{text}' is not host:peer-port") from None
     return text
 

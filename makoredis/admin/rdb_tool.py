@@ -17,6 +17,7 @@ from itertools import islice
 from pathlib import Path
 from threading import Event, Thread
 
+from makoredis.admin.arguments import file as local_file
 from makoredis.admin.definitions import catalog_of, define, taken_entries, usable_entries
 from makoredis.admin.held_deadlines import HeldDeadlines
 from makoredis.admin.key_tools import add_server_options, address_of, carry_out
@@ -84,7 +85,7 @@ def _parser() -> argparse.ArgumentParser:
     }
     for name, text in texts.items():
         action = actions.add_parser(name, help=text, description=f"{text[0].upper()}{text[1:]}.")
-        action.add_argument("file", metavar="FILE.rdb", help=f"the RDB file to {name}")
+        action.add_argument("file", type=local_file, metavar="FILE.rdb", help=f"the RDB file to {name}")
         add_server_options(action)
         if name == "import":
             action.add_argument("--replace", action="store_true", help="overwrite existing keys")

@@ -4,6 +4,7 @@ The cluster is changed only when everything is downloaded, verified and replayed
 in a temporary file, so that memory is needed for one shard at a time.
 """
 
+import argparse
 import sys
 import tempfile
 from collections import Counter
@@ -13,7 +14,7 @@ from contextlib import closing
 from makoredis.admin import backup_tool
 from makoredis.admin.archive.archive import Archive
 from makoredis.admin.archive.format import FullBackup, Manifest
-from makoredis.admin.archive.moments import moment_text
+from makoredis.admin.archive.moments import LATEST, moment_text
 from makoredis.admin.archive.replay import Replay, Spool
 from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.backup_tool import Deadlines, Outcome, Restored
@@ -44,6 +45,14 @@ class _Phases:
 
     def end(self) -> None:
         self._progress.end()
+
+
+def run(archive: Archive, address: Address, options: argparse.Namespace) -> Outcome:
+    """The command. Raises: Failed, Refused."""
+    try:
+        return restore(archive, address, None if options.at == LATEST else options.at, replaces=options.replace)
+    except KeyboardInterrupt:
+        raise Failed("interrupted; if keys were written already, run again with --replace") from None
 
 
 def restore(archive: Archive, address: Address, ts: int | None, *, replaces: bool) -> Outcome:
