@@ -42,7 +42,7 @@ NO_PASSWORD = "the cluster requires a password: set MAKOREDIS_PASSWORD, and --us
 _ON_MEMBERS = ("remove", "drain", "undrain", "transfer", "promote")
 _PLANNED = ("add", "replace", "promote", "spread")
 """These are done when the planner has given the nodes their share."""
-_ON_FILES = ("backup", "check", "restore", "archive", "archive-status")
+_ON_FILES = ("backup", "check", "restore", *archive_commands.COMMANDS)
 _RETRIED = (b"TRYAGAIN", b"CLUSTERDOWN")
 _LAGGING = "not caught up"
 _LOOKS = ("STATUS", "HEALTH", "SLOTS", "PLAN")
@@ -492,6 +492,8 @@ def table(status: Status) -> str:
         lines += ["", *_shard_lines(status)]
     if placement and (more := balancing.status_lines(placement)):
         lines += ["", *more]
+    if more := archive_commands.status_lines(status):
+        lines += ["", *more]
     if "health" in status:
         lines += ["", *balancing.health_lines(status["health"])]
     for text in status.get("warnings", ()):
@@ -563,6 +565,8 @@ def main(arguments: list[str] | None = None) -> int:
     client = Client(address, options.timeout)
     try:
         result = _files(address, options) if options.command in _ON_FILES else run(client, options)
+        if not result and options.command in archive_commands.COMMANDS:
+            return 0  # it has printed its own output
         is_unhealthy = options.command == "health" and result["verdict"] != "healthy"
         is_unhealthy |= options.command == "archive-status" and bool(result.get("damage"))
         return _show(result, as_json=options.json) or int(is_unhealthy)

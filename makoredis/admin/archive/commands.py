@@ -2,41 +2,39 @@
 
 import argparse
 import signal
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import Thread
 
-from makoredis.admin.archive import overview
+from makoredis.admin import arguments
+from makoredis.admin.archive import overview, restore
 from makoredis.admin.archive.archive import Archive, Stopped, open_store
 from makoredis.admin.archive.archiver import Archiver, Policy
-from makoredis.admin.archive.moments import LATEST, duration_us, parse_moment
-from makoredis.admin.archive.restore import restore
+from makoredis.admin.archive.moments import LATEST
 from makoredis.admin.archive.status import status
 from makoredis.admin.backup_tool import Outcome
 from makoredis.admin.wire import Address, Failed
-from makoredis.base import scalars
 
 COMMANDS = ("archive", "archive-status", "full-backup")
-_PLACE = "a directory, or s3://BUCKET/PREFIX"
+_PLACE = arguments.ARCHIVE_FORMS
 
 
 def add_parsers(add: Callable[[str, str], argparse.ArgumentParser], restore_parser: argparse.ArgumentParser) -> None:
     """The command lines, each added by its name and a line of help."""
     archive = add("archive", "back up continuously, so that any moment can be restored; runs until it is stopped")
-    archive.add_argument("file", type=_place, metavar="PLACE", help=_PLACE)
+    archive.add_argument("file", type=arguments.archive_place, metavar="PLACE", help=_PLACE)
     keep = "how far back moments stay restorable (default: 7d)"
-    archive.add_argument("--keep", type=_duration, default="7d", metavar="DURATION", help=keep)
+    archive.add_argument("--keep", type=arguments.duration, default="7d", metavar="DURATION", help=keep)
     full = "time between full backups (default: 24h)"
-    archive.add_argument("--full-every", type=_duration, default="24h", metavar="DURATION", help=full)
+    archive.add_argument("--full-every", type=arguments.duration, default="24h", metavar="DURATION", help=full)
     bound = "how much unfetched log each node keeps on its disk (default: 1gb)"
-    archive.add_argument("--node-log-max", type=_size, default="1gb", metavar="BYTES", help=bound)
+    archive.add_argument("--node-log-max", type=arguments.size, default="1gb", metavar="BYTES", help=bound)
     shown = add("archive-status", "show an archive's restorable periods, full backups and flushes")
-    shown.add_argument("file", type=_place, metavar="PLACE", help=_PLACE)
+    shown.add_argument("file", type=arguments.archive_place, metavar="PLACE", help=_PLACE)
     shown.add_argument("--verify", action="store_true", help="read and check every object")
     at = "restore this moment from an archive: 2026-12-27T09:41:07.250Z, '10 minutes ago' or latest"
-    restore_parser.add_argument("--at", type=_moment, metavar="TIME", help=at)
+    restore_parser.add_argument("--at", type=arguments.moment, metavar="TIME", help=at)
     for parser in (archive, shown, restore_parser):
         parser.add_argument("--key-file", metavar="FILE", help="the key that the archive is encrypted with")
 
@@ -66,47 +64,10 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
     if options.command == "archive-status":
         return status(archive, verifies=options.verify)
     if options.command == "restore":
-        try:
-            return restore(archive, address, None if options.at == LATEST else options.at, replaces=options.replace)
-        except KeyboardInterrupt:
-            raise Failed("interrupted; if keys were written already, run again with --replace") from None
+        return restore.run(archive, address, options)
     for number in (signal.SIGINT, signal.SIGTERM):
         # The handler may interrupt this thread while it holds the event's lock.
         signal.signal(number, lambda *_: Thread(target=archive.stop.set).start())
     with suppress(Stopped):
         Archiver(archive, address, Policy(options.keep, options.full_every, options.node_log_max)).run()
     return {"archive": archive.location, "text": f"{archive.location}: the archiver has stopped"}
-
-
-def _place(text: str) -> str:
-    if not text:
-        raise argparse.ArgumentTypeError(f"an archive is {_PLACE}")
-    return text
-
-
-def _duration(text: str) -> int:
-    try:
-        duration = duration_us(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
-    if duration < 1_000_000:
-        raise argparse.ArgumentTypeError(f"'{text}' is less than a second")
-    return duration
-
-
-def _size(text: str) -> int:
-    try:
-        size = scalars.number(text, scalars.BYTES)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(f"'{text}' {error}") from None
-    if not 0 < size < 1 << 60:
-        raise argparse.ArgumentTypeError(f"'{text}' is not a positive size")
-    return size
-
-
-def _moment(text: str) -> int | str:
-    try:
-        ts = parse_moment(text, time.time_ns() // 1000)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
-    return LATEST if ts is None else ts
