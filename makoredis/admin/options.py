@@ -90,15 +90,17 @@ class _Commands:
 
     def add(self, name: str, text: str) -> argparse.ArgumentParser:
         description = f"{text[0].upper()}{text[1:]}."
-        return self.commands.add_parser(name, help=text, description=description, parents=[self.shared])
+        shared = _shared(port_flags=("-p",)) if name == "serve-replicas" else self.shared  # its --port is its own
+        return self.commands.add_parser(name, help=text, description=description, parents=[shared])
 
 
-def _shared() -> argparse.ArgumentParser:
+def _shared(port_flags: Sequence[str] = ("-p", "--port")) -> argparse.ArgumentParser:
     """The options of all commands. What is not given leaves no trace, so that neither place overrules the other; for
     that each place needs options of its own, as defaults are theirs."""
     shared = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
     shared.add_argument("--host", type=arguments.host, help="host of any node of the cluster (default: 127.0.0.1)")
-    shared.add_argument("-p", "--port", type=arguments.port, help=f"client port of that node (default: {DEFAULT_PORT})")
+    port = f"client port of that node (default: {DEFAULT_PORT})"
+    shared.add_argument(*port_flags, dest="port", type=arguments.port, help=port)
     shared.add_argument("--user", help="ACL user name (default: the user `default`)")
     shared.add_argument("-a", "--password", help="password (default: $MAKOREDIS_PASSWORD)")
     add_options(shared)
