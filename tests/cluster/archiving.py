@@ -46,13 +46,13 @@ class Archiver:
         self.place = [str(place or folder / "archive"), *(["--key-file", str(key)] if key else [])]
         self.log_path = folder / "archiver.log"
         self.process: subprocess.Popen[bytes] | None = None
-        self._program = ["-c", QUICK] if is_quick else ["-m", "makoredis.admin.makoctl"]
+        self.program = ["-c", QUICK] if is_quick else ["-m", "makoredis.admin.makoctl"]
 
-    def start(self, node: Node, *options: str) -> "Archiver":
+    def start(self, node: Node, *options: str, tree: Path = ROOT) -> "Archiver":
         assert self.process is None
-        words = [sys.executable, *self._program, "--port", str(node.port), "archive", *self.place, *options]
+        words = [sys.executable, *self.program, "--port", str(node.port), "archive", *self.place, *options]
         with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(words, cwd=ROOT, stdout=log, stderr=log)
+            self.process = subprocess.Popen(words, cwd=tree, stdout=log, stderr=log)
         return self
 
     def stop(self, number: int = signal.SIGTERM) -> int:

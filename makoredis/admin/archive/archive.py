@@ -6,14 +6,23 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from math import inf
 from pathlib import Path
 from threading import Event
 from typing import TypeVar
 
-from makoredis.admin.archive.format import MANIFEST, Manifest, decode_manifest
+from makoredis.admin.archive.format import MANIFEST, MANIFEST_COPY, Manifest, decode_manifest
 from makoredis.admin.archive.sealing import Damaged, read_key, seal, unseal
-from makoredis.admin.archive.stores import Conflict, DirectoryStore, Misconfigured, Store, Unavailable, missing_extra
+from makoredis.admin.archive.stores import (
+    Conflict,
+    DirectoryStore,
+    Full,
+    Misconfigured,
+    Store,
+    Unavailable,
+    missing_extra,
+)
 from makoredis.admin.wire import Failed
 from makoredis.base import console
 from makoredis.base.record import changed, wire_encode
@@ -61,7 +70,9 @@ class Archive:
         """Infinite: even a failure that needs an operator is retried."""
         self.stop = Event()
         self._key = None if key_file is None else read_key(Path(key_file))
-        self._id = ""
+        self.damage = ""
+        """What is wrong with the manifest, if its copy was read."""
+        self._id = self._nonce = ""
         self._version: str | None = None
 
     def retried(self, operation: Callable[[], T], seconds_max: float = inf) -> T:
@@ -89,13 +100,23 @@ class Archive:
     # -- the manifest
 
     def find_manifest(self) -> Manifest | None:
-        """None if the place has no archive."""
+        """The copy stands in for a damaged or missing one. None if the place has no archive."""
         found = self.retried(lambda: self.store.get(MANIFEST))
-        if found is None:
-            self._version = None
-            return None
-        manifest = decode_manifest(unseal(found[0], MANIFEST, self._key, f"{self.location}/{MANIFEST}"))
-        self._id, self._version = manifest.id, found[1]
+        self._version = None if found is None else found[1]
+        try:
+            manifest, self.damage = self._decoded(found, MANIFEST), ""
+        except Damaged as damage:
+            copy = self.retried(lambda: self.store.get(MANIFEST_COPY))
+            if copy is None and found is None:
+                return None
+            try:
+                manifest = self._decoded(copy, MANIFEST_COPY)
+            except Damaged as second:
+                raise Damaged(f"{damage}, and {second}") from None
+            if not self.damage:
+                report("warning", f"{damage}; using {MANIFEST_COPY}")
+            self.damage = str(damage)
+        self._id = manifest.id
         return manifest
 
     def manifest(self) -> Manifest:
@@ -104,20 +125,35 @@ class Archive:
             raise Failed(f"{self.location}: there is no archive (no file `{MANIFEST}`)")
         return manifest
 
+    def check_copy(self) -> None:
+        """Raises: Damaged. An archive that only version 0.2.0 has written has no copy."""
+        if copy := self.retried(lambda: self.store.get(MANIFEST_COPY)):
+            self._decoded(copy, MANIFEST_COPY)
+
+    def _decoded(self, found: tuple[bytes, str] | None, name: str) -> Manifest:
+        if found is None:
+            raise Damaged(f"{self.location}/{name} is missing")
+        return decode_manifest(unseal(found[0], MANIFEST, self._key, f"{self.location}/{name}"))
+
     def commit(self, manifest: Manifest) -> Manifest:
-        """Replaces the manifest that was last read or written here. Raises: Conflict."""
+        """Replaces the manifest that was last read or written here, and then its copy. Raises: Conflict, Full."""
         manifest = changed(manifest, nonce=secrets.token_hex(8))
         sealed = seal(wire_encode(manifest), MANIFEST, self._key)
         try:
-            self._version = self.retried(lambda: self.store.swap(MANIFEST, sealed, self._version))
+            self._swap(sealed)
         except Conflict:
-            # An earlier attempt may have succeeded although its response was lost.
-            found = self.retried(lambda: self.store.get(MANIFEST))
-            if found is None or found[0] != sealed:
+            found = self.find_manifest()
+            if found is not None and self.damage and found.nonce == self._nonce and self._version is not None:
+                self._swap(sealed)  # damage has changed its version, and the copy is this process's
+            elif found is None or found.nonce != manifest.nonce:  # else only the response to an attempt was lost
                 raise
-            self._version = found[1]
-        self._id = manifest.id
+        self._id, self._nonce = manifest.id, manifest.nonce
+        with suppress(Full):  # the commit stands, and the next one replaces the copy
+            self.retried(lambda: self.store.put(MANIFEST_COPY, sealed))
         return manifest
+
+    def _swap(self, sealed: bytes) -> None:
+        self._version = self.retried(lambda: self.store.swap(MANIFEST, sealed, self._version))
 
     # -- immutable objects
 

@@ -10,19 +10,20 @@ has seen it unchanged for `LEASE_SECONDS`. The former owner's next conditional w
 import secrets
 import time
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import partial
 from math import inf
 from threading import Thread
 
-from makoredis.admin.archive.archive import Archive, Stopped, report
+from makoredis.admin.archive.archive import REPORT_SECONDS, Archive, Stopped, report
 from makoredis.admin.archive.follower import Fetched, Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import (
     FLUSHES_MAX,
     FULL_FOLDER,
     LOG_FOLDER,
     MANIFEST,
+    MANIFEST_COPY,
     Chain,
     Flush,
     FullBackup,
@@ -31,8 +32,8 @@ from makoredis.admin.archive.format import (
 from makoredis.admin.archive.full_backups import Upload
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.nodes import Answers, Nodes
-from makoredis.admin.archive.pruning import pruned, sweep
-from makoredis.admin.archive.stores import Conflict
+from makoredis.admin.archive.pruning import last_run, pruned, sweep
+from makoredis.admin.archive.stores import Conflict, Full
 from makoredis.admin.wire import Address, Failed, Refused
 from makoredis.base.record import changed, record, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
@@ -65,6 +66,8 @@ class Archiver:
         self._follower = Follower()
         self._job: Future[FullBackup | None] | None = None
         self._has_garbage = True
+        self._sweep_due = 0.0
+        """While the store is full."""
         self._attempts = self._failures = 0
         """Full backups that this run has begun, and how many of the last have failed."""
         self._backup_due = 0.0
@@ -82,7 +85,12 @@ class Archiver:
             report("info", f"archiving {self.manifest.history} to {archive.location}")
             while not archive.stop.is_set():
                 began = time.monotonic()
-                if not self._round():
+                try:
+                    has_more = self._round()
+                except Full as full:
+                    has_more = False
+                    self._make_room(full)
+                if not has_more:
                     archive.stop.wait(began + ROUND_SECONDS - time.monotonic())
             self._round()  # what was committed before the stop
             self.manifest = archive.commit(changed(self.manifest, is_leased=False))
@@ -105,8 +113,37 @@ class Archiver:
             found = Manifest(secrets.token_hex(16), history)
         elif found.is_leased and not is_exclusive:
             self._await_lease(found)
+        if archive.damage and archive.retried(partial(last_run, archive)) > found.run:
+            outdated = f"and {MANIFEST_COPY} lacks the newest objects, which would be deleted"
+            raise Failed(f"{archive.damage}, {outdated}; archive this cluster in another place")
+        self.manifest = found
+        while not self._begin_run():
+            if archive.stop.wait(ROUND_SECONDS):
+                raise Stopped
+
+    def _begin_run(self) -> bool:
+        """Returns False if the store is full."""
+        archive, found = self._archive, self.manifest
         runs = [*(run for run in found.runs if run[0] < found.next_segment), (found.next_segment, found.run + 1)]
-        self.manifest = archive.commit(changed(found, runs=runs, is_leased=True))
+        try:
+            archive.retried(archive.store.probe)
+            self.manifest = archive.commit(changed(found, runs=runs, is_leased=True))
+        except Full as full:
+            self._make_room(full)
+            return False
+        return True
+
+    def _make_room(self, full: Full) -> None:
+        """Prunes before the commit, for which there is no room. Until then, the manifest names deleted objects."""
+        if time.monotonic() < self._sweep_due:
+            return
+        report("warning", f"{full}; deleting what --keep allows. If this repeats, free some space or shorten --keep")
+        while self._job is not None and not wait([self._job], ROUND_SECONDS).done:
+            if self._archive.stop.is_set():
+                raise Stopped
+        self.manifest = pruned(self._with_finished_job(self.manifest), self._policy.keep_us)
+        sweep(self._archive, self.manifest)
+        self._sweep_due = time.monotonic() + REPORT_SECONDS
 
     def _history(self, expected: str) -> str:
         """Waits for the node on the command line, and returns its cluster's."""
@@ -155,14 +192,15 @@ class Archiver:
         failures = [link.failure for link in self._nodes.links.values()]
         if all(text.startswith(OTHER_HISTORY) for text in failures):
             raise self._other_history(failures[0])
-        manifest, has_more = self._with_finished_job(self.manifest), False
+        self.manifest = self._with_finished_job(self.manifest)
+        manifest, has_more = self.manifest, False
         if answers:
             manifest = changed(manifest, history=next(iter(answers.values())).history)  # see `Description.history`
             manifest, has_more = self._followed(manifest, answers)
         if self._job is None:
             before, manifest = manifest, pruned(manifest, self._policy.keep_us)
             self._has_garbage |= manifest is not before
-        self.manifest = self._archive.commit(manifest)
+        self.manifest, self._sweep_due = self._archive.commit(manifest), 0.0
         if self._job is None and not self._archive.stop.is_set():
             self._begin_job(answers)
         self._report_stall()

@@ -33,6 +33,9 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser], restore_pars
     shown = add("archive-status", "show an archive's restorable periods, full backups and flushes")
     shown.add_argument("file", type=arguments.archive_place, metavar="PLACE", help=_PLACE)
     shown.add_argument("--verify", action="store_true", help="read and check every object")
+    backup = add("full-backup", "have the running archivers take a full backup now")
+    which = "an archive's id or place, as `makoctl status` shows it (default: all archives)"
+    backup.add_argument("name", nargs="?", default="", metavar="ARCHIVE", help=which)
     at = "restore this moment from an archive: 2026-12-27T09:41:07.250Z, '10 minutes ago' or latest"
     restore_parser.add_argument("--at", type=arguments.moment, metavar="TIME", help=at)
     for parser in (archive, shown, restore_parser):

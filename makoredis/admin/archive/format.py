@@ -1,6 +1,7 @@
 """What an archive consists of. All fields are a file format: a new one goes last, with a default.
 
-    manifest                  the only object that is ever replaced, always last and conditionally
+    manifest                  replaced conditionally, after the objects that it names are written
+    manifest.copy             the same bytes, written next; no other object is ever replaced
     full/RUN-NUMBER-PIECE     a full backup (`cluster.state.backup`), in pieces
     log/RUN-NUMBER            a segment: the entries that all groups have committed since the one before
 
@@ -20,6 +21,7 @@ from makoredis.base.record import Wire, field, wire_decoder
 from makoredis.txn.entries import ClosedEpochs
 
 MANIFEST = "manifest"
+MANIFEST_COPY = "manifest.copy"
 FULL_FOLDER = "full"
 LOG_FOLDER = "log"
 FLUSHES_MAX = 1000

@@ -1,4 +1,4 @@
-"""What `--keep` lets go: first from the manifest, then from the store."""
+"""What `--keep` lets go: first from the manifest, then from the store, unless that is full."""
 
 import re
 from collections.abc import Iterator
@@ -41,11 +41,10 @@ def pruned(manifest: Manifest, keep_us: int) -> Manifest:
 
 
 def sweep(archive: Archive, manifest: Manifest) -> None:
-    """Deletes the objects that a committed manifest does not need. No full backup may be under way."""
+    """Deletes the objects that a manifest does not need. No full backup may be under way."""
 
     def attempt() -> None:
-        names = chain(archive.store.names(FULL_FOLDER), archive.store.names(LOG_FOLDER))
-        garbage = garbage_among(names, manifest)
+        garbage = garbage_among(_names(archive), manifest)
         while batch := list(islice(garbage, DELETE_OBJECTS)):
             if archive.stop.is_set():
                 raise Stopped
@@ -55,6 +54,16 @@ def sweep(archive: Archive, manifest: Manifest) -> None:
         archive.retried(attempt, SWEEP_RETRY_SECONDS)
     except Failed as error:
         report("warning", f"{error}; old objects stay until the next pruning")
+
+
+def last_run(archive: Archive) -> int:
+    """The highest that has written an object."""
+    matches = filter(None, map(_NAME.fullmatch, _names(archive)))
+    return max((int(match[1] or match[3]) for match in matches), default=0)
+
+
+def _names(archive: Archive) -> Iterator[str]:
+    return chain(archive.store.names(FULL_FOLDER), archive.store.names(LOG_FOLDER))
 
 
 def garbage_among(names: Iterator[str], manifest: Manifest) -> Iterator[str]:

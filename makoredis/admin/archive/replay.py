@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from tempfile import TemporaryFile
 
-from makoredis.admin.archive.archive import Archive
+from makoredis.admin.archive.archive import Archive, report
 from makoredis.admin.archive.format import FullBackup, Manifest, decode_segment
 from makoredis.admin.archive.full_backups import read_backup
+from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.backup_file import NotABackup
 from makoredis.base.record import wire_decoder, wire_encode
@@ -63,6 +64,11 @@ class Spool:
             self._items, self._item_bytes = [], 0
         self._file.flush()
 
+    def clear(self) -> None:
+        self._file.seek(0)
+        self._file.truncate()
+        self.size, self._extents, self._items, self._item_bytes = 0, {}, [], 0
+
     def shards(self) -> list[int]:
         self._flush()
         return sorted({shard for _, shard in self._extents})
@@ -92,12 +98,41 @@ class Replay:
         self._parts: dict[int, ShardPart] = {}
         self.head: BackupHead
 
-    def download(self, archive: Archive, manifest: Manifest, backup: FullBackup) -> None:
-        """Raises: Damaged, with the first object that is missing or damaged."""
+    def download(self, archive: Archive, manifest: Manifest, backup: FullBackup) -> FullBackup:
+        """Returns the full backup that was used: an earlier one stands in for one that is damaged.
+
+        A full backup's own moment can be restored without any segment. Its keys may then be a few moments older.
+        Raises: Damaged, with an object that the moment cannot do without.
+        """
+        earlier = [each for each in manifest.backups if each.chain == backup.chain and each.ts < backup.ts]
+        while True:
+            try:
+                self._download_backup(archive, backup)
+                break
+            except Damaged as damage:
+                if not earlier:
+                    raise
+                backup = earlier.pop()
+                report("warning", f"{damage}; using the full backup of {moment_text(backup.ts)}")
         try:
-            self._take_backup(self._intact(archive.read_all(backup.piece_names())))
+            self._download_log(archive, manifest, backup)
+        except Damaged as damage:
+            if self._ts != backup.ts:
+                raise
+            self._download_backup(archive, backup)
+            self._ts = self.head.ts
+            report("warning", f"{damage}; using the full backup alone, whose keys are as of {moment_text(self._ts)}")
+        return backup
+
+    def _download_backup(self, archive: Archive, backup: FullBackup) -> None:
+        self._spool.clear()
+        self._knowledge = Knowledge([])
+        try:
+            self.take_backup(self._intact(archive.read_all(backup.piece_names())))
         except NotABackup as error:
             raise Damaged(f"{archive.location}/{backup.piece_names()[0]}: {error}") from None
+
+    def _download_log(self, archive: Archive, manifest: Manifest, backup: FullBackup) -> None:
         numbers = range(backup.first_segment, manifest.chain_of(backup).end_segment)
         for content in self._intact(archive.read_all(map(manifest.segment_name, numbers))):
             segment = decode_segment(content)
@@ -117,7 +152,7 @@ class Replay:
             self._advance(len(content))
             yield content
 
-    def _take_backup(self, pieces: Iterator[bytes]) -> None:
+    def take_backup(self, pieces: Iterator[bytes]) -> None:
         self.head, frames = read_backup(pieces)
         self._parts = {part.shard: part for part in self.head.shards}
         self._knowledge.learn(self.head.facts)

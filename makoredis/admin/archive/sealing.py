@@ -20,7 +20,8 @@ from makoredis.admin.archive.stores import missing_extra
 from makoredis.admin.wire import Failed
 
 if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext
+    from cryptography.hazmat.primitives.ciphers.modes import GCM
 
 MAGIC = b"makoredis archive\n"
 FORMAT_VERSION = 1
@@ -28,9 +29,12 @@ KEY_BYTES_MIN = 32
 KEY_BYTES_MAX = 4096
 COMPRESSION_LEVEL = 1
 """The archiver has to keep up with the cluster's writes."""
+CIPHER_BYTES = 64 << 20
+"""Go through the cipher at a time. It takes less than 2 GiB in one call."""
 _HEAD_BYTES = len(MAGIC) + 2
 _BODY_AT = _HEAD_BYTES + 16
 _SALT_BYTES = 32
+_TAG_BYTES = 16
 _NONCE = bytes(12)
 
 
@@ -58,7 +62,9 @@ def seal(content: bytes, label: str, key: bytes | None) -> bytes:
     body = zlib.compress(content, COMPRESSION_LEVEL)
     if key is not None:
         salt = os.urandom(_SALT_BYTES)
-        body = salt + _cipher(key, salt).encrypt(_NONCE, body, head + label.encode())
+        encryptor = _cipher(key, salt).encryptor()
+        encryptor.authenticate_additional_data(head + label.encode())
+        body = b"".join((salt, *_through(encryptor, memoryview(body)), encryptor.finalize(), encryptor.tag))
     return b"".join((head, _checksum(head, label, body), body))
 
 
@@ -79,10 +85,17 @@ def unseal(sealed: bytes, label: str, key: bytes | None, place: str) -> bytes:
 def _decrypted(body: bytes, associated: bytes, key: bytes, place: str) -> bytes:
     from cryptography.exceptions import InvalidTag
 
+    decryptor = _cipher(key, body[:_SALT_BYTES]).decryptor()
+    decryptor.authenticate_additional_data(associated)
+    parts = _through(decryptor, memoryview(body)[_SALT_BYTES:-_TAG_BYTES])
     try:
-        return _cipher(key, body[:_SALT_BYTES]).decrypt(_NONCE, body[_SALT_BYTES:], associated)
-    except InvalidTag:
+        return b"".join((*parts, decryptor.finalize_with_tag(body[-_TAG_BYTES:])))
+    except (InvalidTag, ValueError):
         raise Damaged(f"{place} cannot be decrypted: the key is wrong, or the object was altered") from None
+
+
+def _through(context: "CipherContext", content: memoryview) -> list[bytes]:
+    return [context.update(content[at : at + CIPHER_BYTES]) for at in range(0, len(content), CIPHER_BYTES)]
 
 
 def _checksum(head: bytes, label: str, body: bytes) -> bytes:
@@ -91,9 +104,9 @@ def _checksum(head: bytes, label: str, body: bytes) -> bytes:
     return checksum.digest()
 
 
-def _cipher(key: bytes, salt: bytes) -> "AESGCM":
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+def _cipher(key: bytes, salt: bytes) -> "Cipher[GCM]":
+    from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
     from cryptography.hazmat.primitives.hashes import SHA256
     from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-    return AESGCM(HKDF(SHA256(), 32, salt, MAGIC).derive(key))
+    return Cipher(algorithms.AES(HKDF(SHA256(), 32, salt, MAGIC).derive(key)), modes.GCM(_NONCE))

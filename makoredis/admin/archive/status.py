@@ -24,6 +24,7 @@ def status(archive: Archive, *, verifies: bool) -> Outcome:
     newest_ts = max((period.last_ts for period in periods), default=0)
     facts: Outcome = {
         "archive": archive.location,
+        "id": manifest.id,
         "cluster": manifest.history.rpartition("/")[0],
         "latest": moment_text(newest_ts) if newest_ts else None,
         "age_seconds": round(max(0.0, time.time() - newest_ts / 1e6), 3) if newest_ts else None,
@@ -59,6 +60,7 @@ class _Verification:
     def periods(self) -> list[Period]:
         """Reads every object that a period needs."""
         periods: list[Period] = []
+        self._check_manifests()
         try:
             for chain in self._manifest.chains:
                 backups = [each for each in self._manifest.backups if each.chain == chain.number]
@@ -67,11 +69,19 @@ class _Verification:
                 for backup in filter(self._is_intact, backups):
                     number, last_ts = next(each for each in breaks if each[0] >= backup.first_segment)
                     reason = chain.reason if number == chain.end_segment else "a segment is missing or damaged"
-                    if backup.ts <= last_ts and not (periods and periods[-1].last_ts == last_ts):
-                        periods.append(Period(backup.ts, last_ts, reason))
+                    is_covered = bool(periods) and backup.ts <= periods[-1].last_ts >= last_ts
+                    if backup.ts <= chain.end_ts and not is_covered:  # its own moment needs no segment
+                        periods.append(Period(backup.ts, max(backup.ts, last_ts), reason))
         finally:
             self._progress.end()
         return periods
+
+    def _check_manifests(self) -> None:
+        self.damage += filter(None, [self._archive.damage])
+        try:
+            self._archive.check_copy()
+        except Damaged as damage:
+            self.damage.append(str(damage))
 
     def _breaks(self, numbers: range) -> Iterator[tuple[int, int]]:
         """Each damaged segment, and up to which timestamp those before it go."""
@@ -108,3 +118,5 @@ def _lines(facts: Outcome) -> Iterator[str]:
     if "damage" in facts:
         yield from facts["damage"][:LINES_MAX]
         yield f"{facts['verified_objects']:,} objects verified, {len(facts['damage']):,} missing or damaged"
+        if facts["damage"]:
+            yield "`makoctl full-backup` makes later moments restorable again; an archiver repairs the manifest"

@@ -1,5 +1,6 @@
 """Where an archive's objects are: the interface, and a directory."""
 
+import errno
 import fcntl
 import os
 from collections.abc import Iterator, Sequence
@@ -12,6 +13,9 @@ from makoredis.admin.wire import Failed
 from makoredis.base.files import replace_file, sync_directory
 
 LOCK_FILE = "lock"
+_NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_UNREADABLE = (errno.EIO, errno.EBADMSG, errno.EISDIR)
+"""A bad sector, a file system's own checksum, and a directory in a file's place."""
 
 
 class Unavailable(Exception):
@@ -22,20 +26,27 @@ class Misconfigured(Unavailable):
     """The store has failed in a way that needs an operator: no such bucket, or no permission."""
 
 
+class Full(Failed):
+    """The store has no room. No retry helps until something is deleted."""
+
+
 class Conflict(Exception):
     """Another process has locked the store, or has replaced an object since it was read."""
 
 
 class Store(Protocol):
-    """Named objects, each written whole or not at all. Every method raises Unavailable, and is thread-safe."""
+    """Named objects, each written whole or not at all. Every method raises Unavailable or Full, and is thread-safe."""
 
     location: str
 
     def lock(self) -> bool:
         """Excludes other writers until the process ends. Returns False if the store cannot. Raises: Conflict."""
 
+    def probe(self) -> None:
+        """Makes sure that `swap` excludes other writers, if `lock` cannot. Raises: Failed."""
+
     def get(self, name: str) -> tuple[bytes, str] | None:
-        """The content and the version; None if there is no such object."""
+        """The content and the version; None if there is no such object. What the medium has lost is empty."""
 
     def put(self, name: str, content: bytes) -> None: ...
 
@@ -62,7 +73,7 @@ class DirectoryStore:
             yield
         except OSError as error:
             is_lasting = isinstance(error, PermissionError | NotADirectoryError | FileExistsError)
-            kind = Misconfigured if is_lasting else Unavailable
+            kind = Full if error.errno in _NO_ROOM else Misconfigured if is_lasting else Unavailable
             raise kind(f"{error.filename or self.location}: {error.strerror}") from None
 
     def lock(self) -> bool:
@@ -76,9 +87,17 @@ class DirectoryStore:
                 raise Conflict from None
         return True
 
+    def probe(self) -> None:
+        return None
+
     def get(self, name: str) -> tuple[bytes, str] | None:
         with self._errors(), suppress(FileNotFoundError):
-            return (self._path / name).read_bytes(), ""
+            try:
+                return (self._path / name).read_bytes(), ""
+            except OSError as error:
+                if error.errno not in _UNREADABLE:
+                    raise
+                return b"", ""
         return None
 
     def put(self, name: str, content: bytes) -> None:
@@ -89,7 +108,11 @@ class DirectoryStore:
                 with suppress(FileExistsError):
                     folder.mkdir(0o700)
                     sync_directory(folder.parent)
-            replace_file(self._path / name, content, PRIVATE)
+            try:
+                replace_file(self._path / name, content, PRIVATE)
+            except OSError:
+                (self._path / f"{name}.new").unlink(missing_ok=True)  # it may have taken the last room
+                raise
 
     def swap(self, name: str, content: bytes, version: str | None) -> str:
         if version is not None and self.get(name) is None:  # the lock went with the directory's contents
