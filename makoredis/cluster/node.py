@@ -504,7 +504,10 @@ class Node(Host):
 
     def _catch_up(self, shards: Shards) -> None:
         knowledge, snapshot = shards.knowledge, shards.snapshot
-        snapshot_ts = snapshot.ts if snapshot.is_whole else 0
+        # The snapshot does not wait for a replica that is still to be filled.
+        is_filling = any(not shards.replicas[each].is_witness() for each in snapshot.absent if each in shards.replicas)
+        has_replicas = self.settings.is_witness or (self.resizer.hosting.is_caught_up and not is_filling)
+        snapshot_ts = snapshot.ts if snapshot.is_whole and has_replicas else 0
         heard = sum(shard in knowledge.watermarks for shard in knowledge.shards)
         text = self.catching_up.look(len(knowledge.shards), heard, knowledge.global_ts, snapshot_ts, self.now())
         if text is not None:

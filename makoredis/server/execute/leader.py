@@ -9,6 +9,7 @@ The requests fall into transactions so that none waits on another's account:
   queue. The same loop runs it from there (`performing`).
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -117,6 +118,8 @@ class Leader:
         """Blocked clients of this node whose commands are worth another try; likewise."""
         self.waiters: dict[int, Waiters] = {}
         """By shard. The leadership of each may be over (`tick`)."""
+        self.hold: Callable[[Batch], Batch] | None = None
+        """While values may be on disk: keeps the requests that need one, to `run` them later, and returns the rest."""
         self._count_receivers = pubsub.count_receivers
         self._is_clock_fresh = False
         """Whether the next transaction may go by the time of the turn."""
@@ -144,6 +147,11 @@ class Leader:
 
     def run(self, batch: Batch) -> None:
         """Runs a batch. Each request gets a result, or is turned away."""
+        hold = self.hold
+        if hold is not None:
+            batch = hold(batch)
+            if not batch.requests:
+                return
         participant = self.serving(batch.shard)
         if participant is None or self._needs_checks(participant) or (batch.now_ms and participant.is_synchronous):
             self._submit(batch, batch.requests)

@@ -265,6 +265,17 @@ class WriteTimes:
         # Not a generator expression: mypyc makes a list of it.
         return None if changed is None else chain(*[zip(repeat(db), keys) for db, keys in changed.items()])
 
+    def changed(self) -> dict[int, dict[bytes, None]] | None:
+        """By database, what `take_changed` would return now; not to be changed before that."""
+        return self._changed
+
+    def put_back_changed(self, taken: dict[int, dict[bytes, None]]) -> None:
+        """A checkpoint was abandoned: the next one has to write its keys too."""
+        if self._changed is not None:
+            for db, keys in taken.items():
+                keys.update(self._changed.get(db) or {})
+                self._changed[db] = keys
+
     def lose_changed(self) -> None:
         """What was taken last could not be made use of: the next call says that any key may have changed."""
         self._changed = None
