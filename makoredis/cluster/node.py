@@ -1,7 +1,7 @@
 """One node: its shards and its disk, in a process. How they are loaded: `groups`."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from random import Random, SystemRandom
 from typing import Final, Protocol
@@ -68,6 +68,8 @@ clients' requests wait meanwhile."""
 CONGESTED_BYTES: Final = 64 * 1024 * 1024
 """While so much waits for the disk, clients' requests are left in their sockets. A turn may still add what it has read
 and what commands make of that; the disk thread refuses more than 256 MiB."""
+_new_disk: Callable[[Store, Durability], DiskThread[Written]] = DiskThread
+"""A variable, so that a simulation can replace it in the compiled build too."""
 
 
 class Clients(Protocol):
@@ -117,7 +119,7 @@ class Node(Host):
         self._replay_progress: Progress | None = None
         """While a standalone node replays its logs."""
         self._progress_due = 0.0
-        self.disk: DiskThread[Written] = DiskThread(store, durability)
+        self.disk: DiskThread[Written] = _new_disk(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk, {})
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
