@@ -186,7 +186,7 @@ _TEXTS = {
         "    Stop all slot migrations.",
         "ONCE <key> <seconds>",
         "    In MULTI: run the transaction once, and keep its replies under <key> for repeats.",
-        "ATOMIC",
+        "ATOMIC [<key>]",
         "    In MULTI: roll the whole transaction back if one of its commands fails.",
         "RANGE <start>|- <end>|+ [LIMIT <count>] [REV] [WITHVALUES] [LITERAL]",
         "    Return the keys from start up to, but not including, end, in byte order. With LITERAL, - and + are",
