@@ -22,6 +22,7 @@ Measured with a million rows of 16-byte keys and 64-byte values (2 cores, `tools
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from itertools import chain
 from zlib import crc32
 
@@ -161,15 +162,16 @@ class StateTable:
             raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"{len(value)} bytes of {length} are there")
         return value
 
-    def writer(self, replay_after: int | None = None) -> "CheckpointWriter":
+    def writer(self, *, purges: bool = True) -> "CheckpointWriter":
         """Begins a checkpoint on top of the rows that are there.
 
         Args:
-            replay_after: what replay of the checkpoint before begins behind, where rows do not carry indexes.
+            purges: False if the caller runs `purge_tombstones`.
         """
         assert self._is_loaded or self.checkpoint.metadata is None, "rows must have been read before they are changed"
         writer = CheckpointWriter(self, self.checkpoint.generation, self._large, self._tombstones)
-        writer.purge_tombstones(self.checkpoint.index if replay_after is None else replay_after)
+        for _ in writer.purge_tombstones(self.checkpoint.index) if purges else ():
+            continue
         return writer
 
     def tombstone_bytes(self) -> int:
@@ -232,6 +234,20 @@ class StateTable:
             yield [(note, None)]
 
 
+@dataclass(slots=True)
+class _Pieces:
+    """The pieces that a writer has added for one row."""
+
+    key: bytes
+    index: Index
+    first: int
+    stop: int
+    batch: int
+    """The number of the batch in which they begin."""
+    undo_count: int
+    """The writer's changes up to that row's."""
+
+
 class CheckpointWriter:
     """One checkpoint under way: rows in, bounded batches out.
 
@@ -255,6 +271,12 @@ class CheckpointWriter:
         self._size = 0
         self._held: Ops | None = None
         """While rows are put together: the rows, and the deletions of what they replace."""
+        self._undo: list[tuple[KeyId, tuple[Index, int] | None, Index | None]] = []
+        """What `large` and `tombstones` had for a key before each change."""
+        self._undo_before_held = 0
+        self._undo_counts = [0]
+        """By number of complete batches, how many of those changes they have."""
+        self._pieces: list[_Pieces] = []
 
     def put(self, row: Row) -> None:
         """Writes a row over the one that is there; a `NEXT_PART` extends it."""
@@ -265,6 +287,8 @@ class CheckpointWriter:
             return
         key = _KEY.pack(b"s", self._table.shard, self._generation, db, slot) + user_key
         key_id = (db, slot, user_key)
+        if type_tag == TOMBSTONE or key_id in self.tombstones or key_id in self.large:
+            self._remember(key_id)
         if type_tag == TOMBSTONE:
             self.tombstones[key_id] = index
         elif self.tombstones:
@@ -284,6 +308,7 @@ class CheckpointWriter:
     def put_together(self, keys: Iterable[Iterable[Row]]) -> Iterator[None]:
         """The same for several keys, which change on the disk with one batch. Each has one row, or parts."""
         held = self._held = []
+        self._undo_before_held = len(self._undo)
         for rows in keys:
             rest = iter(rows)
             row = next(rest, None)
@@ -304,7 +329,7 @@ class CheckpointWriter:
         db, slot, user_key, index, expiry_ms, type_tag, value = row
         key = _KEY.pack(b"s", self._table.shard, self._generation, db, slot) + user_key
         key_id = (db, slot, user_key)
-        older = self.large.get(key_id)
+        older = self._remember(key_id)
         self.tombstones.pop(key_id, None)
         if older is not None and older[0] == index:
             return  # the same entry's effect on the same key: it is the same value
@@ -319,7 +344,7 @@ class CheckpointWriter:
         db, slot, user_key, index, expiry_ms, type_tag, part = first
         key = _KEY.pack(b"s", self._table.shard, self._generation, db, slot) + user_key
         key_id = (db, slot, user_key)
-        older = self.large.get(key_id)
+        older = self._remember(key_id)
         self.tombstones.pop(key_id, None)
         if type_tag == NEXT_PART:
             assert older is not None and older[0] >= _FIRST_SEQUENCE, "there is a sequence to extend"
@@ -364,11 +389,40 @@ class CheckpointWriter:
         self._table.switch(self, checkpoint)
         return self._ops
 
+    def abandon(self, written_count: int) -> Ops:
+        """Ends a checkpoint of which only the first so many batches are written, so that another can follow it.
+
+        Returns: the deletions of the pieces among them whose row is not.
+        """
+        kept = self._undo_counts[written_count]
+        for key_id, large, tombstone in reversed(self._undo[kept:]):
+            self.large.pop(key_id, None)
+            self.tombstones.pop(key_id, None)
+            if large is not None:
+                self.large[key_id] = large
+            if tombstone is not None:
+                self.tombstones[key_id] = tombstone
+        ops: Ops = []
+        for each in self._pieces:
+            if each.batch < written_count and each.undo_count > kept:
+                ops += [(_piece_key(each.key, each.index, number), None) for number in range(each.first, each.stop)]
+                ops.append((_note_key(each.key, each.index), None))
+        return ops
+
+    def _remember(self, key_id: KeyId) -> tuple[Index, int] | None:
+        """To be called before a key changes in `large` or `tombstones`. Returns: its entry in `large`."""
+        large = self.large.get(key_id)
+        self._undo.append((key_id, large, self.tombstones.get(key_id)))
+        return large
+
     def _put_pieces(self, key: bytes, index: Index, first: int, pieces: Iterable[bytes]) -> Iterator[None]:
         """Writes pieces from a number on, in batches of their own if they are many, behind a note that says so."""
         note = _note_key(key, index)
         self._add(note, seal(note, first.to_bytes(_PIECE_NUMBER_BYTES, "big")) if first else b"")
+        begun = _Pieces(key, index, first, first, len(self._undo_counts) - 1, len(self._undo))
+        self._pieces.append(begun)
         for number, piece in enumerate(pieces, first):
+            begun.stop = number + 1
             piece_key = _piece_key(key, index, number)
             self._add(piece_key, seal(piece_key, piece))
             self._close_if_full()
@@ -380,13 +434,16 @@ class CheckpointWriter:
             for number in range(older[1]):
                 self._switch(_piece_key(key, older[0], number), None)
 
-    def purge_tombstones(self, replay_after: int) -> None:
-        """Deletes the tombstones that replay cannot meet any more, because it begins after them."""
-        purged = [key_id for key_id, index in self.tombstones.items() if index <= replay_after]
-        for db, slot, key in purged:
-            del self.tombstones[db, slot, key]
-            self._add(_KEY.pack(b"s", self._table.shard, self._generation, db, slot) + key, None)
-            self._close_if_full()
+    def purge_tombstones(self, replay_after: int) -> Iterator[None]:
+        """Deletes, in steps, the tombstones that replay cannot meet any more, because it begins after them."""
+        for key_id in list(self.tombstones):
+            if self.tombstones[key_id] <= replay_after:
+                self._remember(key_id)
+                del self.tombstones[key_id]
+                db, slot, key = key_id
+                self._add(_KEY.pack(b"s", self._table.shard, self._generation, db, slot) + key, None)
+                self._close_if_full()
+                yield
 
     def _add_row(self, key: bytes, index: int, expiry_ms: int | None, tag: int, piece_count: int, body: bytes) -> None:
         rest = _CHECKED.pack(index, _NO_EXPIRY if expiry_ms is None else expiry_ms, tag, piece_count) + body
@@ -413,6 +470,7 @@ class CheckpointWriter:
             self._full.append(self._ops)
             self._ops = []
             self._size = 0
+            self._undo_counts.append(len(self._undo) if self._held is None else self._undo_before_held)
 
 
 def _rows_prefix(table: bytes, shard: ShardId, generation: int) -> bytes:

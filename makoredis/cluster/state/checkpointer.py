@@ -6,12 +6,13 @@ called the watermark; a shard that is down delays it by seconds only (`makoredis
 takes something back, or a leadership begins or ends, or databases exchange their content meanwhile, all begins anew.
 
 * A *full* checkpoint writes all keys as a new state beside the one before. The last batch, which makes it valid, waits
-  for the watermark. It is a shard's first one, the one after a database was emptied, after one that was given up, and
-  when more keys have changed than are remembered.
+  for the watermark. It is a shard's first one, the one after a database was emptied, after a full one that was given
+  up, and when more keys have changed than are remembered.
 * An *incremental* one writes the keys that have changed since the last one began, over their rows. So every batch
   waits for the watermark, and the first one takes the record of the checkpoint before along, which says from then on
   how new a row may be, and why it is not void (`finish`). After a crash in the middle that checkpoint still counts:
-  replay goes on where it says and skips what the newer rows have.
+  replay goes on where it says and skips what the newer rows have. The same holds when it is given up, so the next one
+  only has to write its keys too.
 """
 
 import time
@@ -67,11 +68,13 @@ class _Capture:
         writer: CheckpointWriter,
         names: Iterator[tuple[int, bytes]],
         before: ShardCheckpoint | None,
+        changed: dict[int, dict[bytes, None]],
     ) -> None:
         """
         Args:
             names: databases and keys to be written.
             before: the checkpoint whose rows these are written over; None: they are all.
+            changed: by database, the keys that had changed since that one.
         """
         self.local = local
         self.voided_count = _voided_count(local)
@@ -81,13 +84,17 @@ class _Capture:
         self.metadata = metadata
         self.writer = writer
         self.before = before
+        self.changed = changed
         self.said_ts = 0 if before is None else before.rows_ts
         """How new rows may be, as the checkpoint on the disk says."""
         self.batches: deque[Ops] = deque()
         """Not handed to the disk yet."""
+        self.handed_count = 0
         self.is_done = False
         """Whether all keys are captured."""
-        self._steps = RowCapture(local.space, local.written.journals, writer, self._row_index).steps(names)
+        self.rows = RowCapture(local.space, local.written.journals, writer, self._row_index)
+        purge = () if before is None else writer.purge_tombstones(before.ts)
+        self._steps: Iterator[None] = chain(purge, self.rows.steps(names))
         self._had_stragglers = bool(local.stragglers())
         self._missing: dict[Name, int] = {}
         """By key, the first transaction that is left out of the keyspace while rows are captured."""
@@ -153,8 +160,6 @@ class ShardCheckpointer:
         self._versions = (0, 0)
         """How many transactions the last checkpoint goes up to, and the one under way."""
         self._capture: _Capture | None = None
-        self._taken_bytes = 0
-        """Of the changed keys that the checkpoint under way began with."""
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
         self.retention = LogRetention() if retention is None else retention
@@ -201,8 +206,7 @@ class ShardCheckpointer:
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
         size += state.written.journals.memory_bytes()
         if capture is not None:
-            size += 0 if capture.is_done else self._taken_bytes
-            size += capture.memory_bytes()
+            size += key_set_bytes(capture.changed.values()) + capture.memory_bytes()
         return size
 
     def state(self) -> Replica:
@@ -276,15 +280,15 @@ class ShardCheckpointer:
             self._capture = self._new_capture(local, metadata)
 
     def _new_capture(self, local: Replica | Participant, metadata: SnapshotMetadata) -> _Capture:
-        self._taken_bytes = key_set_bytes(local.written.changed_keys())
+        taken = local.written.changed() or {}
         changed, blob = local.written.take_changed(), self.table.checkpoint.blob
         before = decode_checkpoint(blob) if changed is not None and blob else None
         if changed is None or before is None or not keeps_stragglers(before, local.stragglers()):
             local.written.journals.clear()
             _forget_past_moves(local)
-            return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None)
+            return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None, {})
         names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
-        return _Capture(local, metadata, self.table.writer(before.ts), names, before)
+        return _Capture(local, metadata, self.table.writer(purges=False), names, before, taken)
 
     def _proceed(self, capture: _Capture, share: float) -> None:
         if capture.batches and self._is_final(capture):
@@ -313,6 +317,7 @@ class ShardCheckpointer:
         disk, before = self.replica.disk, capture.before
         while capture.batches and disk.queued_bytes <= QUEUE_BYTES_MAX:
             ops = capture.batches.popleft()
+            capture.handed_count += 1
             if before is not None and capture.said_ts < capture.rows_ts:
                 said = finish(before, capture.rows_ts, self.replica.snapshot.knowledge)
                 ops = self.table.restate(wire_encode(said)) + ops
@@ -320,12 +325,17 @@ class ShardCheckpointer:
             disk.submit(ops, Written(nothing))
 
     def _stop(self, capture: _Capture) -> None:
-        """What was captured is of no use, so the next one has to write everything."""
+        """What was captured and not written is of no use. The next checkpoint has to write all keys of this one."""
         capture.close()
-        self._forget_changes()
         self._capture = None
         self.is_running = False
-        self.cleaner.restart()
+        if capture.before is None:
+            self._forget_changes()
+            self.cleaner.restart()
+            return
+        self.replica.disk.submit(capture.writer.abandon(capture.handed_count), Written(nothing))
+        capture.rows.abandon()
+        self.state().written.put_back_changed(capture.changed)
 
     def _done(self, index: Index, *, is_full: bool) -> None:
         """The checkpoint counts: the log before it may go."""

@@ -33,6 +33,17 @@ class RowCapture:
         self._journals = journals
         self._writer = writer
         self._index_of = index_of
+        self._groups: list[list[Name]] = []
+        """Taken from the keyspace's moves."""
+        self._journaled: list[Name] = []
+
+    def abandon(self) -> None:
+        """Not all rows are written: the next checkpoint ties the same keys together, and extends none of these."""
+        for first, *others in self._groups:
+            for other in others:
+                self._space.moves.note(first, other)
+        for db, key in self._journaled:
+            self._journals.drop(db, key)
 
     def steps(self, names: Iterable[Name]) -> Iterator[None]:
         """Writes the slot table as a row like any other, then key after key, each as it is at its first step."""
@@ -46,6 +57,7 @@ class RowCapture:
                 continue
             if name in moves.partners:
                 group = moves.take_group(name)
+                self._groups.append(group)
                 written.update(group)
                 yield from writer.put_together([self._rows(db, key) for db, key in group])
             elif isinstance(rows := self._rows(*name), list):
@@ -70,6 +82,7 @@ class RowCapture:
 
     def _parts(self, db: int, key: bytes, value: Value) -> Iterable[tuple[int, bytes]]:
         """A large collection's effects since its last row; or its elements, if those are cheaper to load."""
+        self._journaled.append((db, key))
         journal, length = self._journals.get(db, key), sizes.length_of(value)
         if journal is not None and journal.base_length <= SHRUNK_FACTOR * length:
             effects = journal.take()

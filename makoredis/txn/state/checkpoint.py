@@ -11,7 +11,7 @@ each says up to which timestamp it goes. To write one:
 3. `finish(...)` sets `rows_ts` and what is known of other shards by then. The log up to `index` may go.
 
 No row shows a straggler or what follows it: a leader sets these aside while rows are captured. When a leader gets its
-first straggler, or one of the checkpoint's is decided, begin again with all keys.
+first straggler, begin again; when one of the checkpoint's is decided, with all keys.
 
 Loaded, it is no state that ever was before the log has been taken in to `rows_ts` (`is_whole`).
 """

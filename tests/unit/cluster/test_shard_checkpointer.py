@@ -271,7 +271,7 @@ def test_nothing_is_written_that_may_still_be_void() -> None:
 
 
 def test_a_leadership_that_ends_under_a_checkpoint() -> None:
-    """The next one writes everything, and what this one has written is no harm."""
+    """The next one writes the same keys again, and what this one has written is no harm."""
     world = filled()
     world.do(*(f"SET key{number} {'v' * 200}" for number in range(12)))
     world.release()
@@ -286,7 +286,7 @@ def test_a_leadership_that_ends_under_a_checkpoint() -> None:
     world.check_disk()
     generation = world.table.checkpoint.generation
     crash_everywhere(world)
-    assert world.table.checkpoint.generation > generation
+    assert world.table.checkpoint.generation == generation
     world.lead()
     world.do("SET s found")
     world.release()

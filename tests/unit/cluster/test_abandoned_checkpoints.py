@@ -1,0 +1,98 @@
+"""A checkpoint that is given up costs the next one its own keys, and leaves nothing wrong or superfluous on disk."""
+
+from random import Random
+
+import pytest
+
+from makoredis.cluster.state.pace import Pace
+from makoredis.data import sizes
+from makoredis.data.effects import MoveValue
+from makoredis.storage.layout import shard_range
+from makoredis.storage.state import StateTable
+from tests.unit.cluster.test_shard_checkpointer import SHARD, filled, one_key_per_tick  # noqa: F401
+
+KEYS = ("a", "b", "c", "d", "e")
+
+
+@pytest.fixture(autouse=True)
+def small_collections_are_large(monkeypatch):
+    monkeypatch.setattr(sizes, "LARGE_LENGTH", 4)
+
+
+def table_rows(world, table):
+    return dict(world.engine.scan(*shard_range(table, SHARD)))
+
+
+def check_bookkeeping(world):
+    """The table's record of pieces and tombstones is what a start would find, and no piece is left over."""
+    world.write_disk()
+    world.checkpointer.cleaner.clean_up(Pace(float("inf")).start())
+    world.write_disk()
+    fresh = StateTable(world.engine, SHARD)
+    list(fresh.rows(world.engine))
+    assert (world.table._large, world.table._tombstones) == (fresh._large, fresh._tombstones)
+    assert len(table_rows(world, b"p")) == sum(count for _, count in fresh._large.values())
+    assert not table_rows(world, b"g")
+
+
+def test_a_leader_change_rewrites_only_what_changed():
+    world = filled()
+    world.do(*(f"SET old{number} v" for number in range(200)))
+    world.release()
+    world.checkpoint()
+    before = table_rows(world, b"s")
+    world.do(*(f"SET new{number} {'v' * 30}" for number in range(10)))
+    world.release()
+    world.checkpointer.request()
+    for _ in range(5):
+        world.checkpointer.tick(1 << 60)
+    assert world.checkpointer.is_capturing()
+    world.follow()
+    world.lead()
+    world.release()
+    world.checkpoint()
+    after = table_rows(world, b"s")
+    assert before.items() <= after.items() and len(after) == len(before) + 10
+    world.twin()
+
+
+def change(world, rng):
+    key, other = rng.sample(KEYS, 2)
+    is_there, is_list = world.local.space.by_id[0].get(key.encode()) is not None, rng.random() < 0.5
+    if is_there and rng.random() < 0.2:  # a RENAME within a shard
+        in_place = world.local.in_place
+        in_place.access.select(0)
+        in_place.access.apply(MoveValue(0, other.encode(), 0, key.encode()))
+        world.run(f"DEL {key}")
+    elif is_there and rng.random() < 0.6:
+        is_list = not isinstance(world.local.space.by_id[0].get(key.encode()), bytes | bytearray)
+        grow = f"RPUSH {key} {'x' * 60} y" if is_list else f"APPEND {key} {'x' * 90}"
+        world.run(rng.choice([grow, grow, f"DEL {key}"]))
+    else:
+        create = f"RPUSH {key} 1 2 3 {'z' * 200}" if is_list else f"SET {key} {'v' * rng.randint(1, 400)}"
+        world.run(f"DEL {key}", create)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_checkpoints_that_are_given_up_anywhere(seed):
+    rng, world = Random(seed), filled()
+    generation = world.table.checkpoint.generation
+    for _ in range(8):
+        world.checkpointer.request()
+        for _ in range(rng.randint(1, 25)):
+            if rng.random() < 0.4:
+                change(world, rng)
+            if rng.random() < 0.6:
+                world.end_turn()
+            if rng.random() < 0.6:
+                world.release()
+            world.checkpointer.tick(1 << 60)
+            world.write_disk(rng.randint(0, 2))
+        world.follow()
+        world.twin()
+        world.lead()
+    world.release()
+    world.checkpoint()
+    check_bookkeeping(world)
+    assert world.table.checkpoint.generation == generation
+    world.twin()
