@@ -19,13 +19,16 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from math import inf
+from os import SEEK_END
 from pathlib import Path
 from typing import BinaryIO
 
+from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import Index
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
+from makoredis.cluster.reports import group_name
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.log_files import LogPart
@@ -57,6 +60,9 @@ INSTALL_QUEUE_BYTES_MAX = 32 * 1024 * 1024
 """With so much waiting for the disk, building pauses."""
 ROWS_BETWEEN_LOOKS = 8
 """Few, because a part of a large collection takes milliseconds."""
+
+REPORT_SECONDS = 2.0
+"""Between two lines in the log on how far a snapshot is."""
 
 RECEIVING_FILE = "snapshot.receiving"
 """A shard's number follows; the metadata group has none."""
@@ -216,6 +222,7 @@ class SnapshotReceiver:
         """The remaining steps. It has none left while the disk writes the last batch."""
         self.pace = Pace(INSTALL_SECONDS_PER_TICK, ROWS_BETWEEN_LOOKS)
         self._stepped_at = inf
+        self._report_due = 0.0
 
     @property
     def is_installing(self) -> bool:
@@ -228,6 +235,7 @@ class SnapshotReceiver:
             if chunk.offset == 0:
                 self.close()
                 self._file = self._path.open("w+b")
+                self._report_due = self.host.now() + REPORT_SECONDS
             assert self._file is not None, "the first chunk has offset 0"
             self._file.seek(chunk.offset)
             self._file.write(chunk.data)
@@ -239,7 +247,13 @@ class SnapshotReceiver:
         else:
             kept_bytes = len(chunk.data)
         self.received_bytes += kept_bytes
+        self._report(f"receiving a snapshot from the leader: {(chunk.offset + kept_bytes) / 1e6:,.0f} MB")
         self.host.core.chunk_stored(chunk.receipt, chunk.offset + kept_bytes)
+
+    def _report(self, progress: str) -> None:
+        if self.host.now() >= self._report_due:
+            self._report_due = self.host.now() + REPORT_SECONDS
+            console.log("info", f"{group_name(self.host.shard)}: {progress}")
 
     def install(self, metadata: SnapshotMetadata) -> None:
         """All has arrived: the new state is built beside the old one, as soon as the store can be read."""
@@ -260,6 +274,7 @@ class SnapshotReceiver:
         while not self.store.is_open:  # after a full disk, until it can be opened again
             yield
         self.checkpoints.stop_for_snapshot()
+        size = max(1, file.seek(0, SEEK_END))
         file.seek(0)
         try:
             is_witness = host.core.status().node in metadata.configuration.witnesses  # those get only the metadata
@@ -275,6 +290,8 @@ class SnapshotReceiver:
                 loader.put(row)
                 if self.pace.is_over():
                     self._hand_over(writer)
+                    key_count = sum(database.size for database in loader.space.by_id)
+                    self._report(f"installing the snapshot: {100 * file.tell() // size} %, {key_count:,} keys")
                     yield
                     self.pace.start()
         except Damaged:
