@@ -137,8 +137,7 @@ class Suite:
         yield from self._geo_steps(tpcc, (GEO_ROUND_TRIP_MS, 0))
         keys, plain = self._size(100_000), self._loads(2.5, 50, prepared=100_000)
         pipelined = [replace(load, in_flight=16) for load in plain]
-        # When the load drops, the nodes reclaim space with a checkpoint. The warm-up lets that pass.
-        lone = [replace(load, clients=1, warmup=3 * load.seconds) for load in plain]
+        lone = [replace(load, clients=1) for load in plain]
         for name, start in starts.items():
             runs: list[tuple[Workload, list[Load]]] = [(Transfer(keys), plain), (Script(keys), plain)]
             yield Step("applications", name, start, [*runs, (App(keys), plain + lone + pipelined)], is_cluster=False)

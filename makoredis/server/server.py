@@ -148,6 +148,7 @@ class Server(Stages):
         self.polls = Polls()
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
+        self._timer_turns = 0
         self._build_shared(config, node)
         self._build_request_path(config, node)
         self._build_background(config, node)
@@ -396,6 +397,7 @@ class Server(Stages):
     def timer_turn(self, *, is_tick: bool) -> None:
         """A turn without input, for a deadline or a tick."""
         self.begin_turn()
+        self._timer_turns += 1
         self.agenda.announce(ALL_STAGES)
         self.node.shards.stir()
         if is_tick:
@@ -416,7 +418,9 @@ class Server(Stages):
 
     def tick(self) -> None:
         """Ten times a second, less often while nothing happens."""
-        before = set(self.node.shards.replicas.values())
+        before, calls = set(self.node.shards.replicas.values()), self.routes.call_count()
+        events = calls + self.node.shards.version() + self.stats.turns - self._timer_turns
+        self.node.keepers.rota.note_events(events, self.node.now())
         self.node.tick()
         if self.node.shards.replicas and before.isdisjoint(self.node.shards.replicas.values()):
             self.config_changed()  # a new replica takes its eviction settings from an older one, if there is any
@@ -436,7 +440,7 @@ class Server(Stages):
         self.answer_saves()
         self.reclaimer.tick()
         now = self.node.now()
-        self.rates.sample(now, self.routes.call_count(), self.stats.input_bytes, self.stats.output_bytes)
+        self.rates.sample(now, calls, self.stats.input_bytes, self.stats.output_bytes)
         if now - self._clients_checked_at >= 1.0:
             self._clients_checked_at = now
             self.reactor.check_clients()

@@ -160,6 +160,11 @@ class ShardCheckpointer:
         self._versions = (0, 0)
         """How many transactions the last checkpoint goes up to, and the one under way."""
         self._capture: _Capture | None = None
+        self.has_more = False
+        """Whether the last tick has left work that waits for nothing but time or the disk."""
+        self.writes_max = UNLIMITED
+        self._writes = 0
+        """Batches of rows that the disk has yet to write."""
         self.budget = Budget()
         self.cleaner = Cleaner(replica.disk, store, table)
         self.retention = LogRetention() if retention is None else retention
@@ -183,7 +188,7 @@ class ShardCheckpointer:
     def needs_time(self, log_bytes_max: int) -> bool:
         """Whether the next tick has keys to capture, or anything to delete."""
         is_due = self.is_requested or self.replica.log_size.bytes > log_bytes_max
-        return self.is_capturing() or (is_due and not self.is_running) or not self.is_clean()
+        return self.has_more or self.is_capturing() or (is_due and not self.is_running) or not self.is_clean()
 
     def changes(self) -> int:
         """Transactions that no checkpoint holds yet."""
@@ -225,9 +230,13 @@ class ShardCheckpointer:
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
             self._begin(local)
         # One checkpoint may follow the other without a pause, so the log is truncated meanwhile too.
-        self.cleaner.clean_up(self.cleaning_pace.start(share), self.budget.buffer_bytes, is_log_only=self.is_running)
+        pace = self.cleaning_pace.start(share)
+        is_cleaning = self.cleaner.clean_up(pace, self.budget.buffer_bytes, is_log_only=self.is_running)
         if self._capture is not None:
             self._proceed(self._capture, share)
+        capture = self._capture
+        is_writing = capture is not None and (self._writes > 0 or not (capture.is_done or self._is_held(capture)))
+        self.has_more = is_cleaning or is_writing or self.disposal.has_work()
 
     def _free_values(self, space: Keyspace, share: float) -> None:
         """Goes on freeing large values. Under a memory limit they are freed at once, or eviction would make up for
@@ -293,9 +302,8 @@ class ShardCheckpointer:
     def _proceed(self, capture: _Capture, share: float) -> None:
         if capture.batches and self._is_final(capture):
             self._hand_over(capture)  # before more rows make it wait for the watermark again
-        batches_max = min(CAPTURED_BATCHES_MAX, self.budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
-        if not capture.is_done and len(capture.batches) < batches_max:
-            capture.capture(self.pace.start(share), batches_max)
+        if not capture.is_done and not self._is_held(capture):
+            capture.capture(self.pace.start(share), self._batches_max())
         is_final = self._is_final(capture)
         if capture.before is None or is_final:
             self._hand_over(capture)
@@ -307,6 +315,12 @@ class ShardCheckpointer:
         index, is_full = capture.metadata.index, capture.before is None
         self.replica.disk.submit(ops, Written(lambda: self._done(index, is_full=is_full)))
 
+    def _batches_max(self) -> int:
+        return min(CAPTURED_BATCHES_MAX, self.budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
+
+    def _is_held(self, capture: _Capture) -> bool:
+        return len(capture.batches) >= self._batches_max()
+
     def _is_final(self, capture: _Capture) -> bool:
         """Whether nothing in its rows can turn out to be void."""
         local = capture.local
@@ -315,14 +329,18 @@ class ShardCheckpointer:
     def _hand_over(self, capture: _Capture) -> None:
         """Hands batches to the disk, as much as it can take now. Rows of an incremental one can't be void any more."""
         disk, before = self.replica.disk, capture.before
-        while capture.batches and disk.queued_bytes <= QUEUE_BYTES_MAX:
+        while capture.batches and disk.queued_bytes <= QUEUE_BYTES_MAX and self._writes < self.writes_max:
             ops = capture.batches.popleft()
             capture.handed_count += 1
             if before is not None and capture.said_ts < capture.rows_ts:
                 said = finish(before, capture.rows_ts, self.replica.snapshot.knowledge)
                 ops = self.table.restate(wire_encode(said)) + ops
                 capture.said_ts = capture.rows_ts
-            disk.submit(ops, Written(nothing))
+            self._writes += 1
+            disk.submit(ops, Written(self._batch_written))
+
+    def _batch_written(self) -> None:
+        self._writes -= 1
 
     def _stop(self, capture: _Capture) -> None:
         """What was captured and not written is of no use. The next checkpoint has to write all keys of this one."""

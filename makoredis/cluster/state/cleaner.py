@@ -42,21 +42,23 @@ class Cleaner:
         """Whether all deletions are handed to the disk."""
         return not self._cuts and not self.has_garbage
 
-    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED, *, is_log_only: bool = False) -> None:
+    def clean_up(self, pace: Pace, buffer_bytes: int = UNLIMITED, *, is_log_only: bool = False) -> bool:
         """Goes on as long as there is time and the disk can take it. A store that is closed, because the disk was full,
         is left alone until it is open again.
 
         Args:
             is_log_only: a checkpoint is writing rows, which would count as garbage.
+        Returns: whether it has stopped for lack of time.
         """
         queue_bytes_max = min(QUEUE_BYTES_MAX, buffer_bytes // DELETION_BYTES_FACTOR)
         while self.store.is_open and self.disk.queued_bytes <= queue_bytes_max:
             ops = self.next_deletion(is_log_only=is_log_only)
             if ops is None:
-                return
+                break
             self.disk.submit(ops, Written(nothing))
             if pace.is_over():
-                return
+                return True
+        return False
 
     def next_deletion(self, *, is_log_only: bool = False) -> Ops | None:
         """The next batch of deletions; None: all is clean."""

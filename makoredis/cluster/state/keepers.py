@@ -2,11 +2,15 @@
 
 from makoredis.base.ids import ShardId
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
-from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.checkpointer import CAPTURE_SECONDS_PER_TICK, ShardCheckpointer
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
+from makoredis.cluster.state.rota import Rota
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
+
+BUSY_WRITES_MAX = 1
+"""Batches of one checkpoint that a busy node queues for the disk: the log's next entry waits behind them."""
 
 
 class Keepers:
@@ -21,6 +25,9 @@ class Keepers:
         self.retention = LogRetention(log_files)
         self._finished_at = 0.0
         self._budget = Budget()
+        self.rota = Rota()
+        self._log_bytes_max = UNLIMITED
+        self._may_begin = True
 
     def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
@@ -37,15 +44,41 @@ class Keepers:
         Args:
             is_refusing: writes are refused because space is short, so a checkpoint begins only with `has_room`.
         """
-        log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
+        self._log_bytes_max = min(log_bytes_max, self._budget.group_bytes)
+        self._may_begin = not (disk is DiskState.FULL or (is_refusing and not self.has_room))
         self.finished_at()
-        is_full = disk is DiskState.FULL or (is_refusing and not self.has_room)
-        share = 1 / max(1, sum(each.checkpointer.needs_time(log_bytes_max) for each in self.of.values()))
         for snapshots in self.of.values():
             snapshots.tick()
-            checkpointer = snapshots.checkpointer
-            if not snapshots.receiver.is_installing and (not is_full or checkpointer.is_running):
-                checkpointer.tick(log_bytes_max, share)
+        self._work(self._active())
+
+    def _active(self) -> list[ShardCheckpointer]:
+        """The checkpointers that may use the disk."""
+        found = [each.checkpointer for each in self.of.values() if not each.receiver.is_installing]
+        return [each for each in found if self._may_begin or each.is_running]
+
+    def _backlog(self, checkpointer: ShardCheckpointer) -> float:
+        return checkpointer.replica.log_size.bytes / self._log_bytes_max
+
+    def _has_turn(self, checkpointer: ShardCheckpointer) -> bool:
+        if not self.rota.is_busy:
+            return True
+        replica = checkpointer.replica
+        state = replica.core.state
+        return self.rota.may_work(state.configuration, state.node, replica.roster.wall_us, self._backlog(checkpointer))
+
+    def _work(self, checkpointers: list[ShardCheckpointer]) -> None:
+        """Divides one slice of time among those that have work and whose turn it is."""
+        working = [each for each in checkpointers if each.needs_time(self._log_bytes_max) and self._has_turn(each)]
+        share = 1 / max(1, len(working))
+        if working and self.rota.is_busy:
+            seconds = self.rota.slice_seconds(working[0].replica.now(), max(map(self._backlog, working)))
+            share *= seconds / CAPTURE_SECONDS_PER_TICK
+        for each in checkpointers:
+            each.writes_max = BUSY_WRITES_MAX if self.rota.is_busy else UNLIMITED
+            if self._has_turn(each):
+                each.tick(self._log_bytes_max, share)
+        if working:
+            self.rota.note_slice(working[0].replica.now())
 
     def set_budget(self, budget: Budget) -> None:
         """Limits the history of every group. A group without other members keeps no log for them."""
@@ -91,15 +124,17 @@ class Keepers:
 
     def has_steps(self) -> bool:
         """Whether there is work for `step`."""
-        return self.is_installing() or any(each.is_capturing() for each in self.checkpointers())
+        return self.is_installing() or bool(self._stepping())
+
+    def _stepping(self) -> list[ShardCheckpointer]:
+        return [each for each in self._active() if each.has_more and self._has_turn(each)]
 
     def step(self, *, is_quiet: bool) -> None:
-        """Goes on between two ticks with installing, and with one checkpoint if no client or peer needs the time."""
+        """Goes on between two ticks. A node that is not busy works for long, but only if it has had no input."""
         for snapshots in self.of.values():
             snapshots.receiver.tick()
-            if is_quiet and snapshots.checkpointer.is_capturing():
-                snapshots.checkpointer.tick(UNLIMITED)
-                is_quiet = False
+        if is_quiet or self.rota.is_busy:
+            self._work(self._stepping())
 
     def log_bytes(self) -> int:
         """How much log a start has to replay."""
