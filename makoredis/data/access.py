@@ -258,6 +258,8 @@ class Access:
     def note(self, effect: Effect, undo: Undo) -> None:
         """Takes over an effect on an existing key that was just performed on the very value this transaction has read,
         which saves `apply`'s second look-up of the key."""
+        if self.space.has_frozen and hasattr(undo, "noted"):  # it has changed a buffer in place
+            undo.noted(self.space)
         self.undo.append(undo)
         self.effects.append(effect)
 

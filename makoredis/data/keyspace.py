@@ -20,12 +20,14 @@ from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from random import Random
 from typing import Any, Final
+from weakref import WeakSet
 
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.changes import Changes
 from makoredis.data.config import DataConfig
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.disposal import LENGTH_MIN, Disposal
+from makoredis.data.frozen_buffers import Buffer, FrozenBuffer
 from makoredis.data.key_deadlines import KeyDeadlines
 from makoredis.data.key_order import KeyOrder
 from makoredis.data.listing import Listing
@@ -504,6 +506,7 @@ class Keyspace:
     """All databases of one shard."""
 
     __slots__ = (
+        "_frozen",
         "begins_long",
         "by_id",
         "catalog",
@@ -512,6 +515,7 @@ class Keyspace:
         "databases",
         "exchanged_count",
         "expired_count",
+        "has_frozen",
         "libraries",
         "moves",
         "scripting",
@@ -541,6 +545,9 @@ class Keyspace:
         """What search is told to do: definitions of indexes, and dictionaries (`makoredis.search.catalog`)."""
         self.changes: Changes | None = None
         """What `search` has not seen yet; None: there is nothing to search. No part of the state."""
+        self._frozen: WeakSet[FrozenBuffer] | None = None
+        self.has_frozen = False
+        """Whether effects have to call `note_overwritten`."""
         self.moves = Moves()
         """For the next checkpoint; no part of the state."""
         self.search: object | None = None
@@ -551,6 +558,23 @@ class Keyspace:
         """Called before a command goes over so many elements; no part of the state either."""
         self.slot_table: SlotTable | None = None
         """Which keys belong here and where others went, where there are several shards."""
+
+    def freeze(self, buffer: Buffer) -> FrozenBuffer:
+        """A view of a value's buffer, which ends with its last reference."""
+        view = FrozenBuffer(buffer)
+        if self._frozen is None:
+            self._frozen = WeakSet()
+        self._frozen.add(view)
+        self.has_frozen = True
+        return view
+
+    def note_overwritten(self, buffer: Buffer, changes: list[tuple[int, bytes]]) -> None:
+        """See `FrozenBuffer.note`. The changes may have been made, or be about to."""
+        views = [] if self._frozen is None else list(self._frozen)
+        for view in views:
+            if view.buffer is buffer:
+                view.note(changes)
+        self.has_frozen = len(views) > 0
 
     def numbers(self) -> list[int]:
         """By database id, the number that clients know it by."""

@@ -24,6 +24,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
+from typing import cast
 from zlib import crc32
 
 from makoredis.base.ids import Index, ShardId, Slot
@@ -73,6 +74,8 @@ Row = tuple[int, Slot, bytes, Index, int | None, int, bytes]
 The index is that of the last log entry with an effect on the key that is included. The tag is TOMBSTONE or the data
 layer's. A plain tuple, because a start reads millions: 1.7 µs per row against 2.3 µs with a record.
 """
+LongRow = tuple[int, Slot, bytes, Index, int | None, int, Iterator[bytes]]
+"""For a writer: a row whose value is still to be made, piece by piece."""
 decode_row: Callable[[bytes], Row] = wire_decoder(Row)
 """For rows that travel, encoded by `wire_encode`."""
 
@@ -305,11 +308,14 @@ class CheckpointWriter:
         self.put(row)
         return ()
 
-    def put_together(self, keys: Iterable[Iterable[Row]]) -> Iterator[None]:
+    def put_together(self, keys: Iterable[Iterable[Row] | LongRow]) -> Iterator[None]:
         """The same for several keys, which change on the disk with one batch. Each has one row, or parts."""
         held = self._held = []
         self._undo_before_held = len(self._undo)
         for rows in keys:
+            if isinstance(rows, tuple):
+                yield from self._put_long(cast(LongRow, rows))
+                continue
             rest = iter(rows)
             row = next(rest, None)
             if row is None:
@@ -317,7 +323,7 @@ class CheckpointWriter:
             if row[5] in _PART_TAGS:
                 yield from self._put_parts(row, rest)
             elif len(row[-1]) > PIECE_BYTES_MAX:
-                yield from self._put_long(row)
+                yield from self._put_long((*row[:-1], _cut(row[-1])))
             else:
                 self.put(row)
         self._held = None
@@ -325,19 +331,21 @@ class CheckpointWriter:
             self._add(key, value)
         self._close_if_full()
 
-    def _put_long(self, row: Row) -> Iterator[None]:
-        db, slot, user_key, index, expiry_ms, type_tag, value = row
+    def _put_long(self, row: LongRow) -> Iterator[None]:
+        db, slot, user_key, index, expiry_ms, type_tag, pieces = row
         key = _KEY.pack(b"s", self._table.shard, self._generation, db, slot) + user_key
         key_id = (db, slot, user_key)
         older = self._remember(key_id)
         self.tombstones.pop(key_id, None)
         if older is not None and older[0] == index:
             return  # the same entry's effect on the same key: it is the same value
-        starts = range(0, len(value), PIECE_BYTES_MAX)
-        yield from self._put_pieces(key, index, 0, (value[at : at + PIECE_BYTES_MAX] for at in starts))
-        self._add_row(key, index, expiry_ms, type_tag, len(starts), _LENGTH.pack(len(value)))
+        count = length = 0
+        for piece_bytes in self._put_pieces(key, index, 0, pieces):
+            count, length = count + 1, length + piece_bytes
+            yield
+        self._add_row(key, index, expiry_ms, type_tag, count, _LENGTH.pack(length))
         self._switch(_note_key(key, index), None)
-        self.large[key_id] = (index, len(starts))
+        self.large[key_id] = (index, count)
         self._delete_pieces(key, older)
 
     def _put_parts(self, first: Row, rest: Iterator[Row]) -> Iterator[None]:
@@ -415,8 +423,11 @@ class CheckpointWriter:
         self._undo.append((key_id, large, self.tombstones.get(key_id)))
         return large
 
-    def _put_pieces(self, key: bytes, index: Index, first: int, pieces: Iterable[bytes]) -> Iterator[None]:
-        """Writes pieces from a number on, in batches of their own if they are many, behind a note that says so."""
+    def _put_pieces(self, key: bytes, index: Index, first: int, pieces: Iterable[bytes]) -> Iterator[int]:
+        """Writes pieces from a number on, in batches of their own if they are many, behind a note that says so.
+
+        Yields: the length of each.
+        """
         note = _note_key(key, index)
         self._add(note, seal(note, first.to_bytes(_PIECE_NUMBER_BYTES, "big")) if first else b"")
         begun = _Pieces(key, index, first, first, len(self._undo_counts) - 1, len(self._undo))
@@ -426,7 +437,7 @@ class CheckpointWriter:
             piece_key = _piece_key(key, index, number)
             self._add(piece_key, seal(piece_key, piece))
             self._close_if_full()
-            yield
+            yield len(piece)
 
     def _delete_pieces(self, key: bytes, older: tuple[Index, int] | None) -> None:
         """Those of the row before."""
@@ -471,6 +482,10 @@ class CheckpointWriter:
             self._ops = []
             self._size = 0
             self._undo_counts.append(len(self._undo) if self._held is None else self._undo_before_held)
+
+
+def _cut(value: bytes) -> Iterator[bytes]:
+    return (value[at : at + PIECE_BYTES_MAX] for at in range(0, len(value), PIECE_BYTES_MAX))
 
 
 def _rows_prefix(table: bytes, shard: ShardId, generation: int) -> bytes:

@@ -162,3 +162,21 @@ def test_a_value_does_not_get_the_deadline_of_the_next_one(client: Any) -> None:
     entries: Any = dumps(ask, [b"a", b"b"])
     found = {key: (restore(payload), deadline) for key, payload, deadline in entries}
     assert found == {b"a": (b"lasting", -1), b"b": (b"short", FAR_MS)}
+
+
+def test_large_values_are_copied_without_dump(makoredis_process: RunningServer, client: Any) -> None:
+    """DUMP serializes a value in one step."""
+    members = {f"m{number}": number for number in range(20_000)}
+    client.hset("hash", mapping=members)
+    client.zadd("zset", members)
+    client.rpush("list", *members)
+    client.execute_command("BF.RESERVE", "filter", 0.001, 2_000_000)
+    client.execute_command("BF.ADD", "filter", "item")
+    client.pexpireat("hash", FAR_MS)
+    client.config_resetstat()
+    entries = [item for item in read_file(BytesIO(fetch_copy(makoredis_process))) if isinstance(item, Entry)]
+    assert "cmdstat_dump" not in client.info("commandstats")
+    deadlines = {entry.key: entry.deadline_ms for entry in entries}
+    assert deadlines == {b"hash": FAR_MS, b"zset": 0, b"list": 0, b"filter": 0}
+    for entry in entries:
+        assert encode_value(entry.value) == encode_value(restore(client.dump(entry.key)))

@@ -7,14 +7,17 @@ from makoredis.data import parts, sizes
 from makoredis.data.encoding import encode_apart, weight
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.moves import Name
+from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.data.slots import slot_of
-from makoredis.data.values import Value
-from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, CheckpointWriter, Row
+from makoredis.data.values import ModuleValue, Value
+from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, CheckpointWriter, LongRow, Row
 from makoredis.txn.state.journal import Journal, Journals
 
 SLOT_TABLE_TAG = 1
 """The type in the row of the table of slots; which one it is, its database says."""
+CHANGED_STRING_TAG, MODULE_TAG = b"rm"
+"""Letters of `makoredis.data.encoding`."""
 SHRUNK_FACTOR = 2
 """A collection is written whole again when its stored base is so many times as long as it is now."""
 
@@ -66,8 +69,8 @@ class RowCapture:
                 yield from writer.put_together([rows])
             yield
 
-    def _rows(self, db: int, key: bytes) -> Iterable[Row]:
-        """A key as it is now: a list of its one row, or an iterator over parts."""
+    def _rows(self, db: int, key: bytes) -> Iterable[Row] | LongRow:
+        """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
         space = self._space
         database, slot, index = space.by_id[db], Slot(slot_of(key)), self._index_of(db, key)
         value, deadline = database.get(key), database.expires.get(key) or None
@@ -78,6 +81,10 @@ class RowCapture:
         if value is None:
             return [(db, slot, key, index, None, TOMBSTONE, b"")]
         space.begins_long(weight(value))
+        if isinstance(value, bytearray) and weight(value) >= sizes.LARGE_LENGTH:
+            return db, slot, key, index, deadline, CHANGED_STRING_TAG, space.freeze(value).pieces()
+        if isinstance(value, ModuleValue) and weight(value) >= sizes.LARGE_LENGTH:
+            return db, slot, key, index, deadline, MODULE_TAG, value_pieces(value, space)[1]
         return [(db, slot, key, index, deadline, *encode_apart(value))]
 
     def _parts(self, db: int, key: bytes, value: Value) -> Iterable[tuple[int, bytes]]:

@@ -1,5 +1,7 @@
 """Effects on Bloom and cuckoo filters."""
 
+from itertools import takewhile
+
 from makoredis.base.record import Wire
 from makoredis.data.effects.base import Forget, Undo
 from makoredis.data.keyspace import Keyspace
@@ -36,7 +38,7 @@ class BloomAdd(Wire, tag=96):
     def apply(self, space: Keyspace) -> Undo:
         value = space.by_id[self.db].get(self.key)
         assert isinstance(value, BloomFilter)
-        return TakeBackItems(self.db, self.key, [value.add(item) for item in self.items])
+        return TakeBackItems(self.db, self.key, [value.add(item) for item in self.items]).noted(space)
 
 
 class TakeBackItems(Wire):
@@ -45,6 +47,19 @@ class TakeBackItems(Wire):
     db: int
     key: bytes
     changes: list[tuple[list[int], bool]]
+
+    def noted(self, space: Keyspace) -> "TakeBackItems":
+        """Itself, after it has told the keyspace's frozen buffers what was overwritten."""
+        if space.has_frozen:
+            value = space.by_id[self.db].get(self.key)
+            assert isinstance(value, BloomFilter)
+            bits = value.chain[-1 - sum(has_grown for _, has_grown in self.changes)].bits
+            old: dict[int, int] = {}
+            for places, _ in takewhile(lambda change: not change[1], self.changes):
+                for at in places:
+                    old[at >> 3] = old.get(at >> 3, bits[at >> 3]) & ~(1 << (at & 7))
+            space.note_overwritten(bits, [(offset, bytes([byte])) for offset, byte in old.items()])
+        return self
 
     def apply(self, space: Keyspace) -> None:
         value = space.by_id[self.db].get(self.key)
@@ -69,6 +84,8 @@ class FilterWrite(Wire, tag=97):
         array, start = found
         end = start + len(self.data)
         old = bytes(array[start:end])
+        if space.has_frozen:
+            space.note_overwritten(array, [(start, old)])
         array[start:end] = self.data
         return FilterWrite(self.db, self.key, self.offset, old)
 
@@ -102,7 +119,7 @@ class CuckooAdd(Wire, tag=99):
         undo = RestoreCuckoo.of(self.db, self.key, value)
         for item in self.items:
             undo.changes.extend(value.add(item) or ())
-        return undo
+        return undo.noted(space)
 
 
 class CuckooRemove(Wire, tag=100):
@@ -117,7 +134,7 @@ class CuckooRemove(Wire, tag=100):
         value = _cuckoo_filter(space, self.db, self.key)
         undo = RestoreCuckoo.of(self.db, self.key, value)
         undo.changes.extend(value.remove(self.item) or ())
-        return undo
+        return undo.noted(space)
 
 
 class CuckooCompact(Wire, tag=101):
@@ -149,6 +166,12 @@ class RestoreCuckoo(Wire):
     def of(db: int, key: bytes, value: CuckooFilter) -> "RestoreCuckoo":
         """What brings back the filter as it is now, when it has been told what was changed."""
         return RestoreCuckoo(db, key, value.size, value.deletions, list(value.arrays), [])
+
+    def noted(self, space: Keyspace) -> "RestoreCuckoo":
+        """Itself, after it has told the keyspace's frozen buffers what was overwritten."""
+        for array in self.arrays if space.has_frozen else ():
+            space.note_overwritten(array, [(at, bytes([old])) for each, at, old in self.changes if each is array])
+        return self
 
     def apply(self, space: Keyspace) -> None:
         value = _cuckoo_filter(space, self.db, self.key)

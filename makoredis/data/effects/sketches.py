@@ -1,6 +1,7 @@
 """Effects on count-min sketches, Top-Ks and t-digests."""
 
 from itertools import repeat
+from sys import byteorder
 
 from makoredis.base.record import Wire
 from makoredis.data.effects.base import Forget, Undo
@@ -36,7 +37,7 @@ class CountMinAdd(Wire, tag=103):
         value = space.by_id[self.db].get(self.key)
         assert isinstance(value, CountMinSketch)
         changes = [(amount, value.add(item, amount)[1]) for item, amount in self.amounts]
-        return TakeBackCounts(self.db, self.key, changes)
+        return TakeBackCounts(self.db, self.key, changes).noted(space)
 
 
 class TakeBackCounts(Wire):
@@ -45,6 +46,15 @@ class TakeBackCounts(Wire):
     db: int
     key: bytes
     changes: list[tuple[int, list[tuple[int, int]]]]
+
+    def noted(self, space: Keyspace) -> "TakeBackCounts":
+        """Itself, after it has told the keyspace's frozen buffers what was overwritten."""
+        if space.has_frozen:
+            value = space.by_id[self.db].get(self.key)
+            assert isinstance(value, CountMinSketch)
+            size, old = value.counters.itemsize, (pair for _, pairs in self.changes for pair in pairs)
+            space.note_overwritten(value.counters, [(at * size, count.to_bytes(size, byteorder)) for at, count in old])
+        return self
 
     def apply(self, space: Keyspace) -> None:
         value = space.by_id[self.db].get(self.key)

@@ -16,8 +16,17 @@ def write_stream(writer: Writer, stream: Stream) -> None:
     """Writes nodes, facts, groups. Deleted entries leave no trace in the nodes."""
     writer.length(len(stream.nodes))
     for node in stream.nodes:
-        writer.string(_id_bytes(node.key))
-        writer.string(listpack.encode(_elements(node)))
+        write_node(writer, node)
+    write_stream_end(writer, stream)
+
+
+def write_node(writer: Writer, node: Node) -> None:
+    writer.string(_id_bytes(node.key))
+    writer.string(listpack.encode(_elements(node)))
+
+
+def write_stream_end(writer: Writer, stream: Stream) -> None:
+    """Writes what follows the nodes."""
     writer.length(stream.length)
     for id in (stream.last_id, stream.first_entry_id, stream.max_deleted_id):
         _write_long_id(writer, id)

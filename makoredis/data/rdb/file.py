@@ -5,7 +5,7 @@ A damaged file is refused at the byte where it stops to make sense; what was han
 only the end of the file has the checksum, so an import should not be visible before `read_file` has ended.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
 from makoredis.base.record import record
@@ -226,6 +226,13 @@ class FileWriter:
         self._begin_key(db, key, payload[0], deadline_ms)
         self._writer.raw(payload[1:-FOOTER_BYTES])
         self._flush_if_large()
+
+    def put_pieces(self, db: int, key: bytes, type: int, pieces: Iterable[bytes], deadline_ms: int) -> None:
+        """The same with what `steps.value_pieces` gives. Raises: ValueError."""
+        self._begin_key(db, key, type, deadline_ms)
+        for piece in pieces:
+            self._writer.raw(piece)
+            self._flush_if_large()
 
     def _begin_key(self, db: int, key: bytes, type: int, deadline_ms: int) -> None:
         """Writes what stands in front of a value."""

@@ -1,6 +1,7 @@
 """Values of modules' types in RDB: a number for the type and the version of its form; then primitives, each behind a
 number for its kind, so that a program can skip what it does not know; then an end."""
 
+from array import array
 from collections.abc import Callable
 from struct import Struct
 from typing import Final
@@ -55,6 +56,10 @@ class ModuleWriter:
     def string(self, text: bytes | bytearray) -> None:
         self._kind(_STRING).string(text)
 
+    def numbers(self, table: "array[int]") -> None:
+        """The memory of an array as a string."""
+        self._kind(_STRING).numbers(table)
+
 
 class ModuleReader:
     """Reads the primitives of one value. Raises BadFormat where another kind stands."""
@@ -100,11 +105,21 @@ def write_module(writer: Writer, value: ModuleValue) -> None:
 
 def write_content(writer: Writer, name: bytes, version: int, save: Callable[[ModuleWriter], None]) -> None:
     """Writes a type, and the primitives that belong to it."""
+    write_type(writer, name, version)
+    save(ModuleWriter(writer))
+    write_end(writer)
+
+
+def write_type(writer: Writer, name: bytes, version: int) -> None:
+    """Writes what comes before the primitives."""
     number = 0
     for letter in name:
         number = number << 6 | _LETTERS.index(letter)
     writer.length(number << _VERSION_BITS | version)
-    save(ModuleWriter(writer))
+
+
+def write_end(writer: Writer) -> None:
+    """Writes what comes behind them."""
     writer.length(_END)
 
 

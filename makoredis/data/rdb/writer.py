@@ -1,7 +1,10 @@
 """Writing RDB's primitives into a growing buffer."""
 
+from array import array
 from struct import Struct
+from typing import Any
 
+from makoredis.data.frozen_buffers import PIECE_BYTES
 from makoredis.data.listpack import is_int64
 from makoredis.data.rdb.lzf import compress
 
@@ -18,9 +21,12 @@ the rest is stored as it is."""
 class Writer:
     """Appends primitives to `out`."""
 
-    __slots__ = ("compressible_bytes", "out")
+    __slots__ = ("compressible_bytes", "deferred", "defers", "out")
 
-    def __init__(self, compressible_bytes: int = COMPRESSIBLE_BYTES) -> None:
+    def __init__(self, compressible_bytes: int = COMPRESSIBLE_BYTES, *, defers: bool = False) -> None:
+        """`defers`: long strings are not copied, but listed in `deferred` with their offsets in `out`."""
+        self.defers = defers
+        self.deferred: list[tuple[int, Any]] = []
         self.out = bytearray()
         self.compressible_bytes = compressible_bytes
 
@@ -61,7 +67,19 @@ class Writer:
                 self.raw(compressed)
                 return
         self.length(size)
-        self.raw(text)
+        if self.defers and size > PIECE_BYTES:
+            self.deferred.append((len(self.out), text))
+        else:
+            self.raw(text)
+
+    def numbers(self, table: "array[int]") -> None:
+        """The memory of an array as a string."""
+        size = len(table) * table.itemsize
+        if self.defers and size > PIECE_BYTES:
+            self.length(size)
+            self.deferred.append((len(self.out), table))
+        else:
+            self.string(table.tobytes())
 
     def _small_integer(self, value: int) -> bool:
         """Writes a string that prints an integer as that integer, if it has at most 32 bits."""

@@ -72,7 +72,7 @@ class CountMinSketch(ModuleValue):
     def save(self, writer: "ModuleWriter") -> None:
         for number in (self.width, self.depth, self.total):
             writer.unsigned(number)
-        writer.string(self.counters.tobytes())
+        writer.numbers(self.counters)
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:

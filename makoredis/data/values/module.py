@@ -1,6 +1,7 @@
 """What values have in common whose types a module defines in Redis: JSON documents, Bloom filters."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 if TYPE_CHECKING:
@@ -36,6 +37,11 @@ class ModuleValue(ABC):
     @abstractmethod
     def save(self, writer: "ModuleWriter") -> None:
         """Writes the content."""
+
+    def save_in_steps(self, writer: "ModuleWriter") -> Iterable[None]:
+        """Writes the content as it is now. What takes long may be left to the steps, from a copy."""
+        self.save(writer)
+        return ()
 
     @classmethod
     @abstractmethod

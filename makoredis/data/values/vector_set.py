@@ -15,6 +15,7 @@ elements, but finds only one of them, unless it is asked for the TRUTH.
 """
 
 from array import array
+from collections.abc import Iterator
 from enum import IntEnum
 from itertools import islice
 from struct import Struct
@@ -179,6 +180,16 @@ class VectorSet(ModuleValue):
     # -- Redis's format
 
     def save(self, writer: "ModuleWriter") -> None:
+        for _ in self._save_steps(writer):
+            continue
+
+    def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
+        copy = VectorSet(self.form)
+        copy.names, copy.attributes = self.names.copy(), self.attributes.copy()
+        copy.vectors, copy.norms, copy.reaches = self.vectors[:], self.norms[:], self.reaches[:]
+        return copy._save_steps(writer)
+
+    def _save_steps(self, writer: "ModuleWriter") -> Iterator[None]:
         form, links = self.form, self.form.links
         writer.unsigned(form.dimension)
         writer.unsigned(len(self))
@@ -196,6 +207,7 @@ class VectorSet(ModuleValue):
             two_floats = _TWO_FLOATS.pack(self.norms[row], self.reaches[row])
             for number in (_NODE_NUMBERS, row + 1, _NODE, 0, 2 * links, 0, int.from_bytes(two_floats, "little")):
                 writer.unsigned(number)
+            yield
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> "VectorSet":

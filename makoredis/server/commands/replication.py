@@ -74,7 +74,8 @@ def sync(server: "Server", session: Session) -> Reply:
     if len(copies.under_way) >= COPIES_MAX:
         raise ClientError(f"TRYAGAIN {COPIES_MAX} copies are in progress")
     version = server.config.table.values["redis-version"].encode()
-    copy = FullCopy(server.config.directory, version, session.id in copies.functions_only)
+    functions_only = session.id in copies.functions_only
+    copy = FullCopy(server.config.directory, version, functions_only, server.node.shards, server.clients)
     copy.start(session, server.reactor, copies.under_way)
     session.block(Wait.FULL_COPY)
     return NO_REPLY

@@ -3,7 +3,7 @@
 A thread reads the keys through a session of its own at this server, as MIGRATE does, so that it works on any node of
 any cluster: SCAN, and DUMP and PEXPIRETIME of each key. It writes them to an unnamed file in the data directory, since
 the answer begins with its length, and hands that out piece by piece as the client takes it. Then the connection is
-closed.
+closed. Large values come from this node's replica, if it has one (`large_values`).
 
 Each key is whole, but two keys may be from different moments. Left out: the stream of changes that follows in Redis, so
 nothing can be a replica of this server; whoever says that it wants to be one (REPLCONF listening-port) is refused.
@@ -12,17 +12,22 @@ nothing can be a replica of this server; whoever says that it wants to be one (R
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from tempfile import TemporaryFile
-from typing import IO
+from typing import IO, TypeVar
 
+from makoredis.cluster.shards import Shards
 from makoredis.commands.arguments import DATABASE_OUT_OF_RANGE
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import FileWriter
 from makoredis.search.rdb.encode import sections
+from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, checked
+from makoredis.server.transfer.large_values import LargeValue, holder
 from resp.replies import Error, Reply
 
 COPIES_MAX = 2
@@ -31,16 +36,23 @@ PIECE_BYTES = 1 << 20
 UNSENT_BYTES_MAX = 4 << 20
 """What may wait for the client to take it."""
 SCAN_COUNT = 256
+REPLICA_SECONDS = 3.0
+"""How long this node's replica is waited for, before the leader is asked for a large value."""
 _LOOK_SECONDS = 0.01
 """How often the thread looks whether the client has taken something."""
 _NO_SPACE = "ERR the copy cannot be written in the data directory: {}"
 
+T = TypeVar("T")
 Ask = Callable[[list[tuple[bytes, ...]]], list[Reply]]
 """Sends requests, and returns the replies. Others may be served between any two."""
 
 
 class _NeedsNewerFormat(Exception):
     """A hash with deadlines of fields: only a file that Redis 7.4 reads can hold it."""
+
+
+class _RolledBack(Exception):
+    """A rollback or a change of leader has met a large value that is written in part."""
 
 
 class FullCopies:
@@ -66,6 +78,10 @@ class FullCopy(ClientThread):
     directory: str
     redis_version: bytes
     functions_only: bool
+    shards: Shards
+    clients: ClientTable
+    calls: deque[Callable[[], None]] = field(default_factory=deque)
+    """To be made by the loop."""
     pieces: deque[bytes] = field(default_factory=deque)
     """To be sent, by the loop."""
 
@@ -81,14 +97,20 @@ class FullCopy(ClientThread):
     # -- reading
 
     def _write(self, file: IO[bytes], here: Connection) -> None:
-        try:
-            self._write_all(file, here, has_field_deadlines=False)
-        except _NeedsNewerFormat:
+        has_field_deadlines, reads_replica = False, True
+        while True:
+            try:
+                self._write_all(file, here, has_field_deadlines=has_field_deadlines, reads_replica=reads_replica)
+                return
+            except _NeedsNewerFormat:
+                assert not has_field_deadlines
+                has_field_deadlines = True
+            except _RolledBack:
+                reads_replica = False
             file.seek(0)
             file.truncate()
-            self._write_all(file, here, has_field_deadlines=True)
 
-    def _write_all(self, file: IO[bytes], here: Connection, *, has_field_deadlines: bool) -> None:
+    def _write_all(self, file: IO[bytes], here: Connection, *, has_field_deadlines: bool, reads_replica: bool) -> None:
         writer = FileWriter(file, DataConfig(), has_field_deadlines)
         writer.aux(b"redis-ver", self.redis_version)
         for section in () if self.functions_only else sections(_catalog(here)):
@@ -97,14 +119,19 @@ class FullCopy(ClientThread):
             writer.library(source)
         try:
             for db in () if self.functions_only else database_sizes(here.ask):
-                for key, payload, deadline_ms in self._entries(here, db):
-                    writer.put_payload(db, key, payload, deadline_ms)
+                for keys in self._keys(here, db):
+                    large = self._in_loop(partial(self._large_keys, db, keys)) if reads_replica else []
+                    done = {key for key in large if self._put_large(writer, here, db, key)}
+                    rest = [key for key in keys if key not in done]
+                    for key, payload, deadline in dumps(lambda requests: checked(here.ask(requests)), rest):
+                        if isinstance(payload, bytes) and isinstance(deadline, int):  # else it is deleted by now
+                            writer.put_payload(db, key, payload, max(0, deadline))
         except ValueError:
             raise _NeedsNewerFormat from None
         writer.finish()
 
-    def _entries(self, here: Connection, db: int) -> Iterator[tuple[bytes, bytes, int]]:
-        """Keys with payload and deadline (0 = none); those that are deleted meanwhile are left out."""
+    def _keys(self, here: Connection, db: int) -> Iterator[list[bytes]]:
+        """All keys of a database, each once, some at a time."""
         checked(here.ask([(b"SELECT", b"%d" % db)]))
         seen: set[bytes] = set()
         cursor: Reply = b"0"
@@ -117,11 +144,54 @@ class FullCopy(ClientThread):
             assert isinstance(found, list)
             keys = [key for key in found if isinstance(key, bytes) and key not in seen]
             seen.update(keys)
-            for key, payload, deadline in dumps(lambda requests: checked(here.ask(requests)), keys):
-                if isinstance(payload, bytes) and isinstance(deadline, int):
-                    yield key, payload, max(0, deadline)
+            yield keys
             if cursor == b"0":
                 return
+
+    def _large_keys(self, db: int, keys: list[bytes]) -> list[bytes]:
+        return [key for key in keys if holder(self.shards, db, key) is not None]
+
+    def _put_large(self, writer: FileWriter, here: Connection, db: int, key: bytes) -> bool:
+        """Writes a key from this node's replica, once that has what the leader has now. False: DUMP has to do it."""
+        own_id, _ = checked(here.ask([(b"CLIENT", b"ID"), (b"OBJECT", b"REFCOUNT", key)]))
+        assert isinstance(own_id, int)
+
+        def is_current() -> bool:
+            local, own = holder(self.shards, db, key), self.clients.by_id.get(own_id)
+            return local is not None and own is not None and local.ts >= own.seen_ts
+
+        def freeze() -> LargeValue | None:
+            local = holder(self.shards, db, key)
+            return LargeValue(self.shards, local, db, key) if local is not None and is_current() else None
+
+        value = self._in_loop(freeze) if self._wait_for(is_current) else None
+        if value is None or not self._wait_for(value.is_final):
+            return False
+        pieces = iter(partial(self._in_loop, partial(_next_piece, value)), b"")
+        writer.put_pieces(db, key, value.form, pieces, value.deadline_ms)
+        return True
+
+    def _wait_for(self, is_so: Callable[[], bool]) -> bool:
+        until = time.monotonic() + REPLICA_SECONDS
+        while not (result := self._in_loop(is_so)) and time.monotonic() < until:
+            time.sleep(_LOOK_SECONDS)
+        return result
+
+    def _in_loop(self, call: Callable[[], T]) -> T:
+        """Has the loop make a call, and waits for its result."""
+        result: Future[T] = Future()
+
+        def run() -> None:
+            try:
+                result.set_result(call())
+            except Exception as error:  # noqa: BLE001 - the thread raises it
+                result.set_exception(error)
+
+        self.calls.append(run)
+        self.wake_loop()
+        while not wait([result], _LOOK_SECONDS).done:
+            self._check_client()
+        return result.result()
 
     # -- sending
 
@@ -152,6 +222,8 @@ class FullCopy(ClientThread):
         At the end the connection is closed, since what would follow in Redis does not.
         """
         session = self.session
+        for _ in range(len(self.calls)):
+            self.calls.popleft()()
         if session.closed_reason is not None:
             return
         while self.pieces:
@@ -161,6 +233,13 @@ class FullCopy(ClientThread):
             if self.reply is not None:
                 session.send_reply(self.reply)
         session.want_flush()
+
+
+def _next_piece(value: LargeValue) -> bytes:
+    """Empty at the end. Raises: _RolledBack."""
+    if not value.is_valid():
+        raise _RolledBack
+    return next(value.pieces, b"")
 
 
 def dumps(ask: Ask, keys: list[bytes]) -> Iterator[tuple[bytes, Reply, Reply]]:

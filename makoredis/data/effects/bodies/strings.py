@@ -45,6 +45,8 @@ def set_range(effect: SetRange, space: Keyspace) -> Undo:
     else:
         changed = old
         replaced = bytes(old[effect.offset : effect.offset + len(effect.data)])
+        if space.has_frozen:
+            space.note_overwritten(old, [(effect.offset, replaced)])
         undo = _RestoreRange(effect.db, effect.key, effect.offset, replaced, len(old))
     if effect.offset > len(changed):
         space.begins_long((effect.offset - len(changed)) // BYTES_PER_ELEMENT)
@@ -80,5 +82,7 @@ def splice_string(effect: SpliceString, space: Keyspace) -> Undo:
         database.put(effect.key, bytearray(old[: effect.offset] + effect.data + old[end:]))
         return PutBack(effect.db, effect.key, old, database.expires.get(effect.key, 0))
     undo = SpliceString(effect.db, effect.key, effect.offset, len(effect.data), bytes(old[effect.offset : end]))
+    if space.has_frozen:
+        space.note_overwritten(old, [(effect.offset, bytes(old[effect.offset :]))])
     old[effect.offset : end] = effect.data
     return undo
