@@ -59,6 +59,10 @@ class StorageError(Fatal):
     """The log or the state on disk cannot be read or written."""
 
 
+class Unreadable(StorageError):
+    """A value that is only on disk cannot be read. A step that meets it is rolled back with an error reply."""
+
+
 def printable(raw: bytes) -> str:
     """A client's bytes inside an error text, which come out as they are: up to the first zero byte, where C's strings
     end."""
