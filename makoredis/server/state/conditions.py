@@ -37,6 +37,9 @@ class Conditions:
         self.oversize = Oversize(node)
         self.is_out_of_memory = False
         """Whether this node has reached `maxmemory`, and may evict nothing."""
+        self.out_of_memory_error = OUT_OF_MEMORY
+        self.holds_writes = False
+        """Whether writes wait until a checkpoint lets values leave the memory."""
         self.full_shards: set[int] = set()
         """The shards with a replica on such a node."""
         self.is_busy = False
@@ -59,6 +62,7 @@ class Conditions:
         self.is_special = (
             self.is_paused()
             or self.is_out_of_memory
+            or self.holds_writes
             or bool(self.full_shards)
             or self.node.full_disk.refusal is not None
             or self.node.identity.refusal is not None
@@ -89,7 +93,7 @@ class Conditions:
         if route.is_write and self.lacks_replicas():
             return NO_REPLICAS
         if "denyoom" in route.row.flags and self.lacks_memory(route.row, argv):
-            return OUT_OF_MEMORY
+            return self.out_of_memory_error
         return None
 
     def leader_refusal(self, space: Keyspace) -> str | None:
