@@ -31,6 +31,8 @@ from enum import Enum
 from queue import Empty, SimpleQueue
 from typing import Final, Generic, TypeVar
 
+from mypy_extensions import mypyc_attr
+
 from makoredis.base.errors import StorageError
 from makoredis.storage.engine import Batch, Ops, ops_size
 from makoredis.storage.errors import DiskFull
@@ -101,6 +103,7 @@ class _Command(Enum):
     CLOSE = "close"
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)  # the simulation's disk
 class DiskThread(Generic[T]):
     """Writes in the background. All methods are for one thread, the loop's.
 
