@@ -53,6 +53,8 @@ class DataConfig:
     """Whether OBJECT FREQ has an answer: an LFU policy is set."""
     shares_integers: bool = True
     """Whether OBJECT REFCOUNT shows small integers as shared: not while keys are evicted by their last use."""
+    cold_values: bool = False
+    """Whether values that a checkpoint holds may be dropped from memory, and are not loaded at a start."""
     series_retention_ms: int = 0
     series_chunk_bytes: int = 4096
     series_is_compressed: bool = True
