@@ -92,9 +92,9 @@ class _Capture:
         self.handed_count = 0
         self.is_done = False
         """Whether all keys are captured."""
-        self.rows = RowCapture(local.space, local.written.journals, writer, self._row_index)
+        self.rows = RowCapture(local.space, local.written.journals, writer)
         purge = () if before is None else writer.purge_tombstones(before.ts)
-        self._steps: Iterator[None] = chain(purge, self.rows.steps(names))
+        self._steps: Iterator[None] = chain(purge, self.rows.steps(names, self._row_index))
         self._had_stragglers = bool(local.stragglers())
         self._missing: dict[Name, int] = {}
         """By key, the first transaction that is left out of the keyspace while rows are captured."""

@@ -25,17 +25,10 @@ SHRUNK_FACTOR = 2
 class RowCapture:
     """For one checkpoint."""
 
-    def __init__(
-        self, space: Keyspace, journals: Journals, writer: CheckpointWriter, index_of: Callable[[int, bytes], Index]
-    ) -> None:
-        """
-        Args:
-            index_of: what a key's row goes up to if it is captured now.
-        """
+    def __init__(self, space: Keyspace, journals: Journals, writer: CheckpointWriter) -> None:
         self._space = space
         self._journals = journals
         self._writer = writer
-        self._index_of = index_of
         self._groups: list[list[Name]] = []
         """Taken from the keyspace's moves."""
         self._journaled: list[Name] = []
@@ -48,11 +41,15 @@ class RowCapture:
         for db, key in self._journaled:
             self._journals.drop(db, key)
 
-    def steps(self, names: Iterable[Name]) -> Iterator[None]:
-        """Writes the slot table as a row like any other, then key after key, each as it is at its first step."""
+    def steps(self, names: Iterable[Name], index_of: Callable[[int, bytes], Index]) -> Iterator[None]:
+        """Writes the slot table as a row like any other, then key after key, each as it is at its first step.
+
+        Args:
+            index_of: what a key's row goes up to if it is captured now.
+        """
         moves, writer, table = self._space.moves, self._writer, self._space.slot_table
         if table is not None:
-            index = self._index_of(SLOT_TABLE_DB, SLOT_TABLE_KEY)
+            index = index_of(SLOT_TABLE_DB, SLOT_TABLE_KEY)
             writer.put((SLOT_TABLE_DB, Slot(0), SLOT_TABLE_KEY, index, None, SLOT_TABLE_TAG, table.encode()))
         written: set[Name] = set()
         for name in names:
@@ -62,17 +59,17 @@ class RowCapture:
                 group = moves.take_group(name)
                 self._groups.append(group)
                 written.update(group)
-                yield from writer.put_together([self._rows(db, key) for db, key in group])
-            elif isinstance(rows := self._rows(*name), list):
+                yield from writer.put_together([self._rows(db, key, index_of(db, key)) for db, key in group])
+            elif isinstance(rows := self._rows(*name, index_of(*name)), list):
                 yield from writer.put_in_steps(rows[0])
             else:
                 yield from writer.put_together([rows])
             yield
 
-    def _rows(self, db: int, key: bytes) -> Iterable[Row] | LongRow:
+    def _rows(self, db: int, key: bytes, index: Index) -> Iterable[Row] | LongRow:
         """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
         space = self._space
-        database, slot, index = space.by_id[db], Slot(slot_of(key)), self._index_of(db, key)
+        database, slot = space.by_id[db], Slot(slot_of(key))
         value, deadline = database.get(key), database.expires.get(key) or None
         if value is not None and type(value) is not bytes and sizes.is_large(value):
             return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))

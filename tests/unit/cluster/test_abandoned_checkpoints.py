@@ -1,5 +1,7 @@
 """A checkpoint that is given up costs the next one its own keys, and leaves nothing wrong or superfluous on disk."""
 
+import gc
+import weakref
 from random import Random
 
 import pytest
@@ -54,6 +56,25 @@ def test_a_leader_change_rewrites_only_what_changed():
     after = table_rows(world, b"s")
     assert before.items() <= after.items() and len(after) == len(before) + 10
     world.twin()
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_a_checkpoint_that_has_ended_is_freed_without_the_collector(is_abandoned):
+    """A server freezes what it has in place of collecting it, so a cycle would keep the changed keys for ever."""
+    world = filled()
+    world.do("SET a 1", "SET b 2", "SET c 3")
+    world.release()
+    world.checkpointer.request()
+    gc.disable()
+    try:
+        world.checkpointer.tick(1 << 60)
+        capture = weakref.ref(world.checkpointer._capture)
+        if is_abandoned:
+            world.follow()
+        world.checkpoint()
+        assert capture() is None
+    finally:
+        gc.enable()
 
 
 def change(world, rng):
