@@ -10,6 +10,8 @@ from makoredis.base.record import record
 from makoredis.data.values import Value
 
 DIGEST_BYTES: Final = 16
+PRIVATE_RECORDS: Final = b"__table__::"
+"""Begins the keys of the library's own records. They cause no keyspace notifications."""
 _PREFIX: Final = b"\0mako-once-1\0"
 """With the number of this format. The protocol, the digest and the replies follow."""
 _DIGEST_AT: Final = len(_PREFIX) + 1

@@ -6,11 +6,11 @@ from uuid import uuid4
 
 from redis import exceptions
 
-from makoredis.library.views import TABLES
+from makoredis.data.once import PRIVATE_RECORDS
 
 Word = bytes | str | int
 
-RECORDS: Final = TABLES + b":"
+RECORDS: Final = PRIVATE_RECORDS
 """Records are in the table without a name, which no scan shows."""
 
 

@@ -100,3 +100,15 @@ def test_deletions_work_when_memory_is_full(url, embedded):
 def test_the_record_is_in_the_slot_of_its_key(key):
     for words in (["SET", key, b""], ["EVAL", b"", 1, key]):
         assert key_slot(OnceWrite(words, 1).key) == key_slot(key)
+
+
+def test_a_write_notifies_of_its_own_key_alone(url):
+    with makoredis.connect(url) as db, db.redis().pubsub(ignore_subscribe_messages=True) as listener:
+        db.redis().config_set("notify-keyspace-events", "EAn")
+        listener.psubscribe("__keyevent@0__:*")
+        listener.get_message(timeout=10)
+        db.put(b"k", b"v")
+        db.delete(b"k")
+        heard = [listener.get_message(timeout=10) for _ in range(3)]
+        db.redis().config_set("notify-keyspace-events", "")
+    assert [(each["channel"][15:], each["data"]) for each in heard] == [(b"new", b"k"), (b"set", b"k"), (b"del", b"k")]

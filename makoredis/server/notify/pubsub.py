@@ -12,6 +12,7 @@ from makoredis.cluster.net.feed_messages import Notices
 from makoredis.cluster.node import Node
 from makoredis.commands.glob import Matcher, matcher
 from makoredis.data import events
+from makoredis.data.once import PRIVATE_RECORDS
 from makoredis.server.config.config import Config
 from makoredis.server.notify.interests import CHANNEL, PATTERN, SHARD_CHANNEL, Interests, Subscribers
 from makoredis.server.sessions.clients import ClientTable
@@ -130,7 +131,7 @@ def _as_messages(notices: Notices, wanted: int) -> Iterator[tuple[bytes | None, 
     for event_class, event, key, number in notices:
         if event_class >= events.MESSAGE:
             yield None, (key, event, event_class == events.SHARD_MESSAGE)
-        if not wanted & event_class:
+        if not wanted & event_class or key.startswith(PRIVATE_RECORDS):
             continue
         if wanted & events.KEYSPACE:
             yield key, (b"__keyspace@%d__:%b" % (number, key), event, False)
