@@ -227,6 +227,8 @@ class Router:
             return self.snapshot.refusal(route, argv) if "readonly" in route.row.flags else None
         if not self.conditions.redirects(session) or session.is_internal or route.kind == WATCH:
             return None
+        if session.is_at_replica_port and "readonly" in route.row.flags:  # Sentinel clients send no READONLY
+            return None
         keys = [key for _, key in names_of(route, argv, session.database)]
         shard = self.slots.table.shard_of_all(keys)
         if not shard or self.shards.leaders.of(ShardId(shard))[0] in (0, self.shards.node):
@@ -234,9 +236,10 @@ class Router:
         return moved(self.node, session, slot_of(keys[0]))
 
     def _redirect(self, session: Session) -> bool:
-        """Shortens the pipeline of a client that follows redirections, unless all of it is for one shard led here."""
+        """Shortens the pipeline of a client that follows redirections, unless all of it is for shards led here."""
         table = self.slots.table
-        if session.reads_here or session.is_internal or self._leads(table.sole_shard or session.shard_in(table)):
+        shards = {table.shard_of(key) for _, key in session.names()} or {table.sole_shard}
+        if session.reads_here or session.is_internal or all(map(self._leads, shards)):
             return False
         return self._cut_to_one_shard(session)
 
@@ -248,6 +251,7 @@ class Router:
         if session.watches or session.needs_caller:
             return False
         shard = count = 0
+        cut_max = session.cut_max if session.is_write else 0
         for route, argv in zip(routes, session.commands):
             keys = route.keys(argv)
             own = 0 if route.kind or route.may_change else self.slots.table.shard_of_all(keys)
@@ -266,6 +270,7 @@ class Router:
             session.hand_back(session.step_end(0))
             if snapshot.may_read(session) and snapshot.has(session.names()):
                 session.way = FETCHED  # in a workspace, on the snapshot's values
+        session.cut_max = cut_max or session.cut_max  # the writes behind these reads stay one request
         return count > 0
 
     def _refuse(self, session: Session, error: ClientError) -> None:
