@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import pytest
 import redis
 from redis.cluster import LoadBalancingStrategy, RedisCluster
+from redis.sentinel import Sentinel
 
 from tests.certificates import Authority
 from tests.cluster.processes import Cluster, Node, wait_for
@@ -97,3 +98,14 @@ def test_a_client_with_tls_is_told_the_announced_ports_for_tls(cluster: Cluster,
         assert client.role()[0] == b"slave"
         ports = {each[1] for each in client.execute_command("CLUSTER", "SLOTS")[0][3:]}
     assert ports == {node.settings.get(f"announce_{name}", node.settings[name]) for node in cluster.running()}
+
+
+def test_sentinel_clients_read_from_the_replica_ports(cluster: Cluster) -> None:
+    sentinel = Sentinel([("127.0.0.1", node.port) for node in cluster.running()])
+    name = cluster[1].client().sentinel_masters().popitem()[0]
+    replicas = sentinel.discover_slaves(name)
+    assert len(replicas) == len(cluster.running()) - 1
+    for host, port in replicas:
+        with redis.Redis(host, port) as replica:
+            assert replica.role()[0] == b"slave"
+            assert all(replica.exists(key) for key in KEYS)

@@ -1,7 +1,8 @@
 """SENTINEL: for clients that ask a Redis Sentinel where the master is. Here every node can tell.
 
 The master is called as the cluster (`cluster` in the configuration file). Nodes that lead no shard are replicas,
-and all are sentinels: they elect a leader among themselves, whatever their clients think of them.
+and so are the replica ports of the others. All nodes are sentinels: they elect a leader among themselves, whatever
+their clients think of them.
 """
 
 from functools import partial
@@ -62,8 +63,7 @@ def sentinel_replicas(server: "Server", session: Session, name: bytes) -> Reply:
     ]
     return [
         Map([*_state(server, b"%b:%d" % (at[0].encode(), at[1]), node, at, b"slave"), *link])
-        for node, at in addresses.items()
-        if _is_replica(server, node, leader)
+        for node, at in _replicas(server, session, leader, addresses).items()
     ]
 
 
@@ -154,7 +154,7 @@ def _master(server: "Server", session: Session) -> Map:
     place = ("?", 0) if leader is None else addresses[leader]
     facts = [
         (b"config-epoch", b"%d" % summed_terms(server.node)),
-        (b"num-slaves", b"%d" % sum(_is_replica(server, node, leader) for node in addresses)),
+        (b"num-slaves", b"%d" % len(_replicas(server, session, leader, addresses))),
         (b"num-other-sentinels", others),
         (b"quorum", b"%d" % (len(addresses) // 2 + 1)),
     ]
@@ -175,5 +175,16 @@ def _state(server: "Server", name: bytes, node: NodeId | None, address: tuple[st
     ]
 
 
-def _is_replica(server: "Server", node: NodeId, leader: NodeId | None) -> bool:
-    return node not in (leader, shown_shard(server.node, node)[1], *server.node.settings.witnesses)
+def _replicas(
+    server: "Server", session: Session, leader: NodeId | None, addresses: dict[NodeId, tuple[str, int]]
+) -> dict[NodeId, tuple[str, int]]:
+    """The addresses at which nodes other than the master call themselves replicas, since clients check that."""
+    replicas = {}
+    for node, (host, port) in addresses.items():
+        if node in (leader, *server.node.settings.witnesses):
+            continue
+        if node != shown_shard(server.node, node)[1]:
+            replicas[node] = host, port
+        elif replica_port := server.node.cluster_replica_port(node, has_tls=session.has_tls):
+            replicas[node] = host, replica_port
+    return replicas

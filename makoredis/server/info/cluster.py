@@ -12,7 +12,7 @@ from makoredis.consensus.core import PeerStatus
 from makoredis.consensus.raft import Raft
 from makoredis.server.info.shards import Lines, shards
 from makoredis.server.sessions.session import Session
-from makoredis.server.state.topology import applied_index, shown_leader, shown_shard, shows_cluster
+from makoredis.server.state.topology import alive_nodes, applied_index, shown_leader, shown_shard, shows_cluster
 from makoredis.storage.layout import table_range
 from resp.replies import Reply
 
@@ -63,15 +63,25 @@ def is_slave(server: "Server", session: Session | None) -> bool:
 
 
 def _leader(server: "Server", shard: ShardId, has_tls: bool) -> Lines:
-    """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds."""
+    """Live followers come first: clients read as many lines as `connected_slaves` says. `lag` is in seconds.
+
+    Lock clients WAIT for that number, and WAIT counts all shards, so it is that of the shard with the fewest.
+    """
     peers, transport = _shown_peers(server, shard), server.node.transport
-    lines: Lines = {"role": "master", "connected_slaves": sum(peer.is_live for peer in peers.values())}
+    live = sum(peer.is_live for peer in peers.values())
+    lines: Lines = {"role": "master", "connected_slaves": min(live, _fewest_followers(server))}
     for number, (node, peer) in enumerate(sorted(peers.items(), key=lambda each: (not each[1].is_live, each[0]))):
         host, port = _address(server, node, has_tls)
         state = _LINK_STATES[peer.state] if peer.is_live else "disconnected"
         lag = 0 if peer.is_live or transport is None else int(transport.callers.silent_seconds(node))
         lines[f"slave{number}"] = f"ip={host},port={port},state={state},offset={peer.match_index},lag={lag}"
     return lines
+
+
+def _fewest_followers(server: "Server") -> int:
+    """How many live replicas every shard has beside its leader."""
+    alive, groups = alive_nodes(server.node), server.node.shards
+    return max(0, min(len(alive.intersection(groups.members_of(each).members())) for each in groups.slots.shards) - 1)
 
 
 def _shown_peers(server: "Server", shard: ShardId) -> dict[NodeId, PeerStatus]:

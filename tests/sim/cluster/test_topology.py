@@ -137,3 +137,15 @@ def test_a_sentinel_failover_moves_every_shard_of_the_master() -> None:
         process.crash()
     world.run(500)
     assert "NOQUORUM" in str(world.ask(master.id, "SENTINEL CKQUORUM makoredis"))
+
+
+def test_wait_reaches_the_number_of_connected_slaves() -> None:
+    world = placed(size=5, shards=5)
+    world.node(5).crash()
+    world.until(world.is_led)
+    world.run(4000)
+    counts = {node: info(world, node, "replication")["connected_slaves"] for node in range(1, 5)}
+    assert max(counts.values()) == "1"
+    for node, count in counts.items():
+        for shard in range(1, 6):
+            assert world.ask(node, f"SET {key_of(world, shard)} v", f"WAIT {count} 0") >= int(count)
