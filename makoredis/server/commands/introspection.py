@@ -72,7 +72,8 @@ def _key_positions(server: "Server", argv: Sequence[bytes]) -> KeyPositions:
         row = server.routes.find_any_arity(argv).row
     except ClientError:
         raise ClientError("ERR Invalid command specified") from None
-    if all("NOT_KEY" in spec.flags for spec in row.key_specs):  # channels stand where keys would
+    has_conditions = row.name == "EXEC" and len(argv) > 1
+    if not has_conditions and all("NOT_KEY" in spec.flags for spec in row.key_specs):  # channels stand where keys would
         raise ClientError("ERR The command has no key arguments")
     if not row.accepts(len(argv)):
         raise ClientError("ERR Invalid number of arguments specified for command")

@@ -51,11 +51,11 @@ def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
     if is_malformed:
         session.leave_transaction()
         raise aborted("invalid check condition syntax")
-    for route, argv in queued:
-        refused = server.conditions.write_refusal(route, argv) if route.is_write else None
-        if refused is not None:
-            session.leave_transaction()
-            raise ClientError(f"EXECABORT Transaction discarded because of: {refused.text}")
+    refusals = (server.conditions.write_refusal(route, argv) for route, argv in queued if route.is_write)
+    refused = session.multi_refusal or next(filter(None, refusals), None)
+    if refused is not None:
+        server.transactions.refuse(session, queued, refused)
+        return NO_REPLY
     writes = (argv for route, argv in queued if route.is_write)
     if server.node.is_replicated and not server.conditions.oversize.may_send(writes):
         session.leave_transaction()
@@ -64,13 +64,15 @@ def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
     return NO_REPLY
 
 
+@session_command("MAKO.ONCE", "MAKO ONCE in the form that every cluster client routes by its key.")
 @session_command("MAKO|ONCE", "Makes a transaction run once; a repeat gets the stored replies.")
 def mako_once(server: "Server", session: Session, key: bytes, seconds: bytes) -> Reply:
     raise ClientError("ERR MAKO ONCE without MULTI")
 
 
+@session_command("MAKO.ATOMIC", "MAKO ATOMIC in the form that every cluster client routes by its key.")
 @session_command("MAKO|ATOMIC", "Makes a transaction roll back whole if one of its commands fails.")
-def mako_atomic(server: "Server", session: Session) -> Reply:
+def mako_atomic(server: "Server", session: Session, *keys: bytes) -> Reply:
     raise ClientError("ERR MAKO ATOMIC without MULTI")
 
 

@@ -15,7 +15,7 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
-from makoredis.commands.guards import ONCE, Guards
+from makoredis.commands.guards import GUARDS, ONCE, Guards
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
 from makoredis.server.execute import limits
@@ -273,7 +273,7 @@ class Execution:
         if route.kind == SELECT:
             return OK  # the next command has the switch
         if route.kind == GUARD:
-            return 1 if route.name == ONCE else OK  # `_multi` does the work
+            return 1 if GUARDS[route.name] == ONCE else OK  # `_multi` does the work
         if route.kind == BETWEEN:
             caller = handlers.scripting.session
             try:
@@ -322,6 +322,8 @@ class Execution:
         elif request.kinds & GUARD:
             rows = [route.row for route in request.routes[at + 1 : end]]
             guards = Guards(rows, request.commands[at + 1 : end], request.commands[end])
+            if request.kinds & SCRIPT:
+                self.handlers.scripting.cache_scripts(rows, request.commands[at + 1 : end])
             answer = guards.answer(self.access, self.refusal)
         if answer is not None:
             nanos += [0] * (count + 2)

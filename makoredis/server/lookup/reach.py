@@ -3,6 +3,7 @@
 from enum import Enum
 from typing import Final
 
+from makoredis.commands.guards import GUARDS
 from makoredis.commands.registry import COMMANDS
 from makoredis.commands.search.questions import QUESTIONS
 from makoredis.commands.table import CommandRow
@@ -42,7 +43,7 @@ OTHER_DATABASES = frozenset(("MOVE", "COPY"))
 """They name keys of databases that are not selected."""
 _OWN_KINDS: Final = {
     **{"MULTI": MULTI, "EXEC": EXEC, "WATCH": WATCH, "UNWATCH": UNWATCH, "SELECT": SELECT},
-    **dict.fromkeys(("MAKO|ONCE", "MAKO|ATOMIC"), GUARD),
+    **dict.fromkeys(GUARDS, GUARD),
     **dict.fromkeys(("PING", "ECHO"), KEYLESS),
     **dict.fromkeys(("TIME", "SCRIPT|LOAD"), BETWEEN),
     **dict.fromkeys(("DBSIZE", "KEYS", "RANDOMKEY", "SCAN"), CENSUS),

@@ -12,6 +12,7 @@ import socket
 import time
 import traceback
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
@@ -36,6 +37,7 @@ from makoredis.server.state.outage import timeout_error
 from makoredis.server.stats.counters import Stats
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
+from resp.replies import Error
 
 READ_BYTES: Final = 64 * 1024
 """Read from one connection per turn; more waits for the next turn, so that no client starves the others."""
@@ -52,14 +54,20 @@ CONGESTION_SLEEP_SECONDS: Final = 0.001
 REQUESTS_PER_LOOK: Final = 64
 """A client's requests that run before its waiting replies are measured."""
 OUTPUT_BYTES_PAUSE: Final = 256 * 1024 * 1024
-"""While more than this waits to be sent to a client, its requests wait too. Lower would be a trap for clients that send
-all of a long pipeline before they read; a limit in `client-output-buffer-limit` closes them earlier."""
+"""While more than this waits to be sent to a client, its requests wait too. They are still received, up to
+`client-query-buffer-limit`, because many clients send all of a pipeline before they read."""
+STALL_SECONDS: Final = 2.0
+"""A client at both limits that takes no replies for this long gets an error in place of its waiting requests."""
 BACKLOG_COMMANDS_MAX: Final = 1024
 """While more of a client's commands wait behind its request, the rest stays in its socket."""
 REPLY_BYTES_MAX: Final = 8 * 1024 * 1024
 """A client's commands run in portions whose replies are likely to be shorter than this."""
 EVENTS_MAX: Final = 1024
 """Of one turn. Each poll allocates room for its events, which costs less for a few."""
+_PIPELINE_TOO_LONG: Final = Error(
+    b"ERR the pipeline exceeds client-query-buffer-limit while its replies are not read; "
+    b"this command and those after it were not executed"
+)
 _WRITABLE: Final[int] = select.EPOLLOUT
 _monotonic: Final = time.monotonic
 
@@ -263,7 +271,8 @@ class Reactor:
     def _read(self, session: Session) -> None:
         sock = session.sock
         assert sock is not None
-        if session.blocked is Wait.REPLY and len(session.backlog) > BACKLOG_COMMANDS_MAX and not session.is_ahead:
+        is_ahead = session.unparsed_bytes > 0 or len(session.backlog) > BACKLOG_COMMANDS_MAX
+        if is_ahead and session.blocked is Wait.REPLY and not session.is_ahead:
             session.is_ahead = True
             self._update_events(session)
             return
@@ -275,16 +284,38 @@ class Reactor:
             self._lose(session, error.strerror or "error")
             return
         if not data:
-            self._input_ended(session)
+            self._reach_eof(session)
+            return
+        self.stats.input_bytes += len(data)
+        if session.close_after_reply or session.has_ended:
+            session.is_discarding = True
             return
         session.last_active = self.clock.now
-        self.stats.input_bytes += len(data)
         if session.blocked is not None:
             session.backlog_bytes += len(data)
             if session.backlog_bytes > self.config.request_limits.query_buffer_bytes_max:
                 self.close(session, "query buffer limit")
                 return
-        self._parse(session, data)
+        if session.is_full or session.unparsed_bytes:
+            session.unparsed.append(data)
+            session.unparsed_bytes += len(data)
+            if self._has_sent_too_much(session):
+                self._update_events(session)
+        else:
+            self._parse(session, data)
+
+    def _has_sent_too_much(self, session: Session) -> bool:
+        return session.is_full and session.unparsed_bytes > self.config.request_limits.query_buffer_bytes_max
+
+    def _reach_eof(self, session: Session) -> None:
+        is_ending = not session.is_at_eof and (session.close_after_reply or session.has_ended)
+        session.is_at_eof = True
+        if is_ending:
+            session.is_discarding = False
+            session.want_flush()
+            self._update_events(session)
+        else:
+            self._input_ended(session)
 
     def _parse(self, session: Session, data: bytes) -> None:
         if not session.authenticated:
@@ -381,13 +412,20 @@ class Reactor:
     def _broken(self, session: Session) -> None:
         """A command failed in a way that it should not: says so, and ends the session."""
         console.log("error", f"a command of client {session.address} failed:\n{traceback.format_exc()}")
-        session.send_reply(INTERNAL_ERROR)
+        self._end_with(session, INTERNAL_ERROR)
+
+    def _end_with(self, session: Session, error: Error) -> None:
+        """Answers an error in place of a session's waiting commands, and closes it when that is sent."""
+        session.drop_input()
+        session.send_reply(error)
         session.close_after_reply = True
         session.refresh_special()
         session.want_flush()
 
     def _protocol_error(self, session: Session) -> None:
         """Answers what came before the error, then says what is wrong, then closes."""
+        session.unparsed.clear()
+        session.unparsed_bytes = 0
         if session.has_more():
             session.has_ended = True  # `_input_ended` comes back here
         else:
@@ -420,6 +458,12 @@ class Reactor:
             session.backlog.clear()
             session.backlog_bytes = 0
             self._run(session, requests)
+        if session.unparsed and session.blocked is None and not (session.backlog or session.close_after_reply):
+            data = session.unparsed.popleft()
+            session.unparsed_bytes -= len(data)
+            self._parse(session, data)
+            if session.unparsed and session.blocked is None:
+                self.clients.defer(partial(self.clients.resume, session))
         if session.has_ended and not session.close_after_reply:
             self._input_ended(session)
 
@@ -449,8 +493,9 @@ class Reactor:
                 raise
             except Exception:  # noqa: BLE001 - sending touches nothing but this connection
                 self.abort(session)
-            sent_bytes += session.sent_bytes
-            session.sent_bytes = 0
+            if session.sent_bytes:
+                sent_bytes += session.sent_bytes
+                session.sent_bytes, session.last_active = 0, self.clock.now
         self.stats.output_bytes += sent_bytes
 
     def _send(self, session: Session, bytes_free: int) -> None:
@@ -462,7 +507,7 @@ class Reactor:
         except OSError as error:
             self._lose(session, error.strerror or "error")
             return
-        if done and session.close_after_reply and session.state is State.IDLE:
+        if done and session.close_after_reply and session.state is State.IDLE and not session.is_discarding:
             self.close(session, None)
             return
         if session.writable_wanted == done:
@@ -497,17 +542,19 @@ class Reactor:
                 self.close(session, "idle")
             elif session.has_ended and session.blocked in (Wait.SETTINGS, Wait.DEFINITIONS):
                 self._drop_if_abandoned(session)
+            elif self._has_sent_too_much(session) and self.clock.now - session.last_active > STALL_SECONDS:
+                self._end_with(session, _PIPELINE_TOO_LONG)
+                self._update_events(session)
             elif session.unsent_bytes:
                 self.check_output_limit(session)
+            elif session.is_discarding and self.clock.now - session.last_active > STALL_SECONDS:
+                session.is_discarding = False
+                session.want_flush()
 
     def _drop_if_abandoned(self, session: Session) -> None:
         """A closed client's commands wait for the metadata leader, and it may have sent them again (`in_flight`)."""
         if self.clock.now - session.last_active > PATIENCE_SECONDS:
-            session.backlog.clear()
-            session.send_reply(timeout_error(may_have_effect=False))
-            session.close_after_reply = True
-            session.refresh_special()
-            session.want_flush()
+            self._end_with(session, timeout_error(may_have_effect=False))
 
     def _go_on(self, session: Session) -> None:
         """Ends `_hold_up` if there is room again."""
@@ -524,7 +571,7 @@ class Reactor:
         """Tells the inner epoll what this session waits for."""
         if session.closed_reason is not None or session.is_lost:
             return  # its descriptor may be another connection's by now
-        is_paused = session.close_after_reply or session.is_full or session.has_ended or session.is_ahead
+        is_paused = session.is_at_eof or session.is_ahead or self._has_sent_too_much(session)
         reading = 0 if is_paused else select.EPOLLIN
         self.epoll.modify(session.fd, reading | (_WRITABLE if session.writable_wanted else 0))
 

@@ -7,9 +7,9 @@ once. It begins and ends with a step on keys: this node answers the others at on
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.levels import RETRIES
 from makoredis.cluster.node import Node
 from makoredis.commands.arguments import database_number
+from makoredis.commands.guards import level_of
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.limits import COMMANDS_MAX, REQUEST_BYTES_MAX
 from makoredis.server.lookup.reach import (
@@ -64,7 +64,13 @@ class Cutter:
             kind = route.kind
             if kind and not self._may_join(session, route, argv, is_first=at == first, is_in_block=is_in_block):
                 break
+            if kind == SCRIPT and end - first == 1 and self.conditions.monitors.sessions:
+                break  # the dispatcher shows it at once, so that a script that never ends is seen
+            if kind == GUARD and (session.watch_marks or any(each.kind == WATCH for each in routes)):
+                break  # `Transactions` looks for a record if the watch fails
             if session.is_special and not self._is_permitted(session, route, argv):
+                break
+            if self.conditions.is_special and self._is_refused(route, argv, is_in_block=is_in_block):
                 break
             if end - first > 1:
                 for word in argv:
@@ -96,17 +102,21 @@ class Cutter:
             return False
         if kind == EXEC:
             return is_in_block and len(argv) == 1
-        if kind == SCRIPT:  # MONITOR shows it ahead of the commands that it calls
-            return not self.conditions.monitors.sessions
         if kind == BLOCKING:  # at the front it is `Waiting`'s; elsewhere the request stops before it if it blocks
             return not is_first
         if kind == WATCH:
             return self.slots.table.shard_of_all(argv[1:]) != 0
         if kind == GUARD:
-            return is_in_block and self.node.levels.active >= RETRIES
+            return is_in_block and self.node.levels.active >= level_of(route.row, argv)
         if kind == CENSUS:
             return self.slots.table.sole_shard != 0 and not (session.reads_here or self.conditions.redirects(session))
         return kind != SELECT or _database_of(route, argv) >= 0
+
+    def _is_refused(self, route: Route, argv: list[bytes], *, is_in_block: bool) -> bool:
+        """Whether the dispatcher may refuse a command for lack of memory, disk or replicas."""
+        if is_in_block and route.kind != EXEC and self.conditions.lacks_memory(route.row, argv):
+            return True
+        return self.conditions.write_refusal(route, argv) is not None
 
     def _is_permitted(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """CLIENT CACHING is about one command, which the dispatcher takes by itself."""

@@ -3,11 +3,13 @@
 `process` is an ordered list of refusals, as in Redis's `processCommand`.
 """
 
+from functools import partial
 from time import perf_counter_ns
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
 from makoredis.cluster.node import Node
+from makoredis.commands.guards import NO_ROOM
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.execute.handlers import Handlers
@@ -21,12 +23,14 @@ from makoredis.server.request.cutter import Cutter
 from makoredis.server.request.pause import Pause
 from makoredis.server.request.recovery import Recovery
 from makoredis.server.request.router import Router
+from makoredis.server.request.transactions import look_for_record
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.session import Session, is_local
 from makoredis.server.settings.admission import Admission
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 from makoredis.server.state.outage import OVERDUE
 from makoredis.server.stats.counters import Stats
+from resp.encode import encode
 from resp.replies import QUEUED
 
 _NOT_QUEUED = frozenset(("EXEC", "DISCARD", "MULTI", "WATCH", "QUIT", "RESET"))
@@ -83,7 +87,7 @@ class Dispatcher:
             self._has_started = self.admission.is_confirmed and not self.recovery.is_on()
         at = 0
         while at < len(commands):
-            is_checked = self.conditions.is_special or not self._has_started
+            is_checked = not self._has_started or (self.conditions.is_special and self._is_stepwise())
             is_checked = is_checked or (session.is_special and session.is_occupied())
             count = 0 if is_checked else self.cutter.cut(session, commands, at)
             if not count:
@@ -95,6 +99,11 @@ class Dispatcher:
                 if count:
                     self.router.start(session)
                 return
+
+    def _is_stepwise(self) -> bool:
+        """Whether every command has to pass `process` by itself."""
+        conditions = self.conditions
+        return conditions.is_busy or conditions.is_paused() or conditions.oversize.is_measured()
 
     def process(self, session: Session, argv: list[bytes]) -> None:
         """Everything that a request can be refused for, in Redis's order, then `call`."""
@@ -114,6 +123,8 @@ class Dispatcher:
                 return
             route, refusal = None, error
         if refusal is not None:
+            if route is not None and self._may_be_repeat(session, route, argv, refusal):
+                return
             if route is not None:
                 route.rejected += 1
             if session.multi is not None:
@@ -145,6 +156,28 @@ class Dispatcher:
         self.after_reply(session)
         if session.tracking is not None and session.multi is None and not route.name.startswith("CLIENT|"):
             session.tracking.is_caching = False
+
+    def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:
+        """Takes over a refused command of a block that the record of its MAKO ONCE may answer."""
+        if session.multi is None or session.multi_failed:
+            return False
+        if session.multi_refusal is not None and refusal.text.startswith(NO_ROOM):
+            self._queue(session, route, argv)
+            return True
+        then = partial(self._queue_if_repeat, session, route, argv, refusal)
+        return look_for_record(self.router, session, [*session.multi, (route, argv)], refusal, then)
+
+    def _queue_if_repeat(
+        self, session: Session, route: Route, argv: list[bytes], refusal: ClientError, is_repeat: bool
+    ) -> None:
+        if is_repeat and session.multi is not None:
+            session.multi_refusal = refusal
+            session.multi.append((route, argv))
+            self.router.clients.reply(session, QUEUED.encoded)
+        else:
+            route.rejected += 1
+            session.multi_failed = True
+            self.router.clients.reply(session, encode(self.stats.error_reply(refusal), session.protocol))
 
     def _hang_up(self, session: Session) -> None:
         """A browser was made to talk to this port: whatever follows comes from somebody else's page."""
@@ -220,7 +253,8 @@ class Dispatcher:
         started = perf_counter_ns()
         reply = self.handlers.call_here(session, route, argv)
         elapsed = perf_counter_ns() - started
-        if self.conditions.monitors.sessions and route.row.group != "scripting":
+        is_shown = reply is NO_REPLY and route.name == "EXEC"  # with its block
+        if self.conditions.monitors.sessions and route.row.group != "scripting" and not is_shown:
             self.conditions.monitors.feed(session, route.row, argv)
         if reply is None:
             route.missed += 1

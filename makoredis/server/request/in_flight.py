@@ -19,7 +19,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import REQUEST_BYTES_MAX
 from makoredis.server.execute.wire import message_of
-from makoredis.server.lookup.keys import lacks_leader
+from makoredis.server.lookup.keys import divide, lacks_leader
 from makoredis.server.request.fast_path import FastPath
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import Request
@@ -185,7 +185,7 @@ class Requests:
             return False
         if session.errand is not None and session.errand.follows_commit:
             return False
-        session.backlog.clear()
+        session.drop_input()
         self.give_up(session)
         return True
 
@@ -198,7 +198,16 @@ class Requests:
             return
         self._leaders_version = leaders.version()
         for session in self.in_flight():
-            self._retry_if_moved(session)
+            if session.state is not State.SCHEDULED:
+                self._retry_if_moved(session)
+            elif session.has_ended and lacks_leader(self.shards, session.names()):
+                self._drop_if_abandoned(session)
+
+    def _is_cut_off(self, session: Session) -> bool:
+        """Whether a request needs a leader that cannot be reached. One that is only silent may be running a script."""
+        slots, leaders = self.shards.slots, self.shards.leaders
+        needed = list(divide(slots, session.names())) or list(slots.shards)
+        return not all(leaders.reachable(ShardId(shard))[0] for shard in needed)
 
     def _retry_if_moved(self, session: Session) -> None:
         state = session.state
@@ -218,7 +227,7 @@ class Requests:
         for session in sessions:
             state = session.state
             if state is State.SCHEDULED:
-                if session.has_ended and lacks_leader(shards, session.names()):
+                if session.has_ended and self._is_cut_off(session):
                     self._drop_if_abandoned(session)
             elif state is State.QUEUED or state is State.ENDED:
                 continue

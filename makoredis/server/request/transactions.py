@@ -4,8 +4,13 @@ The block's commands on keys, messages and definitions are one request. Its *own
 the server, run on the client's node in their place among the others: the loop calls back before each command. So a
 block with such a command before its last one on keys, or with a subscription, runs on this node: at the leader if that
 is here, else in a workspace. An own command cannot be rolled back, so it runs once, however often the request does.
+
+A block with MAKO ONCE is never just refused for lack of room, or failed by a watched key: its client would conclude
+that it has had no effect, although an earlier copy may have committed. It is sent with conditions that cannot hold, so
+that only its record can answer it.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from time import perf_counter_ns
@@ -14,13 +19,14 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.base.levels import RETRIES
 from makoredis.cluster.net.batch_messages import Stop
-from makoredis.commands.guards import aborted, not_allowed
+from makoredis.commands.guards import NO_ROOM, aborted, level_of, not_allowed, once_key
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.lookup.keys import divide, is_routed
 from makoredis.server.lookup.reach import GUARD, Reach
 from makoredis.server.lookup.routes import CONDITIONAL_EXEC, FLUSHES, NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.request.accounts import NULLS
 from makoredis.server.request.cutter import watches_of
 from makoredis.server.request.router import Router
 from makoredis.server.sessions.request import ALONE, NO_NANOS, NO_STOP
@@ -49,6 +55,46 @@ def _behind(session: Session, route: Route, argv: list[bytes]) -> Session:
     with suppress(ClientError):
         route.handler(copy, *argv[route.skip :])
     return copy
+
+
+def _record_key(queued: Queued) -> bytes | None:
+    """The key of a block's MAKO ONCE, if it has one."""
+    for route, argv in queued:
+        key = once_key(route.row, argv) if route.kind == GUARD else None
+        if key is not None:
+            return key
+    return None
+
+
+def _never(key: bytes) -> list[bytes]:
+    """Conditions of EXEC that cannot hold."""
+    return [b"NX", key, b"XX", key]
+
+
+def _replayable_key(router: Router, queued: Queued, refusal: ClientError) -> bytes | None:
+    may_ask = refusal.text.startswith(NO_ROOM) and not router.conditions.is_busy
+    return _record_key(queued) if may_ask and router.node.levels.active >= RETRIES else None
+
+
+def look_for_record(
+    router: Router, session: Session, queued: Queued, refusal: ClientError, then: Callable[[bool], None]
+) -> bool:
+    """Finds out whether an open block that meets a refusal may be a repeat. False: it cannot be one.
+
+    Args:
+        then: is told whether the record may exist, and has to reply.
+    """
+    key = _replayable_key(router, queued, refusal)
+    if key is None:
+        return False
+    routes = router.leader.handlers.routes
+    session.clear()
+    commands = [[b"MULTI"], [CONDITIONAL_EXEC, b"NX", key]]
+    session.set_commands([routes.by_name["MULTI"], routes.conditional_exec], commands)
+    session.is_write = True  # a snapshot may lack the record
+    session.then = lambda: then(not session.replies.endswith(b"*0\r\n"))
+    router.start(session)
+    return True
 
 
 class Transactions:
@@ -94,11 +140,11 @@ class Transactions:
 
     def execute(self, session: Session, queued: Queued, conditions: list[bytes]) -> None:
         """EXEC; the reply follows. Raises: ClientError."""
-        watches, monitors = watches_of(session), self.handlers.conditions.monitors
+        watches = watches_of(session)
         session.leave_transaction()
         self._check_guards(session, queued, conditions)
-        for route, argv in queued if monitors.sessions else ():
-            monitors.feed(session, route.row, argv)
+        if self.handlers.conditions.monitors.sessions:
+            self._show(session, [*queued, (self.handlers.routes.by_name["EXEC"], session.last_command)])
         block = _Block(self, session, queued, conditions)
         if session.tracking is not None:
             self.router.tracking.asks(session, [each for each in queued if each[0].is_on_keys()])
@@ -106,15 +152,57 @@ class Transactions:
             session.set_result(b"+OK\r\n*0\r\n", 2, NO_NANOS, NO_STOP)
             block.finish()
             return
-        session.watches, session.then = watches, block.finish
+        key = _record_key(queued) if watches else None
+        session.watches = watches
+        session.then = block.finish if key is None else partial(self._finish_watched, block, key)
+        self.router.start(session)
+
+    def _show(self, session: Session, block: Queued) -> None:
+        """Shows MONITOR a block, each command with the database that it will run on."""
+        seen = session
+        for route, argv in block:
+            if route.name == "SELECT":
+                seen = _behind(seen, route, argv)
+            self.handlers.conditions.monitors.feed(session, route.row, argv, seen.database)
+
+    def _finish_watched(self, block: "_Block", key: bytes) -> None:
+        if block.outcome() in NULLS:
+            self._replay(block.session, block.queued, key, None)
+        else:
+            block.finish()
+
+    def refuse(self, session: Session, queued: Queued, refusal: ClientError) -> None:
+        """EXEC of a block whose writes are refused; the reply follows. Raises: ClientError."""
+        session.leave_transaction()
+        error = ClientError(f"EXECABORT Transaction discarded because of: {refusal.text}")
+        key = _replayable_key(self.router, queued, refusal)
+        if key is None:
+            raise error
+        self._check_guards(session, queued, [])
+        self._replay(session, queued, key, error)
+
+    def _replay(self, session: Session, queued: Queued, key: bytes, error: ClientError | None) -> None:
+        """Answers a block from its record. Without one, the reply is the error, or else null."""
+        session.clear()
+        block = _Block(self, session, queued, _never(key))
+
+        def answered() -> None:
+            if error is not None and block.outcome() in NULLS:
+                self.router.clients.reply(session, encode(self.handlers.stats.error_reply(error), session.protocol))
+            else:
+                block.finish()
+
+        session.then = answered
         self.router.start(session)
 
     def _check_guards(self, session: Session, queued: Queued, conditions: list[bytes]) -> None:
         """Raises: ClientError for what the cluster cannot do yet, or what a guard could not roll back."""
-        guards = [route.name.replace("|", " ") for route, _ in queued if route.kind == GUARD]
+        guards = [(route, argv) for route, argv in queued if route.kind == GUARD]
         try:
-            if guards or conditions:
-                self.node.levels.require(RETRIES, guards[0] if guards else "EXEC with conditions")
+            for route, argv in guards:
+                self.node.levels.require(level_of(route.row, argv), route.name.replace("|", " "))
+            if conditions:
+                self.node.levels.require(RETRIES, "EXEC with conditions")
         except ClientError as error:
             raise aborted(error.text) from None
         for route, argv in queued if guards else []:
@@ -210,10 +298,14 @@ class _Block:
             self._caching.follow(route, argv)
         self._done, session.in_exec = max(self._done, end), 0
 
+    def outcome(self) -> bytes:
+        """EXEC's reply in the request's result."""
+        return self.session.replies[len(self.session.replies_of_step(0, b"")) :]
+
     def finish(self) -> None:
         """The request has its result: puts the replies together, in order."""
         session, router, self._is_over = self.session, self.owner.router, True
-        data = session.replies[len(session.replies_of_step(0, b"")) :]
+        data = self.outcome()
         has_run = data.startswith(b"*%d\r\n" % len(self.places))  # else it is an error, or the null of a WATCH
         if has_run:
             router.accounts.count_request(session, 1, len(self.places) + 1)

@@ -7,6 +7,7 @@ SHUTDOWN.
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -135,6 +136,13 @@ class Scripting(Surroundings):
         space.scripting = self.engine
         return Access(space, node.rng, now_ms=self.clock.now_ms)
 
+    def cache_scripts(self, rows: list[CommandRow], commands: list[list[bytes]]) -> None:
+        """Keeps the scripts of a block that a guard may keep from running: its client goes on with EVALSHA."""
+        for row, argv in zip(rows, commands):
+            if row.name in ("EVAL", "EVAL_RO"):
+                with suppress(ClientError):  # reported if it runs
+                    self.engine.scripts.evaluated(argv[1])
+
     def answers_within(self, session: Session) -> bool:
         """Whether the present request's reply is a part of that of EXEC or of a script: it can't come later."""
         return bool(session.in_exec) or self.run_of_now is not None
@@ -255,7 +263,7 @@ class Scripting(Surroundings):
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if self.caller is not None:
-            self._show(partial(self.conditions.monitors.feed, self.caller, row, argv, script_db=number))
+            self._show(partial(self.conditions.monitors.feed_call, self.caller, self.command, row, argv, number))
 
     def error_reply(self, error: ClientError) -> Error:
         if self.request is None:

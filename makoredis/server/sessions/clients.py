@@ -60,7 +60,7 @@ class ClientTable:
             session.want_flush()
         if session.late_pushes is not None:
             session.flush_late()
-        if session.has_ended or session.backlog:
+        if session.has_ended or session.backlog or session.unparsed_bytes:
             self.resume(session)
 
     def defer(self, work: Callable[[], None]) -> None:

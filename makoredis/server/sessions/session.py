@@ -11,6 +11,7 @@ from enum import Enum, auto
 from itertools import islice
 from typing import Any, Final
 
+from makoredis.base.errors import ClientError
 from makoredis.base.sockets import bare_fd, send
 from makoredis.base.tls import TlsSocket
 from makoredis.cluster.net.batch_messages import Result
@@ -137,6 +138,8 @@ class Session(Request):
         """Whether the request has to run on this node, whatever its commands are."""
         self.is_shown = False
         """Whether MONITOR has been shown its commands."""
+        self.script_calls: list[tuple[list[bytes], bytes]] | None = None
+        """For MONITOR: what its scripts have called, each with the script's command, until that is shown."""
         self.is_noted = False
         """Whether the tracking table has been told what it reads."""
         self.is_refused = False
@@ -187,6 +190,8 @@ class Session(Request):
         self.multi: list[tuple[Route, list[bytes]]] | None = None
         """What is queued since MULTI."""
         self.multi_failed = False
+        self.multi_refusal: ClientError | None = None
+        """Why the block cannot run. It is queued all the same, because the record of its MAKO ONCE may answer it."""
         self.in_exec = 0
         """How many queued commands EXEC is running, whose replies are elements of one array; 0: it is not."""
         self.is_monitor = False
@@ -213,6 +218,14 @@ class Session(Request):
         """How many of its next commands do not wait for a missing leader (`makoredis.server.state.outage`)."""
         self.is_full = False
         """Whether so many replies wait for the client that its requests have to wait too."""
+        self.unparsed: deque[bytes] = deque()
+        """What was received meanwhile. It goes behind the backlog."""
+        self.unparsed_bytes = 0
+        self.is_discarding = False
+        """Whether it goes on sending after its last command. That is dropped, so that it gets to read its replies, and
+        the socket stays open a little longer: closing it with unread input would reset the connection."""
+        self.is_at_eof = False
+        """Whether its socket has nothing more to read."""
         self.is_ahead = False
         """Whether so many commands wait behind its request that its socket is not read."""
         self.is_lost = False
@@ -237,12 +250,12 @@ class Session(Request):
     def has_more(self) -> bool:
         """Whether it has commands that will finish by themselves, so that they outlast the end of its input."""
         if self.blocked is None:
-            return bool(self.backlog)
+            return bool(self.backlog or self.unparsed)
         return self.blocked not in _ENDS_WITH_INPUT
 
     def leave_transaction(self) -> None:
         """Leaves MULTI and forgets watched keys."""
-        self.multi = None
+        self.multi = self.multi_refusal = None
         self.multi_failed = False
         self.watch_marks.clear()
         self.refresh_special()
@@ -250,6 +263,12 @@ class Session(Request):
     def redirect(self) -> int:
         """The client that gets its invalidations; -1: it does not track, 0: itself."""
         return -1 if self.tracking is None else self.tracking.redirect
+
+    def drop_input(self) -> None:
+        """Forgets the commands that it has sent behind its request."""
+        self.backlog.clear()
+        self.unparsed.clear()
+        self.unparsed_bytes = 0
 
     def note_timeout(self) -> None:
         """A request has waited too long for a leader; so have the commands that were sent behind it."""
@@ -260,7 +279,7 @@ class Session(Request):
         super().clear()
         self.needs_caller = self.is_shown = self.is_noted = self.is_refused = False
         self.redirections = 0
-        self.tally = self.observe = None
+        self.tally = self.observe = self.script_calls = None
 
     def hand_back(self, count: int) -> None:
         """Cuts the request short. The commands from a position on begin the next one."""
@@ -279,15 +298,16 @@ class Session(Request):
             not self.authenticated
             or self.multi is not None
             or self.is_monitor
-            or bool(self.reply_mode)
+            or self.reply_mode not in ("", "off")
             or self.close_after_reply
             or self.overdue > 0
-            or self.subscription_count() > 0
+            or (self.protocol == 2 and self.subscription_count() > 0)
         )
 
     def has_modes(self) -> bool:
-        """Whether it has asked for its commands on keys to be run in another way than those of others."""
-        return self.tracking is not None or self.reads_here or self.no_touch
+        """Whether it has asked for its commands on keys to be run or answered in another way than those of others."""
+        is_quiet_or_listening = self.reply_mode == "off" or self.subscription_count() > 0
+        return self.tracking is not None or self.reads_here or self.no_touch or is_quiet_or_listening
 
     def is_restricted(self) -> bool:
         """Whether there is anything that its user may not do."""

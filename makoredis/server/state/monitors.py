@@ -16,22 +16,46 @@ class Monitors:
     def __init__(self) -> None:
         self.sessions: dict[int, Session] = {}
 
-    def feed(self, session: Session, row: CommandRow, argv: Sequence[bytes], *, script_db: int = -1) -> None:
-        """Shows a request to all of them.
+    def feed(self, session: Session, row: CommandRow, argv: Sequence[bytes], database: int = -1) -> None:
+        """Shows a request to all of them, and behind a script what it has called.
 
         Args:
-            script_db: for a command of a script, the number of the database that it runs on.
+            database: the one that it runs on, unless that is the session's.
         """
-        is_skipped = "skip_monitor" in row.flags and row.group != "scripting" and row.name != "EXEC"
-        if "admin" in row.flags or is_skipped:
+        if not _is_shown(row):
             return
-        seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)
-        words = b" ".join(map(quote_word, redacted(argv)))
-        number, source = session.database, session.address
-        if script_db >= 0:
-            number, source = script_db, "lua"
-        elif session.sock is not None and session.sock.family == socket.AF_UNIX:
+        source = session.address
+        if session.sock is not None and session.sock.family == socket.AF_UNIX:
             source = "unix:" + str(session.sock.getsockname())
-        line = b"+%d.%06d [%d %b] %b\r\n" % (seconds, microseconds, number, source.encode(), words)
+        self._send(_line(session.database if database < 0 else database, source, argv))
+        for script, line in session.script_calls or ():
+            if script is argv:
+                self._send(line)
+
+    def feed_call(
+        self, session: Session, script: list[bytes], row: CommandRow, argv: Sequence[bytes], database: int
+    ) -> None:
+        """Shows a command that a script calls. In a pipeline it waits until the script is shown, with its reply."""
+        if not _is_shown(row):
+            return
+        line = _line(database, "lua", argv)
+        if session.is_shown or session.then is not None or not session.commands:
+            self._send(line)
+        elif session.script_calls is None:
+            session.script_calls = [(script, line)]
+        else:
+            session.script_calls.append((script, line))
+
+    def _send(self, line: bytes) -> None:
+        seconds, microseconds = divmod(time.time_ns() // 1000, 1_000_000)
         for monitor in self.sessions.values():
-            monitor.push(line)
+            monitor.push(b"+%d.%06d %b\r\n" % (seconds, microseconds, line))
+
+
+def _is_shown(row: CommandRow) -> bool:
+    is_skipped = "skip_monitor" in row.flags and row.group != "scripting" and row.name != "EXEC"
+    return not is_skipped and "admin" not in row.flags
+
+
+def _line(database: int, source: str, argv: Sequence[bytes]) -> bytes:
+    return b"[%d %b] %b" % (database, source.encode(), b" ".join(map(quote_word, redacted(argv))))

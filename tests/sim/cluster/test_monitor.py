@@ -29,3 +29,28 @@ def test_every_request_is_shown_once_and_in_order(is_leader: bool) -> None:
     shown = monitor.replies
     words = [re.findall(rb'"([^"]*)"', line) for line in shown.split(b"\r\n")[1:-1]]
     assert words == requests
+
+
+def shown(world: World, node: int, *lines: str | list[str]) -> list[str]:
+    """What MONITOR shows of requests: the database, `lua` for a script's command, and the first word."""
+    monitor = world.send(node, "MONITOR")
+    world.run(100)
+    world.ask(node, *lines)
+    found = re.findall(r'\[(\d+) (lua)?[^]]*\] "(\w+)"', monitor.replies.decode())
+    return [" ".join(filter(None, each)) for each in found]
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_a_select_inside_multi_counts_from_its_place(is_leader: bool) -> None:
+    world = World()
+    block = ["MULTI", "INCR a", "SELECT 3", "INCR a", "SELECT 99", "EXEC", "GET a"]
+    expected = ["0 MULTI", "0 INCR", "3 SELECT", "3 INCR", "3 SELECT", "3 EXEC", "3 GET"]
+    assert shown(world, world.member(leads=is_leader).id, *block) == expected
+
+
+@pytest.mark.parametrize(("shards", "is_leader"), [(1, True), (1, False), (3, True)])
+def test_the_calls_of_pipelined_scripts_follow_their_script(shards: int, is_leader: bool) -> None:
+    world = World(shards=shards)
+    scripts = [["EVAL", f"return redis.call('{name}', KEYS[1])", "1", "a"] for name in ("INCR", "DECR")]
+    expected = ["0 SET", "0 EVAL", "0 lua INCR", "0 GET", "0 EVAL", "0 lua DECR"]
+    assert shown(world, world.member(leads=is_leader).id, "SET b 1", scripts[0], "GET c", scripts[1]) == expected

@@ -1,0 +1,78 @@
+"""A pipeline waits for the disk once, in every mode of its connection and with every setting of the server."""
+
+import pytest
+
+from tests.sim.cluster.world import Client, World, replies
+
+COUNT = 40
+SCRIPT = "return redis.call('INCR', KEYS[1])"
+PIPELINES = {
+    "writes": lambda key: [f"INCR {key}"],
+    "mixed": lambda key: [f"GET {key}", f"INCR {key}"],
+    "scripts": lambda key: [["EVAL", SCRIPT, "1", key]],
+    "blocks": lambda key: ["MULTI", f"INCR {key}", "EXEC"],
+}
+MODES = {
+    "plain": [],
+    "silent": ["CLIENT REPLY OFF"],
+    "tracking": ["HELLO 3", "CLIENT TRACKING ON"],
+    "broadcast": ["HELLO 3", "CLIENT TRACKING ON BCAST NOLOOP"],
+    "subscribed": ["HELLO 3", "SUBSCRIBE news"],
+    "readonly": ["READONLY"],
+    "no-touch": ["CLIENT NO-TOUCH ON", "CLIENT NO-EVICT ON", "SELECT 1"],
+    "restricted": ["ACL SETUSER u on nopass +@all -debug ~k*", "AUTH u x"],
+    "monitored": [],
+    "notifying": ["CONFIG SET notify-keyspace-events KEA"],
+    "notifying of misses": ["CONFIG SET notify-keyspace-events KEAmn"],
+    "replicas": ["CONFIG SET min-replicas-to-write 1"],
+    "evicting": ["CONFIG SET maxmemory 100gb maxmemory-policy allkeys-lru"],
+    "logging": ["CONFIG SET slowlog-log-slower-than 0 latency-monitor-threshold 1"],
+}
+
+
+def entries_for(world: World, client: Client, lines: list) -> int:
+    """The most entries that a pipeline adds to any shard's log."""
+    groups = [world.leader(shard).group(shard).core for shard in world.node(1).node.shards.slots.shards]
+    before = [group.status().last_index for group in groups]
+    client.say(*[[word.encode() for word in (line.split() if isinstance(line, str) else line)] for line in lines])
+    world.run(10)
+    world.until(lambda: client.session.blocked is None and not client.session.backlog)
+    return max(group.status().last_index - index for group, index in zip(groups, before))
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(("shards", "is_leader"), [(1, True), (1, False), (3, True)])
+def test_in_every_mode(shards: int, is_leader: bool, mode: str) -> None:
+    world = World(shards=shards)
+    process = world.member(leads=is_leader)
+    client = world.send(process.id, *MODES[mode])
+    if mode == "monitored":
+        world.send(process.id, "MONITOR")
+    world.run(300)
+    keys = [f"k{number}" for number in range(COUNT)]
+    entries = {
+        name: entries_for(world, client, [line for key in keys for line in lines(key)])
+        for name, lines in PIPELINES.items()
+    }
+    assert max(entries.values()) <= 4, entries
+    select = ["SELECT 1"] if mode == "no-touch" else []
+    assert world.ask(process.id, *select, ["MGET", *keys]) == [str(len(PIPELINES))] * COUNT
+    assert mode != "silent" or client.replies == b""
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_deletions_on_a_full_node(shards: int) -> None:
+    world = World(shards=shards)
+    keys = [f"k{number}" for number in range(COUNT)]
+    world.ask(1, *(f"SET {key} v" for key in keys), "CONFIG SET maxmemory 1")
+    world.run(1000)
+    client = world.send(1)
+    assert entries_for(world, client, [*(f"DEL {key}" for key in keys), "SET k v", "DEL k"]) <= 4
+    world.run(10)
+    *deleted, refused, absent = replies(client)
+    assert (deleted, str(refused)[:3], absent) == ([1] * COUNT, "OOM", 0)
+
+
+def test_a_cluster_client_of_a_node_that_leads_several_shards() -> None:
+    world = World(size=1, shards=3, redirects=True)
+    assert entries_for(world, world.send(1), [f"INCR k{number}" for number in range(COUNT)]) <= 4
