@@ -33,6 +33,8 @@ ELEMENT_SECONDS: Final = 50e-6
 BYTE_SECONDS = 200e-9
 """The same for each byte of a long value: some copies of it, in memory that the system has to find first."""
 _APPEND: Final = AppendRequest
+WAKING_SIGN: Final = 3
+"""With this sign of life in a row, the quiesced groups that the node leads wake up: it cannot vouch for them now."""
 
 
 class Outbox:
@@ -56,6 +58,8 @@ class Outbox:
         """The node that last got results of its clients. Its entries would leave with the next ones in any case, so
         nothing is saved by making it a spare."""
         self._said_alive_at = 0.0
+        self._sign_count = 0
+        """How often it has said so since the last tick."""
         self._long_ends = 0.0
         """When what has begun since the last tick will be done at the latest (`begin_long`); 0: nothing long has."""
         self._has_spoken = False
@@ -153,8 +157,13 @@ class Outbox:
         if self.transport is None or now - self._said_alive_at < self._settings.tick_seconds:
             return
         self._said_alive_at = now
+        self._sign_count += 1
+        for group in self.groups.values() if self._sign_count == WAKING_SIGN else ():
+            if group.is_leader and group.core.quiesced() is not None:
+                group.announce()
+                group.core.wake()
         self._give_signs()  # what was announced holds
-        self.transport.flush()
+        self.hurry()
 
     def begin_long(self, seconds: float) -> None:
         """Something begins that may keep the loop for so long without a chance to `say_alive`.
@@ -179,6 +188,7 @@ class Outbox:
 
     def tick(self) -> None:
         """What was begun before is done, or is not long."""
+        self._sign_count = 0
         self._long_ends = 0.0
 
     def _give_signs(self) -> None:
