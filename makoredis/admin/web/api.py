@@ -10,7 +10,7 @@ from urllib.parse import quote_from_bytes, unquote_to_bytes, urlencode
 
 import msgspec
 import trio
-from xxhash import xxh3_64_hexdigest
+from xxhash import xxh3_64_hexdigest, xxh3_128_hexdigest
 
 from makoredis.admin.makoctl import RETRY_SECONDS, Status, members, voters
 from makoredis.admin.web import guard
@@ -21,6 +21,7 @@ from makoredis.admin.wire import plain
 from makoredis.base.addresses import read_address
 from makoredis.base.ids import NODE_ID_MAX
 from makoredis.base.record import record
+from makoredis.commands.guards import NO_ROOM
 from makoredis.server.server import Server
 
 KEY_BYTES_MAX = 4096
@@ -36,6 +37,7 @@ REQUEST_SECONDS = 60.0
 """For the upload and all commands of a request."""
 CHANGE_SECONDS = 20.0
 """A change of the cluster is retried, and then awaited, for this long each."""
+_NOT_RUN = object()
 
 
 @record
@@ -173,30 +175,51 @@ async def _remove(call: Call, key: bytes) -> Any:
 async def _write_once(call: Call, name: bytes, key: bytes, *arguments: bytes) -> Any:
     """Runs a write under MAKO ONCE, and returns the reply of its first execution. Raises: HttpError.
 
-    The request's conditions are checked under WATCH, so that every repeat has the same commands.
+    The request's conditions are checked under WATCH, so that every repeat has the same commands. If they are false, the
+    key's digest is recorded instead, under a key of its own: a corrected request may use the same header.
     """
-    session, token = call.session, call.request.headers["idempotency-key"].strip('"').encode()
+    session, headers = call.session, call.request.headers
+    token = headers["idempotency-key"].strip('"').encode()
     if not 0 < len(token) <= IDEMPOTENCY_KEY_BYTES_MAX:
         raise HttpError(400, f"Idempotency-Key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes")
-    record = b"__once__:%b:%b" % (quote_from_bytes(session.user).encode(), token)
-    block = [(b"MAKO", b"ONCE", record, b"%d" % IDEMPOTENCY_SECONDS), (name, key, *arguments)]
-    replies = None
-    while replies is None:
-        if call.request.is_conditional:
-            await session.call(b"WATCH", key)
+    written = b"__once__:%b:%b" % (quote_from_bytes(session.user).encode(), token)
+    if not call.request.is_conditional:
+        return await _once(session, written, (name, key, *arguments))
+    request = [name, key, *arguments, headers.get("if-match"), headers.get("if-none-match")]
+    refused = b"%b:%b" % (written, xxh3_128_hexdigest(msgspec.msgpack.encode(request)).encode())
+    commands = {written: (name, key, *arguments), refused: (b"DIGEST", key)}
+    while True:
+        await session.call(b"WATCH", key)
+        record, other = (written, refused) if await _holds(call, key) else (refused, written)
         try:
-            await _condition(call, key)
-        except HttpError as error:
-            if error.status not in (404, 409, 412):
+            reply = await _once(session, record, commands[record], b"NX", other)
+        except CommandError as error:
+            if not str(error).startswith(NO_ROOM):
                 raise
-            await session.call(b"UNWATCH")
-            # The first execution may have made the condition false. With these conditions only a record answers.
-            replies = await session.transact(block, b"NX", record, b"XX", record)
-            if replies is None:
-                raise
-        else:
-            replies = await session.transact(block)
-    return replies[-1]
+            reply = _NOT_RUN  # the next block is refused too, unless it has a record
+        if reply is _NOT_RUN:  # with these conditions only a record answers
+            record, reply = other, await _once(session, other, commands[other], b"NX", other, b"XX", other)
+        if reply is not _NOT_RUN:
+            if record == refused:
+                _check(call, reply)
+            return reply
+
+
+async def _once(session: Session, record: bytes, command: tuple[bytes, ...], *conditions: bytes) -> Any:
+    """A command's first reply, or `_NOT_RUN`. Raises: HttpError."""
+    replies = await session.transact([(b"MAKO", b"ONCE", record, b"%d" % IDEMPOTENCY_SECONDS), command], *conditions)
+    return _NOT_RUN if replies is None else replies[-1]
+
+
+async def _holds(call: Call, key: bytes) -> bool:
+    """Whether the key lets a conditional write take effect. Raises: HttpError if it cannot be read."""
+    try:
+        await _condition(call, key)
+    except HttpError as error:
+        if error.status in (404, 412) or str(error).startswith("WRONGTYPE"):
+            return False
+        raise
+    return True
 
 
 async def _condition(call: Call, key: bytes) -> tuple[bytes, ...]:
@@ -209,10 +232,15 @@ async def _condition(call: Call, key: bytes) -> tuple[bytes, ...]:
     if not call.request.is_conditional:
         return ()
     digest = await call.session.call(b"DIGEST", key)
+    _check(call, digest)
+    return (b"NX",) if digest is None else (b"IFDEQ", digest)
+
+
+def _check(call: Call, digest: bytes | None) -> None:
+    """Raises: HttpError if a write's conditions are false for a key with this digest."""
     if digest is None and call.request.method == "DELETE":  # it goes before the conditions (RFC 9110, 13.2.1)
         raise HttpError(404, "no such key")
     call.request.check_conditions(None if digest is None else digest.decode())
-    return (b"NX",) if digest is None else (b"IFDEQ", digest)
 
 
 async def _scan(call: Call) -> Response:

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from email.utils import formatdate
 from http import HTTPStatus
 from urllib.parse import unquote_to_bytes
 
@@ -162,6 +163,7 @@ class Connection:
         """Sends a response. Returns whether another request may follow."""
         stays_open = may_stay_open and self._parser.their_state is h11.DONE
         headers = [*_COMMON_HEADERS, ("Content-Security-Policy", response.policy), *response.headers]
+        headers.append(("Date", formatdate(usegmt=True)))
         has_content = response.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
         if has_content:
             headers += [("Content-Type", response.content_type), ("Content-Length", str(len(response.body)))]
