@@ -12,7 +12,7 @@ from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal
+from makoredis.base.errors import ClientError, Fatal, Unreadable
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
@@ -209,6 +209,8 @@ class Execution:
             access.may_block = False
             if reply is not None or (may_wait and self._block is not None):
                 return reply
+        except Unreadable as damage:
+            error = ClientError(f"ERR {damage}")
         except (Fatal, ServerStops, Undeclared):
             raise
         except ClientError as refusal:
