@@ -1,25 +1,35 @@
 """Compiles the hot modules with mypyc where there is a C compiler. Everything else on the package is in pyproject.toml.
 
 What is installed is the same Python either way: without a compiler, with one that fails (a newer mypy or gcc may find
-something), or with MAKOREDIS_PLAIN=1, all modules run as they are, and requests cost a fifth more. Why: docs/adr/0052.
+something), or with MAKOREDIS_PLAIN=1, all modules run as they are, and more slowly. Why: docs/adr/0052.
 With MAKOREDIS_REQUIRE_COMPILED=1, as in CI and the Dockerfile, the build fails instead.
+
+mypyc translates all hot modules at every build. The C compiler sees only what has changed (docs/adr/0133).
 """
 
+import gc
+import hashlib
 import os
+import re
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from importlib.metadata import version
 from pathlib import Path
 
 from setuptools import Extension, setup
+from setuptools.command.build import build
 from setuptools.command.build_ext import build_ext
-from setuptools.errors import BaseError, CCompilerError
 
+ROOT = Path(__file__).resolve().parent
 HOT = {
     "resp": "replies numbers encode parser",
-    "makoredis/base": "clock sockets",
+    "makoredis/base": "clock marks sockets",
     "makoredis/data": "access keyspace key_deadlines config deadlines listpack hyperloglog_sparse slots "
     "slot_table murmur json_text encoding tables sampling sizes moves",
     "makoredis/data/effects": "base bodies/hashes bodies/keys bodies/lists bodies/sets bodies/sorted_sets "
@@ -38,10 +48,8 @@ HOT = {
     "makoredis/commands/json": "arguments arrays changes documents path reads selectors",
     "makoredis/commands/lua": "crossing interpreter run engine scripts",
     "makoredis/storage": "layout log disk engine synced store wal",
-    "makoredis/txn": "gate commit/coordinator commit/two_phase dedup/table shard/awaited shard/held shard/history "
-    "shard/in_place shard/locks shard/output shard/participant shard/pending shard/proposals shard/write_times "
-    "state/follower state/journal state/replica watermark/tracker watermark/vectors encoding commit/timing "
-    "dedup/sessions shard/slot_routing",
+    "makoredis/txn": "gate encoding commit/* shard/* -shard/recovery -shard/slot_migration dedup/table dedup/sessions "
+    "state/follower state/journal state/replica watermark/tracker watermark/vectors",
     "makoredis/cluster": "node shards full_disk directory/leaders directory/slot_migration directory/slots "
     "group/batched_disk group/commit_delay group/distance group/fast_path group/log_owner group/log_size group/replica "
     "net/inbound net/inbox net/outbox net/transport net/long_values state/definitions watermark/announcer",
@@ -51,22 +59,61 @@ HOT = {
     "acl/control settings/admission commands/transactions lookup/reach state/topology",
     "makoredis/server/execute": "bounds definitions handlers leader loop performing snapshot_reads values waiters "
     "watching wire",
-    "makoredis/server/request": "accounts cutter dispatch fast_path in_flight long_requests recovery router "
-    "transactions waiting waits pause all_keys shares",
-    "makoredis/server/crossshard": "at_shards contention delta_fetch fetching member parts scheduler workspace",
+    "makoredis/server/request": "* -metadata",
+    "makoredis/server/crossshard": "* -escalation",
 }
-"""What each request or entry goes through; and each byte of a value for RESTORE and DUMP."""
-NO_LOOK_AT_INDENTATION = "-Wno-misleading-indentation"
-"""That warning, part of -Wall, takes gcc a third of its time in files of several megabytes."""
+"""What each request or entry goes through; and each byte of a value for RESTORE and DUMP. A folder is one *group*.
+
+`*` is a wildcard, which skips `__init__` and `*messages` (msgspec cannot decode compiled records). `-name` excludes.
+"""
+FULLY_OPTIMISED = "resp makoredis/base makoredis/server/execute makoredis/server/request"
+"""The groups that earn -O2, with the most instructions per line of C. The others get -O1, in 0.55 of the time."""
+GENERATED = Path("build/c")
+CACHE = Path("build/objects")
+WARNINGS = ("-Wno-all", "-Wno-unknown-attributes", "-Werror=implicit-function-declaration")
+"""-Wall takes gcc a third of its time in files this long, and clang lacks the attribute for cold functions."""
 DIRECT_CALLS = ("-fno-plt", "-fno-semantic-interposition")
 """Calls within an extension, and to Python, go through no stub."""
+COLD_FUNCTION = re.compile(
+    r"^(?=(?:char CPyDef_\w+___top_level__|(?:static )?int CPyExec_\w+|PyObject \*CPyInit\w+|\w+_trait_vtable_setup"
+    r"|\w+_set_\w+(?=\(\w+Object \*self, PyObject \*value, void \*closure))\([^;\n]*$)",
+    re.MULTILINE,
+)
+"""Definitions in mypyc's C of what runs once, at import, and of the setters that only uncompiled code calls."""
+PROGRESS = "makoredis: "
+"""Begins the lines that `make` shows of a build's output."""
+
+
+def hot_groups() -> dict[str, list[str]]:
+    """By folder, the files to compile, relative to the project's root."""
+    groups = {}
+    for folder, names in HOT.items():
+        files: set[Path] = set()
+        for name in names.split():
+            if name.startswith("-"):
+                files.discard(ROOT / folder / f"{name[1:]}.py")
+            elif "*" in name:
+                found = (ROOT / folder).glob(f"{name}.py")
+                files.update(path for path in found if not path.stem.endswith(("__init__", "messages")))
+            else:
+                files.add(ROOT / folder / f"{name}.py")
+        groups[folder] = sorted(str(path.relative_to(ROOT)) for path in files)
+    return groups
+
+
+def hot_files() -> list[Path]:
+    return [ROOT / file for files in hot_groups().values() for file in files]
+
+
+def report(text: str) -> None:
+    print(PROGRESS + text, file=sys.stderr, flush=True)
 
 
 def fall_back(reason: str) -> None:
     """Says why the package is not compiled. Raises: SystemExit if it has to be."""
     if os.environ.get("MAKOREDIS_REQUIRE_COMPILED"):
         raise SystemExit(f"{reason}, and MAKOREDIS_REQUIRE_COMPILED is set")
-    print(f"{reason}: the hot modules are installed uncompiled", file=sys.stderr)
+    report(f"{reason}: the hot modules stay uncompiled")
 
 
 def can_compile() -> bool:
@@ -83,7 +130,7 @@ def can_compile() -> bool:
 
 
 def extensions() -> list[Extension]:
-    """One per entry of `HOT`, so that they compile side by side, and after a change only what it concerns."""
+    """One per group, and for each module a *shim* that loads it from its group."""
     if "bdist_wheel" not in sys.argv:
         return []  # metadata alone is asked for, or an editable installation, which runs the sources
     if os.environ.get("MAKOREDIS_PLAIN"):
@@ -96,40 +143,123 @@ def extensions() -> list[Extension]:
 
     # Without mypy's cache: what mypyc keeps there of a module's classes is not enough for a later build.
     options = ["--config-file=", "--ignore-missing-imports", "--no-warn-unused-ignores", f"--cache-dir={os.devnull}"]
-    groups = [
-        ([f"{folder}/{name}.py" for name in names.split()], f"{folder.replace('/', '.')}.hot")
-        for folder, names in HOT.items()
-    ]
+    groups = [(files, f"{folder.replace('/', '.')}.hot") for folder, files in hot_groups().items()]
     files = [file for group, _ in groups for file in group]
+    report(f"translating {len(files)} modules to C")
+    gc.disable()  # nearly everything that mypy allocates stays alive
     try:
-        found: list[Extension] = mypycify([*options, *files], opt_level="2", debug_level="0", separate=groups)
+        found: list[Extension] = mypycify(
+            [*options, *files], debug_level="0", separate=groups, target_dir=str(GENERATED), include_runtime_files=False
+        )
     except SystemExit as error:  # how mypyc reports errors
-        fall_back(f"{error}\nmypyc failed")
+        fall_back(f"mypyc failed ({error})")
         return []
-    for extension in found:
-        extension.extra_compile_args += [NO_LOOK_AT_INDENTATION, *DIRECT_CALLS]
-    return sorted(found, key=source_bytes, reverse=True)  # the longest first, so that they end together
+    return found
 
 
-def source_bytes(extension: Extension) -> int:
-    return sum(Path(source).stat().st_size for source in extension.sources)
+class Build(build):
+    """Starts from nothing, because setuptools would package the modules that an earlier build has left."""
+
+    def run(self) -> None:
+        shutil.rmtree(self.build_lib, ignore_errors=True)
+        super().run()
 
 
-class BuildAllOrNone(build_ext):
-    """Modules that were compiled together need each other."""
+class BuildExtensions(build_ext):
+    """Builds all extensions or none, because they need each other.
+
+    Each object and library is kept in `CACHE` under a hash of its inputs. So mypyc's runtime is compiled once for all
+    groups, an unchanged group is not compiled again, and an interrupted build continues.
+    """
 
     def build_extensions(self) -> None:
+        CACHE.mkdir(parents=True, exist_ok=True)
+        self._used: set[Path] = set()
         try:
-            super().build_extensions()
-        except (BaseError, CCompilerError) as error:
-            fall_back(f"{error}\nthe C compiler failed")
-            for path in self.get_outputs():
-                Path(path).unlink(missing_ok=True)
+            libraries = self._link_all(self._compile_all())
+        except (OSError, subprocess.CalledProcessError) as error:
+            print(error, file=sys.stderr)
+            fall_back("the C compiler failed")
             self.extensions = []
+            return
+        for extension, library in zip(self.extensions, libraries):
+            target = Path(self.get_ext_fullpath(extension.name))
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(library, target)
+        for stale in set(CACHE.iterdir()) - self._used:
+            stale.unlink()
+
+    def _compile_all(self) -> dict[str, Path]:
+        """Returns the object of each source."""
+        owners = {source: extension for extension in self.extensions for source in extension.sources}
+        # The longest first, so that all cores finish together.
+        sources = sorted(owners, key=os.path.getsize, reverse=True)
+        with tempfile.TemporaryDirectory() as folder:
+            # A shim is a few lines behind Python.h. gcc finds this precompiled header; other compilers ignore it.
+            header = Path(sysconfig.get_path("include"), "Python.h")
+            shim = next(each for each in self.extensions if is_shim(each))
+            subprocess.run([*self._command(shim, "-O0"), header, "-o", Path(folder, "Python.h.gch")], check=True)
+            return dict(zip(sources, in_parallel(lambda each: self._compile(each, owners[each], folder), sources)))
+
+    def _command(self, extension: Extension, *options: str) -> list[str]:
+        flags = [*extension.extra_compile_args, *WARNINGS, *DIRECT_CALLS, "-pipe", *options]
+        includes = [f"-I{folder}" for folder in (*extension.include_dirs, *self.include_dirs)]
+        return [*self.compiler.compiler_so, *flags, *includes]
+
+    def _compile(self, source: str, extension: Extension, precompiled: str) -> Path:
+        path, group, headers = Path(source), "", []
+        code = path.read_text(encoding="utf-8")
+        if path.name.startswith("__native"):
+            group = str(path.parent.relative_to(GENERATED))
+            level = "-O2" if group in FULLY_OPTIMISED.split() else "-O1"
+            command = self._command(extension, level, "-iquote", str(path.parent))
+            code = COLD_FUNCTION.sub('__attribute__((optimize("O0"))) ', code)
+            # The runtime's headers are listed only from the second build on. mypy's version stands for them.
+            headers = [Path(each).read_text(encoding="utf-8") for each in extension.depends if "__native" in each]
+        elif is_shim(extension):
+            command = self._command(extension, "-O0", f"-I{precompiled}")
+        else:  # mypyc's runtime
+            command = self._command(extension, "-O2")
+        # In an isolated build the headers of mypyc and Python have a new path each time, so their versions stand in.
+        flags = [word for word in command if not word.startswith("-I")]
+        target = self._cached(".o", [sys.version, version("mypy"), *flags, *headers, code])
+        if not target.exists():
+            if group:
+                report(f"compiling {group}")
+            produce(target, [*command, "-c", "-x", "c", "-"], code)
+        return target
+
+    def _link_all(self, objects: dict[str, Path]) -> list[Path]:
+        def link(extension: Extension) -> Path:
+            command = [*self.compiler.linker_so, *(str(objects[source]) for source in extension.sources)]
+            target = self._cached(".so", command)
+            if not target.exists():
+                produce(target, command)
+            return target
+
+        return in_parallel(link, self.extensions)
+
+    def _cached(self, suffix: str, inputs: list[str]) -> Path:
+        path = CACHE / (hashlib.sha256("\0".join(inputs).encode()).hexdigest()[:32] + suffix)
+        self._used.add(path)
+        return path
 
 
-setup(
-    ext_modules=extensions(),
-    cmdclass={"build_ext": BuildAllOrNone},
-    options={"build_ext": {"parallel": os.cpu_count()}},
-)
+def is_shim(extension: Extension) -> bool:
+    return len(extension.sources) == 1
+
+
+def produce(target: Path, command: list[str], code: str = "") -> None:
+    """Runs a compiler or linker. `target` appears only when it is complete."""
+    with tempfile.NamedTemporaryFile(dir=target.parent, delete=False) as partial:
+        subprocess.run([*command, "-o", partial.name], input=code.encode(), check=True)
+    os.replace(partial.name, target)
+
+
+def in_parallel(function: Callable[..., Path], items: Iterable[object]) -> list[Path]:
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        return list(pool.map(function, items))  # an error or Ctrl-C cancels what has not begun
+
+
+if __name__ == "__main__":
+    setup(ext_modules=extensions(), cmdclass={"build": Build, "build_ext": BuildExtensions})

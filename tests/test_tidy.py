@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.server.lookup.routes import Routes
+from setup import hot_files
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -223,13 +224,6 @@ def test_functions_stay_small() -> None:
     assert set(LONG_FUNCTIONS) <= set(long), "an exception that is not needed any more"
 
 
-def _hot_files() -> list[Path]:
-    """What `setup.py` compiles."""
-    assignments = [node for node in _tree(ROOT / "setup.py").body if isinstance(node, ast.Assign)]
-    hot = next(ast.literal_eval(node.value) for node in assignments if ast.unparse(node.targets[0]) == "HOT")
-    return [ROOT / folder / f"{name}.py" for folder, names in hot.items() for name in names.split()]
-
-
 def _classes(path: Path) -> Iterator[tuple[str, set[str]]]:
     """Names of classes, and of what they derive from."""
     for node in ast.walk(_tree(path)):
@@ -239,7 +233,7 @@ def _classes(path: Path) -> Iterator[tuple[str, set[str]]]:
 
 def test_classes_are_compiled_with_those_that_they_derive_from() -> None:
     """mypyc refuses anything else, at run time."""
-    hot = _hot_files()
+    hot = hot_files()
     classes = [(path, name, bases) for path in _files(*CODE) for name, bases in _classes(path)]
     compiled = {name for path, name, _ in classes if path in hot}
     interpreted = {name for path, name, _ in classes if path not in hot} - compiled
@@ -252,7 +246,7 @@ def test_classes_are_compiled_with_those_that_they_derive_from() -> None:
 
 def test_compiled_modules_declare_nothing_that_is_decoded() -> None:
     """Compiled annotations say `list` where the source says `list[Goal]`, so msgspec would decode something else."""
-    wire = {f"{_name(path)}: {name}" for path in _hot_files() for name, bases in _classes(path) if "Wire" in bases}
+    wire = {f"{_name(path)}: {name}" for path in hot_files() for name, bases in _classes(path) if "Wire" in bases}
     assert not wire
 
 

@@ -21,6 +21,8 @@ from mypy.main import process_options
 from mypy.server.subexpr import get_subexpressions
 from mypy.subtypes import is_subtype
 
+from setup import hot_files
+
 ROOT = Path(__file__).resolve().parent.parent
 Span = tuple[int, int, int | None, int | None]
 """First line and column, last line and column."""
@@ -41,13 +43,6 @@ HARMLESS = {
     "waiting.py:session.tracking": "`asks` does not turn tracking off",
 }
 """Reports that were examined, by file and expression, each with the reason why the type stays true."""
-
-
-def compiled_files() -> list[Path]:
-    """The modules that `setup.py` compiles."""
-    assignments = [node for node in ast.parse((ROOT / "setup.py").read_text()).body if isinstance(node, ast.Assign)]
-    hot = next(ast.literal_eval(node.value) for node in assignments if ast.unparse(node.targets[0]) == "HOT")
-    return [ROOT / folder / f"{name}.py" for folder, names in hot.items() for name in names.split()]
 
 
 class Analysis:
@@ -201,7 +196,7 @@ def _calls_since(function: Function, fresh: list[ast.Attribute], read: ast.Attri
 
 def main() -> int:
     analysis = Analysis(sorted(path for package in ("makoredis", "resp") for path in (ROOT / package).rglob("*.py")))
-    hazards = [line for path in compiled_files() for line in analysis.hazards(path)]
+    hazards = [line for path in hot_files() for line in analysis.hazards(path)]
     print("\n".join(hazards) or "no narrowed type is endangered")
     return 1 if hazards else 0
 

@@ -10,9 +10,9 @@ from makoredis.commands.registry import load
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.payload import dump
 from makoredis.server.net.reactor import Reactor
+from setup import ROOT, hot_files
 from tests.sim.cluster.test_block_order import deploy
 from tests.sim.cluster.world import replies
-from tests.test_tidy import ROOT, _hot_files
 
 CORE_GROUPS = {"string", "generic", "hash", "list", "set", "sorted_set", "sorted-set", "stream"}
 COMMANDS = """
@@ -60,7 +60,7 @@ STEPS = [step for line in COMMANDS.strip().splitlines() for step in line.split("
 """`@` stands for a prefix with a hash tag, `&` for `ELEMENTS`, and `%` for a payload of DUMP."""
 PAYLOAD = dump(b"value", DataConfig())
 UNTRIED = {"OBJECT|FREQ", "OBJECT|HELP", "XGROUP|HELP", "XINFO|HELP", "MAKO|RANGE"}
-HOT = {str(path) for path in _hot_files()}
+HOT = {str(path) for path in hot_files()}
 EXEMPT = (str(ROOT / "tests"), mypy_extensions.__file__, re.__file__)
 """The simulated system; `i64`, which is no call in compiled code; and a glob pattern's first use."""
 ROUNDS_MAX = 8
