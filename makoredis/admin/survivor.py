@@ -3,8 +3,8 @@
 Nobody is left who could agree to that, so somebody has to decide it. In this order:
 
 1. the log of every group here gets one more entry, by which this node is its only member: whatever is in the log before
-   counts as committed. The entry has a new cluster id, and declares the other members lost. In a shard, an entry
-   before it says how far the other shards know it to have come;
+   counts as committed. The entry has a new cluster id, and declares the other members lost. An entry before it
+   closes the group's epochs, as in `makoctl recover` with this node as the only survivor (`identity.evidence`);
 2. the directory takes that id, so a node of the old cluster that turns up after all is refused.
 
 What is missing is what the lost nodes had acknowledged without this one. What was interrupted is simply begun again.
@@ -12,7 +12,6 @@ Several survivors, none of which need have every shard, use `recovery` instead.
 """
 
 import secrets
-from collections.abc import Iterable
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -23,12 +22,12 @@ from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import FileConfig, NodeConfig
 from makoredis.base.errors import Fatal
-from makoredis.base.ids import Index, ShardId, Term
+from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.base.record import changed
-from makoredis.cluster.directory.shard_set import METADATA, refounded
+from makoredis.cluster.directory.shard_set import METADATA, first_set, refounded
 from makoredis.cluster.group.loader import stored_set, stored_shards
-from makoredis.cluster.identity.evidence import first_contradiction, learn_from_log
-from makoredis.cluster.identity.plan import TERMS_AHEAD
+from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence
+from makoredis.cluster.identity.plan import Order, ReplicaState, Survivor, order_for
 from makoredis.cluster.membership.members import (
     located,
     notes_of,
@@ -55,9 +54,7 @@ from makoredis.storage.engine import Ops
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
-from makoredis.txn.encoding import encode_payload
-from makoredis.txn.entries import EntryPayload, decode_payload
-from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
+from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade.migration import migrate
@@ -116,48 +113,68 @@ def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
         raise Fatal(f"--alone: node {name} has no data: it was a witness or not a member")
     alone = _sole_member(store, {shard: present for shard, (_, present) in groups.items()}, address, name)
     ops: Ops = []
-    knowledge = _stored_knowledge(store, groups.keys() - {METADATA})
-    for shard, (log, present) in groups.items():
-        if present.members() == alone.members():
-            continue
-        state = states.get(shard, HardState())
-        term, index, entries = Term(state.term + 1), Index(log.last_index + 1), []
-        if shard != METADATA:
-            entries = [_closing_entry(store, shard, knowledge, term, index)]
-            term, index = entries[0].term, Index(entries[0].index + 1)
-        ops += log.append_ops([*entries, Entry(term, index, EntryKind.CONFIGURATION, encode_configuration(alone))])
-        ops.append(hard_state_op(shard, HardState(term, own, state.commit)))
+    disks = {shard: _StoredReplica(store, shard, states.get(shard, HardState()), *groups[shard]) for shard in groups}
+    survivor = _survey(own, alone, disks)
+    for shard, disk in disks.items():
+        if disk.members.members() != alone.members():
+            ops += disk.forcing_ops(order_for(shard, own, [survivor], survivor.shard_set), alone)
     return ops
 
 
-def _stored_knowledge(store: Store, shards: Iterable[ShardId]) -> Knowledge:
-    knowledge = Knowledge([])
-    for shard in shards:
-        saved, entries = _stored_shard(store, shard)
-        tell_known(saved, knowledge)
-        learn_from_log(knowledge, shard, saved.facts, [record for _, record in saved.undecided], entries)
-    return knowledge
+class _StoredReplica:
+    """What a running node has in memory, read from its disk."""
+
+    def __init__(self, store: Store, shard: ShardId, hard: HardState, log: ShardLog, members: Configuration) -> None:
+        self.shard, self.hard, self.log, self.members = shard, hard, log, members
+        self._engine = store.engine
+        stored = StateTable(store.engine, shard).checkpoint
+        self._applied_index = stored.index
+        self.saved = decode_checkpoint(stored.blob) if stored.blob else Replica(shard, Keyspace()).checkpoint()
+
+    def _entries(self, after: int = 0) -> list[Entry]:
+        """Those behind the checkpoint. They are read anew, so that only one shard's log is in memory."""
+        after = max(after, self._applied_index)
+        return [entry for entry in load_log(self._engine, self.shard).entries if entry.index > after]
+
+    def history(self) -> History:
+        saved = self.saved
+        return History(self.shard, saved.facts, [each for _, each in saved.undecided], saved.rows_ts, self._entries())
+
+    def state(self) -> ReplicaState:
+        entries = self._entries()
+        closed_ts, last_term = closed_ts_of(entries, self.saved.closed_ts), entries[-1].term if entries else 0
+        return ReplicaState(self.members, self.hard.term, last_term, self.log.last_index, closed_ts, True, True, False)
+
+    def forcing_ops(self, order: Order, members: Configuration) -> Ops:
+        """What `consensus.force` does in a running node."""
+        closing = closing_entry(order, self._entries(self.hard.commit), self.log.last_index, order.replica.closed_ts)
+        change = Entry(closing.term, Index(closing.index + 1), EntryKind.CONFIGURATION, encode_configuration(members))
+        hard = HardState(closing.term, NodeId(order.node), self.hard.commit)
+        return [*self.log.append_ops([closing, change]), hard_state_op(self.shard, hard)]
 
 
-def _closing_entry(store: Store, shard: ShardId, knowledge: Knowledge, term: Term, index: Index) -> Entry:
-    """Brings a log up to what the other shards know of it. It has at least this term, and at most this index."""
-    saved, entries = _stored_shard(store, shard)
-    facts = knowledge.closed.get(shard, [])
-    watermarks = [(epoch, ts) for (each, epoch), ts in knowledge.proven.items() if each == shard]
-    ends = [*watermarks, *((fact.last, fact.final_ts) for fact in facts)]
-    last = next((entry for entry in reversed(entries) if entry.kind == EntryKind.NORMAL), None)
-    closed_ts = saved.closed_ts if last is None else decode_payload(last.payload).closed_ts
-    final_ts = max(closed_ts, saved.rows_ts, knowledge.global_ts, *(ts for _, ts in ends))
-    term = Term(max([term, *(epoch for epoch, _ in ends)]) + TERMS_AHEAD)
-    payload = encode_payload(EntryPayload(term, final_ts, [], facts=facts))
-    return Entry(term, first_contradiction(entries, shard, facts, watermarks) or index, EntryKind.NORMAL, payload)
-
-
-def _stored_shard(store: Store, shard: ShardId) -> tuple[ShardCheckpoint, list[Entry]]:
-    """A shard's checkpoint, and the entries behind it."""
-    stored = StateTable(store.engine, shard).checkpoint
-    saved = decode_checkpoint(stored.blob) if stored.blob else Replica(shard, Keyspace()).checkpoint()
-    return saved, [entry for entry in load_log(store.engine, shard).entries if entry.index > stored.index]
+def _survey(own: NodeId, alone: Configuration, disks: dict[ShardId, _StoredReplica]) -> Survivor:
+    """What this node would answer to `makoctl recover` if it were started."""
+    of_shards, of_metadata = Knowledge([]), Knowledge([])
+    for shard, disk in disks.items():
+        knowledge = of_metadata if shard == METADATA else of_shards
+        tell_known(disk.saved, knowledge)
+        knowledge.learn(disk.saved.facts)
+    watermarks, facts = gather_evidence(of_shards, of_metadata, (disk.history() for disk in disks.values()))
+    notes = notes_of(alone)
+    return Survivor(
+        node=own,
+        cluster_id=notes.cluster_id,
+        running=[],
+        lost=notes.lost,
+        leaving=[],
+        number=notes.number,
+        shard_set=notes.shard_set or first_set(max([1, *disks])),
+        replicas={shard: disk.state() for shard, disk in disks.items()},
+        watermarks=watermarks,
+        shown_ts=of_shards.global_ts,
+        facts=facts,
+    )
 
 
 def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Address, name: str) -> Configuration:

@@ -3,34 +3,83 @@
 A restarted node has forgotten the watermarks that it heard, and applies no entry until a leader says that it is
 committed. Yet every entry, committed or not, shows what its leader knew of the other shards: where their epochs ended,
 and which dependencies were satisfied. A recovery that contradicted that would leave a log that cannot be replayed.
+
+`makoctl recover` and `--alone` are one mechanism: `gather_evidence`, `plan.order_for`, `closing_entry`. They differ in
+where a `History` comes from, a running node or its disk, and in the members that the groups get.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Reversible
 
-from makoredis.base.ids import Index
+from makoredis.base.ids import Index, Term
+from makoredis.base.marks import rare_branch
+from makoredis.base.record import record
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.identity.plan import Order
 from makoredis.consensus.types import Entry, EntryKind
-from makoredis.txn.entries import ClosedEpochs, TransactionRecord, decode_payload
+from makoredis.txn.encoding import encode_payload
+from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
 from makoredis.txn.state.checkpoint import known_facts
 from makoredis.txn.state.stragglers import learn_omitted
 from makoredis.txn.watermark.tracker import Knowledge
 
+NO_EPOCH = 0
+"""Stands in a watermark whose epoch is unknown."""
 
-def learn_from_log(
-    knowledge: Knowledge,
-    shard: int,
-    facts: Collection[ClosedEpochs],
-    undecided: Iterable[TransactionRecord],
-    entries: Iterable[Entry],
-) -> None:
-    """Takes in one replica. How its entries close its own epochs is left out, because that may not be committed.
 
-    Args:
-        facts, undecided: of the committed log before `entries`.
-    """
+@record
+class History:
+    """One replica: its state at a committed index, and the log after that."""
+
+    shard: int
+    facts: Collection[ClosedEpochs]
+    undecided: Iterable[TransactionRecord]
+    rows_ts: int
+    """The newest timestamp in its checkpoint, which has only what is committed."""
+    entries: Iterable[Entry]
+
+
+def gather_evidence(
+    of_shards: Knowledge, of_metadata: Knowledge, histories: Iterable[History]
+) -> tuple[dict[int, list[tuple[int, int]]], list[ClosedEpochs]]:
+    """A `Survivor`'s `watermarks` and `facts`, from its two watermark trackers and its replicas."""
+    watermarks: dict[int, list[tuple[int, int]]] = {}
+    logged = Knowledge([])
+    logged.learn(known_facts(of_shards))
+    for history in histories:
+        if history.shard != METADATA:
+            _learn_from_log(logged, history)
+        if history.rows_ts:
+            watermarks.setdefault(history.shard, []).append((NO_EPOCH, history.rows_ts))
+    for knowledge in (of_shards, of_metadata, logged):
+        for shard, mark in knowledge.watermarks.items():
+            watermarks.setdefault(shard, []).append(mark)
+        for (shard, epoch), ts in knowledge.proven.items():
+            watermarks.setdefault(shard, []).append((epoch, ts))
+    return watermarks, [*known_facts(logged), *known_facts(of_metadata)]
+
+
+def closed_ts_of(log: Reversible[Entry], checkpoint_ts: int) -> int:
+    """Up to where a log has all of its shard's transactions."""
+    last = next((entry for entry in reversed(log) if entry.kind == EntryKind.NORMAL), None)
+    return checkpoint_ts if last is None else decode_payload(last.payload).closed_ts
+
+
+def closing_entry(order: Order, uncommitted: Iterable[Entry], last_index: Index, closed_ts: int) -> Entry:
+    """Brings a log up to what the survivors know of it. It replaces the entries from its index on, if there are any."""
+    wrong = _first_contradiction(uncommitted, order)
+    if wrong is not None:
+        rare_branch("recovery: a contradicting entry is dropped")
+    payload = encode_payload(EntryPayload(order.term, max(order.final_ts, closed_ts), [], facts=order.facts))
+    return Entry(Term(order.term), wrong or Index(last_index + 1), EntryKind.NORMAL, payload)
+
+
+def _learn_from_log(knowledge: Knowledge, history: History) -> None:
+    """Takes in one replica. How its entries close its own epochs is left out, because that may not be committed."""
+    shard, facts = history.shard, history.facts
     knowledge.learn(facts)
-    leaders, records = Knowledge([]), [*undecided]
+    leaders, records = Knowledge([]), [*history.undecided]
     leaders.learn([*facts, *(fact for fact in known_facts(knowledge) if fact.shard != shard)])
-    for entry in entries:
+    for entry in history.entries:
         if entry.kind == EntryKind.NORMAL:
             payload = decode_payload(entry.payload)
             leaders.learn(payload.facts)
@@ -40,20 +89,14 @@ def learn_from_log(
     knowledge.prove(leaders.proven)
 
 
-def first_contradiction(
-    entries: Iterable[Entry], shard: int, facts: Collection[ClosedEpochs], watermarks: Collection[tuple[int, int]]
-) -> Index | None:
-    """An uncommitted entry of a failed leader may close an epoch elsewhere than the group has closed it since.
-
-    Args:
-        facts, watermarks: what is known of this shard; a watermark is an epoch and a timestamp.
-    """
+def _first_contradiction(entries: Iterable[Entry], order: Order) -> Index | None:
+    """An uncommitted entry of a failed leader may close an epoch elsewhere than the group has closed it since."""
+    watermarks = [(epoch, ts) for epoch, ts in order.watermarks if epoch != NO_EPOCH]
     for entry in entries:
         for fact in decode_payload(entry.payload).facts if entry.kind == EntryKind.NORMAL else ():
-            if fact.shard != shard or fact in facts:
+            if fact.shard != order.shard or fact in order.facts:
                 continue
-            overlaps = any(each.first <= fact.last and fact.first <= each.last for each in facts)
-            is_passed = any(fact.first <= epoch <= fact.last and ts > fact.final_ts for epoch, ts in watermarks)
-            if overlaps or (is_passed and fact.last):
+            overlaps = any(each.first <= fact.last and fact.first <= each.last for each in order.facts)
+            if overlaps or any(fact.first <= epoch <= fact.last and ts > fact.final_ts for epoch, ts in watermarks):
                 return entry.index
     return None

@@ -113,7 +113,7 @@ def plan(survivors: Collection[Survivor]) -> list[Order]:
     newest = max((each.shard_set for each in survivors), key=lambda each: each.version)
     orders, gone = [], []
     for shard in (METADATA, *newest.replicated()):
-        replicas = {each.node: each.replicas[shard] for each in survivors if shard in each.replicas}
+        replicas = _replicas_of(shard, survivors)
         copies = {node: each for node, each in replicas.items() if each.has_data}
         if not copies and shard in newest.founding:
             copies = replicas  # it has no keys yet
@@ -122,7 +122,7 @@ def plan(survivors: Collection[Survivor]) -> list[Order]:
             continue
         node = max(copies, key=lambda each: (_completeness(copies[each]), copies[each].is_leading, -each))
         if not _can_elect(replicas):
-            orders.append(_order(shard, node, replicas, survivors, newest))
+            orders.append(order_for(shard, node, survivors, newest))
     if gone:
         raise ClientError(f"no survivor has a copy of {', '.join(gone)}; start a node with one, or restore a backup")
     return orders
@@ -142,9 +142,13 @@ def _can_elect(replicas: Mapping[int, ReplicaState]) -> bool:
     return False
 
 
-def _order(
-    shard: ShardId, node: int, replicas: Mapping[int, ReplicaState], survivors: Collection[Survivor], newest: ShardSet
-) -> Order:
+def _replicas_of(shard: ShardId, survivors: Iterable[Survivor]) -> dict[int, ReplicaState]:
+    return {each.node: each.replicas[shard] for each in survivors if shard in each.replicas}
+
+
+def order_for(shard: ShardId, node: int, survivors: Collection[Survivor], newest: ShardSet) -> Order:
+    """A group continues from this node's replica."""
+    replicas = _replicas_of(shard, survivors)
     watermarks = sorted({mark for each in survivors for mark in each.watermarks.get(shard, ())})
     facts = sorted({fact for each in survivors for fact in each.facts if fact.shard == shard}, key=lambda f: f.first)
     terms = [*(each.term for each in replicas.values()), *(epoch for epoch, _ in watermarks), *(f.last for f in facts)]

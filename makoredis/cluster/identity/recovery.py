@@ -4,11 +4,11 @@ from collections.abc import Iterator, Mapping
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import Index, NodeId, ShardId, Term
+from makoredis.base.ids import Index, NodeId, ShardId
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.replica import ShardReplica
-from makoredis.cluster.identity.evidence import first_contradiction, learn_from_log
+from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence
 from makoredis.cluster.identity.plan import Audit, Order, ReplicaState, Survivor, Transaction
 from makoredis.cluster.identity.registry import without_lost
 from makoredis.cluster.membership.members import notes_of, numbered, wanted_members, with_notes, with_shards
@@ -17,11 +17,8 @@ from makoredis.cluster.node import Node
 from makoredis.cluster.reports import group_name
 from makoredis.consensus.force import force
 from makoredis.consensus.types import Configuration, Entry, EntryKind
-from makoredis.txn.encoding import encode_payload
-from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord, decode_payload
-from makoredis.txn.state.checkpoint import known_facts
+from makoredis.txn.entries import TransactionRecord, decode_payload
 from makoredis.txn.state.follower import replica_of
-from makoredis.txn.watermark.tracker import Knowledge
 
 KEYS_MAX = 4096
 """Of a transaction, so many keys are listed for each shard. It may be a group commit of many clients."""
@@ -32,17 +29,8 @@ ENTRIES_PER_HEARTBEAT = 256
 def survey(node: Node) -> Survivor:
     """What the plan needs to know of this node."""
     shards, identity = node.shards, node.identity
-    watermarks: dict[int, list[tuple[int, int]]] = {}
-    facts: list[ClosedEpochs] = []
-    for knowledge in (shards.knowledge, shards.definitions.knowledge, _logged_knowledge(node)):
-        for shard, mark in knowledge.watermarks.items():
-            watermarks.setdefault(shard, []).append(mark)
-        for (shard, epoch), ts in knowledge.proven.items():
-            watermarks.setdefault(shard, []).append((epoch, ts))
-        facts += [fact for each in knowledge.closed.values() for fact in each]
-    for shard, group in shards.groups.items():
-        if rows_ts := getattr(group.snapshot.local[shard], "rows_ts", 0):  # a checkpoint has only what is committed
-            watermarks.setdefault(shard, []).append((0, rows_ts))
+    histories = [_history_of(node, group) for group in shards.groups.values()]
+    watermarks, facts = gather_evidence(shards.knowledge, shards.definitions.knowledge, histories)
     cluster, lost = shards.cluster(), identity.lost()
     pending = {each for each, number in lost.items() if notes_of(cluster).lost.get(each, 0) < number}
     return Survivor(
@@ -60,23 +48,18 @@ def survey(node: Node) -> Survivor:
     )
 
 
-def _logged_knowledge(node: Node) -> Knowledge:
-    knowledge = Knowledge([])
-    knowledge.learn(known_facts(node.shards.knowledge))
-    for shard, group in node.shards.replicas.items():
-        if _state_of(group).has_data:
-            local = group.snapshot.local[shard]
-            replica = replica_of(local)
-            learn_from_log(knowledge, shard, replica.facts, local.unsettled(), _entries(node, group, replica.index))
-    return knowledge
+def _history_of(node: Node, group: ShardReplica) -> History:
+    local = group.snapshot.local[group.shard]
+    replica = replica_of(local)
+    if not _state_of(group).has_data:
+        return History(group.shard, [], [], local.rows_ts, [])
+    return History(group.shard, replica.facts, local.unsettled(), local.rows_ts, _entries(node, group, replica.index))
 
 
 def _state_of(group: ShardReplica) -> ReplicaState:
     state = group.core.state
     log, members = state.log, changed(state.configuration, notes=b"")
-    last = next((entry for entry in reversed(log.entries) if entry.kind == EntryKind.NORMAL), None)
-    local = group.snapshot.local[group.shard]
-    closed_ts = local.complete_to if last is None else decode_payload(last.payload).closed_ts
+    closed_ts = closed_ts_of(log.entries, group.snapshot.local[group.shard].complete_to)
     has_data = bool(log.last_index) and not state.is_barred and state.node not in members.witnesses
     return ReplicaState(
         members, state.term, log.last_term, log.last_index, closed_ts, has_data, state.may_vote, group.is_settled()
@@ -134,14 +117,12 @@ def carry_out(node: Node, order: Order) -> None:
     if has_changed or state.term >= order.term or state.installing is not None:
         raise ClientError(f"ERR {group_name(group.shard)} has changed since the plan was made; run the command again")
     uncommitted = state.log.entries[state.log.commit_index - state.log.base_index :]
-    wrong = first_contradiction(uncommitted, group.shard, order.facts, order.watermarks)
-    keep = state.log.last_index if wrong is None else Index(wrong - 1)
+    closing = closing_entry(order, uncommitted, state.log.last_index, _state_of(group).closed_ts)
+    keep = Index(closing.index - 1)
     current = state.membership.at(keep)
     members = _forced_cluster(node, current, order) if group.shard == METADATA else _forced_shard(current, order)
-    final_ts = max(order.final_ts, _state_of(group).closed_ts)
-    closing = encode_payload(EntryPayload(order.term, final_ts, [], facts=order.facts))
     group.announce()
-    force(state, Term(order.term), keep, closing, members)
+    force(state, closing.term, keep, closing.payload, members)
     console.log("warning", f"{group_name(group.shard)} has lost its majority, and continues from this node's replica")
 
 

@@ -131,8 +131,8 @@ def test_mutation_closing_at_the_end_of_the_log_undoes_a_final_write(monkeypatch
         made = real(*arguments)
         return changed(made, final_ts=made.replica.closed_ts, facts=[], watermarks=[])
 
-    real, world = plan._order, five()
-    monkeypatch.setattr(plan, "_order", order)
+    real, world = plan.order_for, five()
+    monkeypatch.setattr(plan, "order_for", order)
     lost, keys = lagging_survivor(world)
     with pytest.raises((AssertionError, Fatal)):
         recover(world, lost)
