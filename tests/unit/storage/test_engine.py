@@ -1,5 +1,6 @@
 """The ordered store behind its interface."""
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -39,10 +40,12 @@ def test_a_scan_is_ordered_and_half_open(engine: LevelDbEngine) -> None:
 
 def test_a_scan_that_is_given_up_leaves_nothing_open(engine: LevelDbEngine) -> None:
     write(engine, [(b"%d" % number, b"") for number in range(10)])
+    before = set(os.listdir("/proc/self/fd"))
     rows = engine.scan(b"0", b"9")
     next(rows)
+    assert set(os.listdir("/proc/self/fd")) > before
     rows.close()  # type: ignore[attr-defined]
-    engine.close()
+    assert set(os.listdir("/proc/self/fd")) == before
 
 
 def test_a_row_deleted_during_a_scan_is_no_damage(engine: LevelDbEngine) -> None:
