@@ -10,6 +10,7 @@ from typing import Final
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId
+from makoredis.base.marks import rare_branch
 from makoredis.consensus import heartbeat, retention, snapshot, support
 from makoredis.consensus.messages import AppendRequest, AppendResponse, Heartbeat, HeartbeatResponse, SnapshotChunk
 from makoredis.consensus.state import RaftState
@@ -46,6 +47,7 @@ def on_append(state: RaftState, sender: NodeId, message: AppendRequest) -> None:
         return
     if message.entries:
         if not _has_room(state):
+            rare_branch("raft: a follower with a full log ignores entries")
             return
         take_over(state, message.entries)
     last = Index(message.previous_index + len(message.entries))
@@ -83,6 +85,7 @@ def take_over(state: RaftState, entries: list[Entry]) -> None:
             if entry.index <= log.base_index or log.term_at(entry.index) == entry.term:
                 continue
             log.cut_from(entry.index)
+            rare_branch("raft: a follower cuts off conflicting entries")
             state.membership.cut_from(entry.index)
             if state.acknowledge_index is not None and state.acknowledge_index >= entry.index:
                 raise Fatal(f"entry {entry.index} was accepted from the leader of term {state.term} and differs now")

@@ -23,6 +23,7 @@ depend on those before them.
 from collections.abc import Iterable
 
 from makoredis.base.ids import Index, NodeId
+from makoredis.base.marks import rare_branch
 from makoredis.consensus.follower import take_over
 from makoredis.consensus.messages import Prepare, Promise, VoteResponse
 from makoredis.consensus.quorum import VoteResult, vote_result
@@ -85,11 +86,13 @@ def has_learned(state: RaftState) -> bool:
     }:
         voter, best = max(better.items(), key=lambda item: (item[1].last_term, item[1].last_index, item[0]))
         if best.previous_index > log.commit_index:
+            rare_branch("paxos: a candidate needs a snapshot first")
             state.become_follower(state.term, None)  # What it lacks is compacted there: it needs a snapshot first.
             # The campaign has restarted the voters' timers. They must expire first, even if this node is preferred.
             state.election_timeout += 2 * state.config.election_ticks
             return False
         if best.told_to < best.last_index:
+            rare_branch("paxos: a candidate fetches a log in pieces")
             state.send_synced(voter, _prepare(state, best.told_to))
             return False
         take_over(state, best.entries)
@@ -106,11 +109,13 @@ def _is_still_elected(state: RaftState) -> bool:
     A log witness that has accepted more than anybody told does not count: it has no data to tell.
     """
     if not state.may_campaign:
+        rare_branch("paxos: a candidate learns that it may not lead")
         state.become_follower(state.term, None)
         return False
     agreed = {voter: True for voter, promised in state.promises.items() if _is_reached(state, promised)}
     if vote_result(state.configuration, {**agreed, state.node: True}) is VoteResult.WON:
         return True
     members = {*state.configuration.voters, *state.configuration.outgoing} - {state.node}
+    rare_branch("paxos: the learned configuration needs more promises")
     ask(state, sorted(members - state.votes.keys()))
     return False

@@ -16,6 +16,7 @@ Left out: more than one chunk in flight. On a network where that matters, make c
 
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import Index, NodeId
+from makoredis.base.marks import rare_branch
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
 from makoredis.consensus.messages import SnapshotChunk, SnapshotResponse
 from makoredis.consensus.progress import OutgoingTransfer, Progress
@@ -54,6 +55,7 @@ def supply_chunk(
     if transfer.metadata is None:
         transfer.metadata = metadata
     if metadata != transfer.metadata or metadata.index < state.log.base_index:
+        rare_branch("snapshot: the log is cut behind a snapshot in transit")
         give_up(state, progress)
         return
     transfer.is_awaiting_driver = False
@@ -92,6 +94,7 @@ def tick(state: RaftState) -> None:
         if transfer is None:
             continue
         if not progress.is_live(state.now, ticks * GIVE_UP_TIMEOUTS):
+            rare_branch("snapshot: a silent receiver is given up")
             give_up(state, progress)
         elif not transfer.is_awaiting_driver and state.now - transfer.sent_at >= ticks:
             if progress.is_witness:
@@ -114,6 +117,7 @@ def on_snapshot_response(state: RaftState, sender: NodeId, message: SnapshotResp
     elif transfer.is_awaiting_driver or message.received == transfer.offset or message.received > transfer.end:
         return  # Late or repeated: answering each of these would multiply them.
     elif message.received == 0:
+        rare_branch("snapshot: the receiver starts over")
         state.close_transfer(progress)
         begin(state, sender, progress)
     else:
@@ -196,6 +200,7 @@ def _has_already(state: RaftState, metadata: SnapshotMetadata) -> bool:
     if metadata.index > log.commit_index and not log.matches(metadata.index, metadata.term):
         return False
     log.commit_to(metadata.index)
+    rare_branch("snapshot: the log has overtaken it")
     if state.role is Role.FOLLOWER:
         state.acknowledge(metadata.index)
     return True
@@ -220,4 +225,5 @@ def installed(state: RaftState, metadata: SnapshotMetadata) -> None:
 def rejected(state: RaftState, metadata: SnapshotMetadata) -> None:
     """What arrived was damaged; the leader will ask, be answered 0, and begin again."""
     if state.installing == metadata:
+        rare_branch("snapshot: a damaged one is rejected")
         state.installing = None

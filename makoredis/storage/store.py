@@ -21,10 +21,12 @@ _MARK_FILE = "synced"
 
 EngineOpener = Callable[[Path, bool], Engine]
 """Opens the store in a directory; True to create it, False if it must exist."""
+_new_engine: Callable[..., Engine] = LevelDbEngine
+"""A variable, so that a simulation can replace it in the compiled build too."""
 
 
 def _open_leveldb(path: Path, create: bool) -> Engine:
-    return LevelDbEngine(path, create=create)
+    return _new_engine(path, create=create)
 
 
 class Store:

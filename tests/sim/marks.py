@@ -1,4 +1,4 @@
-"""Finds the marks of rare branches in the source (`makoredis/base/marks.py`), and records which of them code reaches."""
+"""Finds the marks of rare branches in the source (`makoredis/base/marks.py`), and records which are reached."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""`python -m tests.sim.run [--minutes N] [--runs N] [--seed N | --seeds N] [--kind KIND] [--shards N] [--jobs N]`.
+"""`python -m tests.sim [--sources] [--minutes N] [--runs N] [--seed N | --seeds N] [--kind KIND] [--shards N] …`.
 
 By default it runs fresh seeds for 30 minutes, and each kind gets the same share of the time.
 
@@ -7,14 +7,15 @@ every reply is `foretold`; those whose clients all want the same keys (`crowd`, 
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
 The kinds `mixed…` have witnesses and observers.
-`once` resends transfers under MAKO ONCE.
+`once` resends transfers under MAKO ONCE, and in `fast-path` leaders lose entries.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
 `--alone`, after the survivors have restarted.
-Says how to repeat what fails.
+Says how to repeat what fails, and which rare branches no run has reached.
 Consensus alone has `tests.sim.consensus.run`.
 """
 
 import argparse
+import multiprocessing
 import os
 import random
 import sys
@@ -26,8 +27,22 @@ from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
 
-from tests.sim.cluster import chaos, crowd, disasters, foretold, listening, mixed, once, placed, resizing, upgrades
-from tests.sim.cluster.system import System
+from tests.sim.cluster import (
+    chaos,
+    crowd,
+    disasters,
+    fast_path,
+    foretold,
+    listening,
+    mixed,
+    once,
+    placed,
+    resizing,
+    upgrades,
+)
+from tests.sim.cluster.system import IS_COMPILED, System
+from tests.sim.compiled import use_sources
+from tests.sim.marks import all_marks, recording
 from tests.sim.txn.run import Simulation
 
 SERVERS = {
@@ -50,6 +65,7 @@ SERVERS = {
     "lost-majority": disasters.LostMajority,
     "restarted": disasters.Restarted,
     "upgrades": upgrades.Crowd,
+    "fast-path": lambda seed, shards: fast_path.Chaos(seed, 3 + seed // 4 % 3),
 }
 KINDS = ("model", "cluster", *SERVERS)
 MINUTES = 30
@@ -65,18 +81,21 @@ class Outcome(NamedTuple):
     """The deployment and what happened to it."""
     simulated_seconds: float
     cpu_seconds: float
+    marks: frozenset[str] = frozenset()
+    """Those that it has reached."""
 
 
 def run(seed: int, kind: str, shards: int | None = None) -> Outcome:
     """An exception is a problem of this run, so the other seeds still run."""
     began = time.process_time()
     try:
-        problems, story, now_us = (_run_servers if kind in SERVERS else _run_protocol)(seed, kind, shards)
+        with recording() as marks:
+            problems, story, now_us = (_run_servers if kind in SERVERS else _run_protocol)(seed, kind, shards)
     except Exception:  # noqa: BLE001 - see above
         problems, story, now_us = [traceback.format_exc(limit=-4)], "", 0
     finally:
         System.shut_down()
-    return Outcome(seed, kind, problems, story, now_us / 1e6, time.process_time() - began)
+    return Outcome(seed, kind, problems, story, now_us / 1e6, time.process_time() - began, frozenset(marks))
 
 
 def _run_protocol(seed: int, kind: str, shards: int | None) -> tuple[list[str], str, int]:
@@ -99,12 +118,17 @@ def _run_servers(seed: int, kind: str, shards: int | None) -> tuple[list[str], s
 
 def run_all(runs: Iterable[tuple[int, str]], shards: int | None, jobs: int) -> Iterator[Outcome]:
     """Yields outcomes as they come. A seed and kind is taken from `runs` only when a process is free for it."""
-    if jobs == 1:
+    if jobs == 1 and not IS_COMPILED:
         yield from (run(seed, kind, shards) for seed, kind in runs)
         return
-    with ProcessPoolExecutor(jobs) as pool:
+    with (
+        ProcessPoolExecutor(jobs, multiprocessing.get_context("fork")) as own_build,
+        # The protocol's worlds derive test doubles from hot classes, which only the sources allow.
+        ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), use_sources) as sources,
+    ):
         running: set[Future[Outcome]] = set()
         for seed, kind in runs:
+            pool = sources if IS_COMPILED and kind not in SERVERS else own_build
             running.add(pool.submit(run, seed, kind, shards))
             if len(running) == jobs:
                 done, running = wait(running, return_when=FIRST_COMPLETED)
@@ -131,8 +155,15 @@ def summary(name: str, outcomes: list[Outcome]) -> str:
     return f"{name}: {len(outcomes)} runs, {failed} failed, {hours:.2f} simulated hours in {cpu:.0f} s of CPU time"
 
 
+def unreached(outcomes: list[Outcome]) -> str:
+    reached = {name for each in outcomes for name in each.marks}
+    lines = [f"  {name} ({place})" for name, place in all_marks().items() if name not in reached]
+    return "\n".join([f"rare branches: {len(lines)} of {len(all_marks())} never reached", *lines])
+
+
 def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--sources", action="store_true", help="run the sources, not the compiled build")
     parser.add_argument("--seed", type=int, help="one run, told in more detail")
     parser.add_argument("--seeds", type=int, help="so many runs of each kind, on the same seeds")
     parser.add_argument("--first", type=int, help="the first seed; by default a random one, or 0 with --seeds")
@@ -162,6 +193,7 @@ def main(words: list[str]) -> int:
     kinds = arguments.kind or KINDS
     first, ends_at = arguments.first, time.monotonic() + 60 * arguments.minutes
     outcomes: list[Outcome] = []
+    print("whole servers run the compiled build" if IS_COMPILED else "all kinds run the sources", flush=True)
     if arguments.seeds is None:
         print(f"seeds from {first} on", flush=True)
         runs = by_time(kinds, first, outcomes)
@@ -175,9 +207,12 @@ def main(words: list[str]) -> int:
             print(f"{kind} {seed}: {problems[:3] or 'nothing wrong'}\n  {story}", flush=True)
         if problems:
             more = f" --shards {arguments.shards}" if arguments.shards else ""
+            more += "" if IS_COMPILED else " --sources"
             print(f"  repeat with: make sim SEED={seed} ARGS='--kind {kind}{more}'", flush=True)
         if len(outcomes) % 100 == 0:
             print(summary(f"up to seed {seed}", outcomes), flush=True)
+    if arguments.seed is None:
+        print(unreached(outcomes))
     for kind in kinds:
         print(summary(kind, [each for each in outcomes if each.kind == kind]))
     print(summary("all", outcomes))

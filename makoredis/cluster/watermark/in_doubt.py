@@ -8,6 +8,7 @@ committed, and nobody has been answered.
 from contextlib import suppress
 
 from makoredis.base.errors import Retryable
+from makoredis.base.marks import rare_branch
 from makoredis.cluster.group.replica import ShardReplica
 
 
@@ -19,8 +20,10 @@ def end_epoch_if_in_doubt(replica: ShardReplica) -> None:
     status = core.status()
     able = [node for node, peer in status.peers.items() if peer.is_live and status.configuration.may_lead(node)]
     if able:
+        rare_branch("in doubt: the leadership is transferred")
         with suppress(Retryable):
             replica.transfer_leadership(max(able, key=lambda node: status.peers[node].match_index))
     else:
+        rare_branch("in doubt: the leader is elected again")
         core.give_up()
         core.campaign()

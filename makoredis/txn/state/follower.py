@@ -17,6 +17,7 @@ decided, so that a shard that is down costs the others neither memory nor checkp
 from collections import deque
 from collections.abc import Iterable
 
+from makoredis.base.marks import rare_branch
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
@@ -107,6 +108,7 @@ class Snapshot:
 
     def _catch_up(self, local: Local) -> None:
         """One step of a replica that has come to this node after the snapshot had passed its log."""
+        rare_branch("replica: a late one catches up with the snapshot")
         ts = min(self.ts, local.complete_to)
         step = local.step_to(ts)
         self.is_behind |= step < ts

@@ -12,6 +12,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Final
 
+from makoredis.base.marks import rare_branch
 from makoredis.data.effects import Delete
 from makoredis.data.keyspace import Keyspace
 from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
@@ -100,6 +101,7 @@ class Replica:
         knowledge.learn(entry.facts)
         self.facts.extend(entry.facts)
         if len(self.facts) > FACTS_MAX:
+            rare_branch("replica: old epoch ends are forgotten")
             self.facts = knowledge.still_needed(self.facts)
 
     @property
@@ -132,6 +134,7 @@ class Replica:
         ts = max(self.ts, min(ts, self.closed_ts))
         passed = [each.record for each in self.undecided if each.record.ts <= ts]
         if not all(is_decided(each, knowledge) for each in passed):
+            rare_branch("replica: undecided transactions are passed")
             learn_omitted([each.record for each in self.undecided], knowledge)
             ts = passable_ts([each for each in passed if not is_decided(each, knowledge)], ts)
         self._apply_to(ts, knowledge, is_all_decided=False)

@@ -6,6 +6,7 @@ decided therefore commutes with the stragglers before it, and may take effect fi
 
 from collections.abc import Iterable
 
+from makoredis.base.marks import rare_branch
 from makoredis.data.moves import Name
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.watermark.tracker import Knowledge
@@ -36,6 +37,7 @@ def learn_omitted(records: Iterable[TransactionRecord], knowledge: Knowledge) ->
         for name in list(last) if None in names else [None, *names]:
             for origin, ts in last.get(name, {}).items():
                 if vector.get(origin, 0) < ts:
+                    rare_branch("replica: the log proves a missed watermark")
                     knowledge.prove({origin: ts})
         open_part = knowledge.open_part(vector)
         if open_part:
@@ -46,6 +48,7 @@ def passable_ts(undecided: Iterable[TransactionRecord], ts: int) -> int:
     """How far a replica may go past these on its way to `ts`: not past a change of whole databases."""
     for record in undecided:
         if any(effect.key is None for effect in record.effects):
+            rare_branch("replica: an undecided flush holds back what follows")
             ts = min(ts, record.ts - 1)
     return ts
 

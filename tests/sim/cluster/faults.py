@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import cache, partial
+from importlib.machinery import ExtensionFileLoader
 from itertools import count
 from math import inf
-from pathlib import Path
 from random import Random
 from traceback import format_exc
 from typing import Any
@@ -25,6 +25,7 @@ from tests.sim.cluster.node import EPOCH_US, Process
 from tests.sim.cluster.own_requests import CLOCKS_DIFFER_MS
 from tests.sim.cluster.sockets import ClientSocket
 from tests.sim.cluster.world import MS, Client, Connection, Network
+from tools.server_command import ROOT
 
 MOMENT_US = 20 * MS
 """Clients that speak together do so at multiples of this."""
@@ -72,22 +73,35 @@ LIMITS: dict[str, tuple[float, ...]] = {
 """By module and name, what may be much lower in a run, so that it is reached."""
 
 
-def set_limit(stack: ExitStack, name: str, value: float) -> None:
-    """Sets a constant of a module, wherever that is in the package, and the copies that others have imported."""
+def set_limit(stack: ExitStack, name: str, value: float) -> bool:
+    """Sets a constant of a module, wherever that is in the package, and the copies that others have imported.
+
+    Returns False for one that the compiler has inlined.
+    """
     module_name, constant = name.split(".")
     modules = [each for key, each in sys.modules.items() if key.startswith("makoredis.") and constant in vars(each)]
     homes = [each for each in modules if each.__name__.endswith(f".{module_name}")]
     if len(homes) != 1:
         raise LookupError(f"{name} in LIMITS has moved or is gone")
+    is_compiled = isinstance(homes[0].__spec__.loader, ExtensionFileLoader)
+    if is_compiled and f"\n{constant}: Final" in source_of(homes[0].__name__):
+        return False
     real = vars(homes[0])[constant]
     for each in modules:
-        if each is homes[0] or (vars(each)[constant] is real and constant in imported_names(each.__file__)):
+        if each is homes[0] or (vars(each)[constant] is real and constant in imported_names(each.__name__)):
             stack.enter_context(patch.object(each, constant, value))
+    return True
 
 
 @cache
-def imported_names(path: str) -> set[str]:
-    statements = ast.parse(Path(path).read_text()).body
+def source_of(module: str) -> str:
+    path = ROOT / module.replace(".", "/")
+    return (path / "__init__.py" if path.is_dir() else path.with_suffix(".py")).read_text(encoding="utf-8")
+
+
+@cache
+def imported_names(module: str) -> set[str]:
+    statements = ast.parse(source_of(module)).body
     return {alias.name for each in statements if isinstance(each, ast.ImportFrom) for alias in each.names}
 
 
@@ -122,6 +136,7 @@ def draw_settings(rng: Random) -> dict[str, Any]:
         "quiesce_seconds": rng.choice((0.0, 1.0)),
         "log_bytes_per_checkpoint": rng.choice((3000, 30_000, 1 << 26)),
         "log_bytes_keep": rng.choice((1000, 20_000, 1 << 26)),
+        "fast_path": rng.choice(("never", "never", "never", "never", "always", "adaptive")),
     }
 
 
@@ -157,6 +172,15 @@ class World(Network):
             process.disk_us = self.rng.choice(((100, 2_000), (1_000, 20_000)))
             process.turn_us = self.rng.choice(((10, 300), (100, 2_000), (500, 5_000)))
         self._set_clocks()
+        self._draw_archive(Random(f"archive {seed}"))
+
+    def _draw_archive(self, rng: Random) -> None:
+        """A continuous backup exists from the start, or never, or the nodes learn of it one by one among the faults."""
+        self.archive = rng.choice(("never", "never", "never", "always", "later"))
+        for process in self.processes.values():
+            process.is_archived = self.archive == "always"
+            if self.archive == "later":
+                self.clock.after(rng.randint(0, self.milliseconds * MS) + 500 * MS, process.begin_archiving)
 
     def delay_us(self, sender: NodeId, to: NodeId) -> int:
         return self.rng.randint(50, 1_500) + self.slow.get((sender, to), 0)
@@ -195,7 +219,7 @@ class World(Network):
 
     def story(self) -> str:
         """What it was like."""
-        return f"{self.settings} answered {self.answered} {dict(self.events)} {self.low}"
+        return f"{self.settings} archive {self.archive} answered {self.answered} {dict(self.events)} {self.low}"
 
     def _make_clients(self) -> list[Any]:
         raise NotImplementedError
@@ -212,9 +236,8 @@ class World(Network):
         with ExitStack() as stack:
             for name, values in LIMITS.items():
                 rng = Random(f"{name.partition('.')[2]} {values} {self.seed}")  # independent of the other entries
-                if rng.random() < 0.25:
+                if rng.random() < 0.25 and set_limit(stack, name, rng.choice(values)):
                     self.low.append(name)
-                    set_limit(stack, name, rng.choice(values))
             if "chunked_stream.PIECE_BYTES" in self.low:
                 self.window_bytes = 1000
             yield

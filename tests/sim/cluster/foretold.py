@@ -7,10 +7,12 @@ A node that has started cannot know how old its replicas are until it has caught
 read that was sent before then may be refused as STALE. No other may: the faults are shorter than `max_staleness_ms`.
 """
 
+from collections import deque
 from functools import partial
 from random import Random
 from typing import Any
 
+from makoredis.server.sessions.session import Wait
 from tests.sim.cluster import faults
 from tests.sim.cluster.all_requests import AllRequests
 from tests.sim.cluster.faults import MOMENT_US, connect
@@ -107,14 +109,14 @@ class Client:
     def _shut_down(self, connection: Connection) -> None:
         """Its side; it is answered all the same, unless it would have to wait for a leader, and then hung up on."""
 
-        requests, dropped = connection.process.server.requests, []
-        drop = requests._drop_if_abandoned
+        session, dropped = connection.session, []
 
-        def note_drop(session: Any) -> bool:
-            """After CLIENT REPLY OFF, no error says so."""
-            is_dropped = drop(session)
-            dropped.extend([session] * (is_dropped and session is connection.session))
-            return is_dropped
+        class Backlog(deque):
+            """It is cleared during a request only if that is dropped. After CLIENT REPLY OFF, no error says so."""
+
+            def clear(self) -> None:
+                dropped.extend([session] * (session.blocked is Wait.REPLY))
+                super().clear()
 
         def closed() -> None:
             if self.connection is connection and dropped:
@@ -127,7 +129,7 @@ class Client:
                 self._give_up()
                 self.connect()
 
-        requests._drop_if_abandoned = note_drop
+        session.backlog = Backlog(session.backlog)
         connection.socket.on_close, self.is_shut_down = closed, True
         connection.say()
 

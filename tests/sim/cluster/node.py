@@ -15,6 +15,7 @@ from typing import Any
 from makoredis.base.ids import NodeId
 from makoredis.cluster.node import open_node
 from makoredis.cluster.settings import NodeSettings
+from makoredis.cluster.state.log_retention import Hold
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import Hooks
 from makoredis.server.server import Server
@@ -60,6 +61,8 @@ class Process:
         self.skew_us = 0
         """How far its wall clock is ahead."""
         self.free_bytes = FREE_BYTES
+        self.is_archived = False
+        """Whether it starts with a continuous backup, which changes how a leader takes over."""
         self.parameters: dict[str, str] = {}
         """Set at each start."""
         self.lines: list[str] = []
@@ -87,6 +90,8 @@ class Process:
         self.node: Any = self.server.node
         System.install()
         self.is_up = True
+        if self.is_archived:
+            self.begin_archiving()
         self.node.connect(self.server.reactor)
         self._own_fd = self.open_file(self)
         self.server.reactor.watch(self._own_fd, READABLE, self._run_actions)
@@ -137,6 +142,13 @@ class Process:
         self.free_bytes = 0
         System.current = self
         self.node.full_disk.look(self.node.now())
+
+    def begin_archiving(self) -> None:
+        """No archiver fetches anything, so its hold has lapsed, and logs are truncated as usual."""
+        self.is_archived = True
+        if self.is_up:
+            self.node.keepers.retention.holds.setdefault("simulated", Hold(0, has_lapsed=True))
+            self.node.shards.roster.is_archived = True
 
     def hang_up(self, peer: NodeId) -> None:
         """The connection that this node has dialled to a peer breaks."""

@@ -149,7 +149,7 @@ class PeerSocket:
     def getsockopt(self, level: int, option: int, size: int = 0) -> Any:
         if (level, option) == (socket.IPPROTO_TCP, socket.TCP_INFO):
             stuck_us = self._stuck_since and self.world.clock.now - self._stuck_since
-            return [0, 0, (stuck_us // RETRANSMIT_US + 1).bit_length() - 1]  # the pauses double
+            return bytes([0, 0, (stuck_us // RETRANSMIT_US + 1).bit_length() - 1])  # the pauses double
         return self.error
 
     def getsockname(self) -> int:

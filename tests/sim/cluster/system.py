@@ -3,6 +3,8 @@
 makoredis has no hooks for the simulation. While one runs, every global of its modules that is a way to the operating
 system is replaced (`_SUBSTITUTES`). They are found by identity, so it does not matter which module imports what. The
 substitutes act for `System.current`, the node whose code runs. One simulation exists at a time.
+
+Compiled modules reach `socket.socket` and the like without their globals, so for them the library modules are changed.
 """
 
 import atexit
@@ -26,9 +28,12 @@ from makoredis.server.memory.meter import MemoryMeter, mapped_bytes, resident_by
 from makoredis.storage.disk import DiskThread
 from makoredis.storage.engine import LevelDbEngine
 from makoredis.storage.space import DiskSpace
+from makoredis.version import build_kind
 from tests.sim.cluster.disk import MemoryEngine, SimulatedDisk
 from tests.sim.cluster.sockets import Epoll, Idle, PeerSocket
+from tests.sim.compiled import clocks
 
+IS_COMPILED = build_kind() == "compiled"
 GC_THRESHOLDS = (50_000, 5, 5)
 """A real server also collects seldom. With Python's defaults, the collector takes up to a fifth of a run."""
 _REAL_GC_THRESHOLDS = gc.get_threshold()
@@ -47,10 +52,11 @@ class System:
     def install(cls) -> None:
         """Replaces the globals, also of modules that were imported since the last call."""
         gc.set_threshold(*GC_THRESHOLDS)
+        if IS_COMPILED and not cls._places:
+            cls._places += _library_places()
         for name in sys.modules.keys() - cls._scanned:
             cls._scanned.add(name)
             if name.startswith("makoredis."):
-                assert sys.modules[name].__file__.endswith(".py"), "simulations need the uncompiled sources"
                 names = vars(sys.modules[name])
                 cls._places += [(names, key, *_BY_ID[id(value)]) for key, value in names.items() if id(value) in _BY_ID]
         for names, key, _, substitute in cls._places:
@@ -74,7 +80,7 @@ class _Module:
 
     def __init__(self, real: Any, **names: Any) -> None:
         constants = {name: value for name, value in vars(real).items() if name.isupper()}  # `__getattr__` is slow
-        vars(self).update(constants | names, _real=real)
+        vars(self).update(constants | names, _real=real, _replaced=names)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._real, name)
@@ -196,5 +202,16 @@ _SUBSTITUTES = [
     (console.log, lambda level, text: System.current.log(level, text)),
 ]
 _BY_ID = {id(value): pair for pair in _SUBSTITUTES for value in pair}
+
+
+def _library_places() -> list[tuple[dict[str, Any], str, Any, Any]]:
+    assert clocks["time"] is not time.time, "the compiled build is simulated by `python -m tests.sim`"
+    places = []
+    for real, substitute in _SUBSTITUTES:
+        if isinstance(substitute, _Module):
+            names = clocks if real is time else vars(real)
+            places += [(names, key, names[key], value) for key, value in substitute._replaced.items()]
+    return places
+
 
 atexit.register(System.shut_down)

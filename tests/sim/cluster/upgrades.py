@@ -4,11 +4,13 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from makoredis.base.errors import Fatal
 from makoredis.base.record import wire_encode
 from makoredis.cluster.membership.members import notes_of
+from makoredis.cluster.net.inbound import Receiver
 from tests.sim.cluster import crowd, faults
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.world import MS, Client
@@ -46,7 +48,11 @@ class Upgrades(faults.World):
 
     def _start(self, process: Process) -> None:
         Process.start(process)
-        process.node.inbox.peer_message = partial(self._receive, process, process.node.inbox.peer_message)
+        inbox = process.node.inbox  # compiled, it cannot be patched
+        process.node.transport.callers.receiver = SimpleNamespace(
+            **{name: getattr(inbox, name) for name in vars(Receiver) if not name.startswith("_")}
+            | {"peer_message": partial(self._receive, process, inbox.peer_message)}
+        )
 
     def _receive(self, process: Process, handle: Callable[..., None], sender: int, message: Any, *more: Any) -> None:
         if NEW_FORM in wire_encode(message):
