@@ -197,6 +197,10 @@ class RequestParser:
         self._authenticated = authenticated
         self._update_boundary()
 
+    def set_limits(self, limits: RequestLimits) -> None:
+        """Applies other limits from the next chunk on."""
+        self._limits = limits
+
     @property
     def held_bytes(self) -> int:
         """The memory that the unfinished request takes."""

@@ -9,6 +9,7 @@ from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import session_command
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import shows_cluster
+from resp.parser import RequestLimits
 from resp.replies import OK, Map, Reply, Simple
 
 if TYPE_CHECKING:
@@ -44,10 +45,24 @@ def reset(server: "Server", session: Session) -> Reply:
     session.name = b""
     session.reply_mode = ""
     session.no_evict = session.no_touch = session.reads_here = False
+    session.is_restoring = session.ignores_maxmemory = False
+    session.parser.set_limits(server.config.request_limits)
     server.tracking.disable(session)
     server.acl.log_out(session)
     session.refresh_special()
     return Simple(b"RESET")
+
+
+@session_command("MAKO|RESTORE", "Exempts this connection from redirects, request limits and optionally maxmemory.")
+def mako_restore(server: "Server", session: Session, *options: bytes) -> Reply:
+    """For the tools that load data (docs/adr/0126). The user's rights still apply to every command."""
+    if options and (len(options) > 1 or options[0].upper() != b"OVERCOMMIT"):
+        raise SYNTAX_ERROR
+    session.is_restoring, session.ignores_maxmemory = True, bool(options)
+    size_max = server.node.metadata.core.entry_bytes_max
+    session.parser.set_limits(RequestLimits(size_max, size_max))
+    reserve = server.node.settings.disk_free_bytes_min
+    return Map([(b"is_restricted", int(session.is_restricted())), (b"disk_free_bytes_min", reserve)])
 
 
 @session_command("HELLO", "Handshakes with the server.")

@@ -198,6 +198,8 @@ _TEXTS = {
         "BACKUP BEGIN|READ|END",
         "    Read a consistent backup of the whole keyspace in chunks, until READ returns an empty string.",
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
+        "RESTORE [OVERCOMMIT]",
+        "    Exempt this connection from redirects and request limits, and with OVERCOMMIT from maxmemory.",
         "ARCHIVE HOLD|READ <request>",
         "    Keep and return this node's committed log; `makoctl archive` sends it.",
         "ARCHIVE FORGET <id>|<place>",

@@ -201,10 +201,11 @@ class Dispatcher:
             return denied
         if route.is_write or "denyoom" in route.row.flags:
             refused: ClientError | None = self.conditions.write_refusal(route, argv)
-            if refused is not None:
+            is_waived = session.ignores_maxmemory and refused is self.conditions.out_of_memory_error
+            if refused is not None and not is_waived:
                 return refused
         is_queued = session.multi is not None and route.name not in _NOT_QUEUED
-        if is_queued and self.conditions.lacks_memory(route.row, argv):
+        if is_queued and not session.ignores_maxmemory and self.conditions.lacks_memory(route.row, argv):
             return OUT_OF_MEMORY  # a queue takes memory, whatever is in it
         if self.conditions.is_busy and "allow_busy" not in route.row.flags:
             return self.handlers.scripting.busy_error()

@@ -165,6 +165,10 @@ class Session(Request):
         """Whether it came in at a port for cluster clients."""
         self.is_at_replica_port = False
         """Whether that port is the one where this node is never a master."""
+        self.is_restoring = False
+        """MAKO RESTORE: it reaches all keys through this node, whatever the port and `redirect` say."""
+        self.ignores_maxmemory = False
+        """MAKO RESTORE OVERCOMMIT: its writes are not refused for `maxmemory`."""
         self.reads_here = False
         """READONLY: reads may be answered by a follower."""
         self.address = address

@@ -81,7 +81,7 @@ class Conditions:
 
     def redirects(self, session: Session) -> bool:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""
-        return session.is_cluster_client or self.node.settings.redirects
+        return (session.is_cluster_client or self.node.settings.redirects) and not session.is_restoring
 
     def write_refusal(self, route: Route, argv: Sequence[bytes]) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""

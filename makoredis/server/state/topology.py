@@ -57,7 +57,8 @@ def shown_masters(node: Node) -> dict[ShardId, NodeId]:
 
 def is_cluster_client(node: Node, session: Session) -> bool:
     """Whether a client takes the nodes for a Redis Cluster."""
-    return (session.is_cluster_client or node.settings.redirects) and not session.is_internal
+    is_exempt = session.is_internal or session.is_restoring
+    return (session.is_cluster_client or node.settings.redirects) and not is_exempt
 
 
 def covered_shards(node: Node, session: Session, *, is_scan: bool = False) -> list[ShardId]:
