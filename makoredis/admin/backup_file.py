@@ -4,6 +4,7 @@ Nothing of a file is used before its checksum is verified.
 """
 
 from collections.abc import Callable, Iterator
+from io import SEEK_END
 from typing import BinaryIO
 from zlib import crc32
 
@@ -21,7 +22,7 @@ from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade import format2
 
-FRAME_BYTES_MAX = 1 << 30
+FRAME_BYTES_MAX = 3 << 30
 """A longer frame is damage: no row and no entry can be that large."""
 
 _decode_head = wire_decoder(BackupHead)
@@ -96,10 +97,11 @@ class BackupFile:
     def _bodies(self) -> Iterator[tuple[int, bytes]]:
         """All frames from the start. Raises: NotABackup at the latest behind the last one."""
         file = self._file
+        size = file.seek(0, SEEK_END)
         file.seek(0)
         if file.read(len(MAGIC)) != MAGIC:
             raise NotABackup("this is not a makoredis backup")
-        return read_frames(file, self._damaged, crc32(MAGIC), FRAME_BYTES_MAX)
+        return read_frames(file, self._damaged, crc32(MAGIC), min(size, FRAME_BYTES_MAX))
 
     def _damaged(self, what: str) -> NotABackup:
         return NotABackup(f"the backup is damaged: {what} (at byte {self._file.tell():,})")

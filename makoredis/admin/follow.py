@@ -15,12 +15,13 @@ from types import FrameType
 
 from makoredis.admin.arguments import directory, host_and_port
 from makoredis.admin.key_tools import add_server_options, address_of, carry_out
+from makoredis.admin.loader.target import connect
 from makoredis.admin.progress import Progress
 from makoredis.admin.replay import Replay, history_parser
 from makoredis.admin.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.tls_options import add_options, tls_of
 from makoredis.admin.verify import verify
-from makoredis.admin.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
+from makoredis.admin.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, database_sizes
 from makoredis.base.addresses import address_text
 
 
@@ -101,7 +102,7 @@ class Follower:
 
     def _take_over(self, *, replaces: bool, verifies: bool) -> str:
         evicted = self._evicted()
-        with closing(Wire(self._target)) as wire:
+        with closing(connect(self._target)) as wire:
             had_keys = verifies and bool(database_sizes(wire))
         self._feed.start(self._keys, self._progress)
         contents = self._replay.load(self._keys, replaces=replaces)
@@ -168,7 +169,7 @@ class Follower:
                 _, offset = link.fetch_snapshot(self._keys, self._progress)
         self._apply_up_to(offset)
         is_exact = self._replay.held.are_exact
-        with closing(Wire(self._target)) as wire:
+        with closing(connect(self._target)) as wire:
             count = verify(wire, self._keys, has_exact_deadlines=is_exact, allows_other_keys=allows_other_keys)
         return f"; {count:,} keys verified"
 

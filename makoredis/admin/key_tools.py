@@ -37,6 +37,9 @@ def carry_out(work: Callable[[], str], place: str) -> int:
     except (Failed, Refused) as error:
         print(f"makoredis: {error}", file=sys.stderr)
         return 1
+    except KeyboardInterrupt as interrupt:
+        print(f"makoredis: {str(interrupt) or 'interrupted'}", file=sys.stderr)
+        return 1
     except OSError as error:
         print(f"makoredis: {error.filename or place}: {error.strerror or error}", file=sys.stderr)
         return 1

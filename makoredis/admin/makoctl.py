@@ -22,6 +22,7 @@ from typing import Any
 
 from makoredis.admin import backup_tool, balancing, recovery, resharding
 from makoredis.admin.archive import commands as archive_commands
+from makoredis.admin.loader.restore import wanted_of
 from makoredis.admin.options import parse
 from makoredis.admin.tls_options import tls_of
 from makoredis.admin.wire import Address, Failed, Refused, plain
@@ -579,8 +580,8 @@ def main(arguments: list[str] | None = None) -> int:
     except OSError as error:
         place = error.filename or getattr(options, "file", options.command)
         return _fail(f"{place}: {error.strerror or error}", 1, as_json=options.json)
-    except KeyboardInterrupt:
-        text = "interrupted; an accepted change continues, check it with `makoctl status`"
+    except KeyboardInterrupt as interrupt:
+        text = str(interrupt) or "interrupted; an accepted change continues, check it with `makoctl status`"
         return _fail(text, 128 + signal.SIGINT, as_json=options.json)
     finally:
         client.close()
@@ -617,7 +618,7 @@ def _files(address: Address, options: argparse.Namespace) -> Status:
         return backup_tool.save(address, path, options.timeout)
     if options.command == "check":
         return backup_tool.check(path)
-    return backup_tool.restore(address, path, replaces=options.replace)
+    return backup_tool.restore(address, path, wanted_of(options))
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from makoredis.admin import arguments, balancing, recovery, resharding
 from makoredis.admin.archive import commands as archive_commands
+from makoredis.admin.loader.restore import add_options as add_restore_options
 from makoredis.admin.tls_options import add_options
 from makoredis.base.config import DEFAULT_PORT
 from makoredis.base.ids import NODE_ID_MAX
@@ -71,10 +72,10 @@ def _parser() -> argparse.ArgumentParser:
     backup.add_argument("file", type=arguments.file, help="the file to write")
     check = commands.add("check", "verify a backup and show what it holds")
     check.add_argument("file", type=arguments.file, help="the backup file")
-    restore = commands.add("restore", "load a backup, or a moment of an archive, into an empty cluster")
+    restore = commands.add("restore", "load a backup, or a moment of an archive, whole or in part")
     source = "a file of `makoctl backup`, or an archive"
     restore.add_argument("file", type=arguments.archive_place, metavar="FILE|PLACE", help=source)
-    restore.add_argument("--replace", action="store_true", help="delete all data in the cluster first")
+    add_restore_options(restore)
     archive_commands.add_parsers(commands.add, restore)
     return parser
 

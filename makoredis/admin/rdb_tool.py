@@ -2,17 +2,19 @@
 
 Both talk to a running server as any client does, so that they work on one node and on a cluster, and what is imported
 is as durable as any write. An import reads the whole file first: a damaged one is refused at the byte where it stops to
-make sense, and keys that exist already are noticed, before anything is written. An export asks key by key, so that each
-key is whole; to have all of them as of one moment, `--pause` holds the writes of all clients meanwhile, for a minute
-at a time, so that they go on soon if the export is killed.
+make sense, and the target is checked as for a restore, before anything is written.
+
+An export asks key by key, so that each key is whole; to have all of them as of one moment, `--pause` holds the
+writes of all clients meanwhile, for a minute at a time, so that they go on soon if the export is killed.
 """
 
 import argparse
 import os
+import re
 import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from itertools import islice
 from pathlib import Path
 from threading import Event, Thread
@@ -21,6 +23,8 @@ from makoredis.admin.arguments import file as local_file
 from makoredis.admin.definitions import catalog_of, define, taken_entries, usable_entries
 from makoredis.admin.held_deadlines import HeldDeadlines
 from makoredis.admin.key_tools import add_server_options, address_of, carry_out
+from makoredis.admin.loader.load import Existing, Load, ending_with
+from makoredis.admin.loader.target import Request, Target, as_dict
 from makoredis.admin.new_file import written_beside
 from makoredis.admin.progress import Progress
 from makoredis.admin.wire import (
@@ -31,15 +35,15 @@ from makoredis.admin.wire import (
     Refused,
     Wire,
     Words,
-    ask_in_databases,
     database_sizes,
     error_text,
+    shown,
 )
 from makoredis.base.record import record
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, FileFacts, FileWriter, Library, Section, read_file
-from makoredis.data.rdb.payload import dump, restore
+from makoredis.data.rdb.payload import restore
 from makoredis.data.values import Value
 from makoredis.search.catalog import definitions, dictionaries
 from makoredis.search.rdb.decode import read_section
@@ -54,7 +58,7 @@ RENEW_SECONDS = 10.0
 """So often the pause begins anew."""
 PROBES = 100
 """Keys that are asked for to see whether the server has all."""
-
+_LIBRARY_NAME = re.compile(rb"#![^\n]*\sname=[\"']?(\w+)", re.IGNORECASE)
 
 _Item = Entry | Library | Section
 
@@ -128,13 +132,17 @@ def import_contents(address: Address, path: Path, *, replaces: bool, held: HeldD
         held: for a file that is followed by later writes. No key expires then until `held` is released.
     Raises: Failed, Refused, OSError.
     """
-    wire = Wire(address)
-    try:
-        now_ms = int(time.time() * 1000) if held is None else 0
-        checked = _check(wire, path, now_ms, replaces=replaces)
-        _write_all(wire, path, checked, now_ms, held, replaces=replaces)
-    finally:
-        wire.close()
+    now_ms = int(time.time() * 1000) if held is None else 0
+    with closing(Target(address)) as target:
+        path.open("rb").close()  # a file that cannot be opened gets the system's plain error
+        load = Load(target, Existing.OVERWRITTEN if replaces else Existing.REFUSED)
+        with ending_with("nothing was imported"):
+            checked, libraries = _check(load, path, now_ms, replaces=replaces)
+        with ending_with("the import is partial: run it again with --replace"):
+            define(target.wire(), checked.catalog)
+            for words in libraries:
+                target.ask(*words)
+            load.write(_requests(load, path, now_ms, held))
     return checked
 
 
@@ -149,94 +157,60 @@ def _counts(keys: int, libraries: int, catalog: Mapping[bytes, bytes]) -> str:
     return " and ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
 
 
-def _check(wire: Wire, path: Path, now_ms: int, *, replaces: bool) -> Contents:
-    """Reads the file to its checksum, and asks for its databases and for keys that exist already."""
-    keys = expired = libraries = left_out = 0
+def _check(load: Load, path: Path, now_ms: int, *, replaces: bool) -> tuple[Contents, list[Words]]:
+    """Reads the file to its checksum, and checks the target. Also returns the commands that load the libraries."""
+    expired = left_out = 0
     facts = FileFacts()
     catalog: dict[bytes, bytes] = {}
-    databases: set[int] = set()
-    taken: list[tuple[int, bytes]] = []
+    sources: list[bytes] = []
     progress = Progress(sys.stderr, path.stat().st_size)
     try:
         for batch in batches_of(path, facts):
             entries = [item for item in batch if isinstance(item, Entry)]
             alive = [entry for entry in entries if not _is_expired(entry, now_ms)]
-            keys, expired = keys + len(alive), expired + len(entries) - len(alive)
-            libraries += sum(isinstance(item, Library) for item in batch)
+            expired += len(entries) - len(alive)
+            sources += [item.source for item in batch if isinstance(item, Library)]
             for item in batch:
                 if isinstance(item, Section):
                     usable = usable_entries(item.content)
                     catalog.update(usable)
                     left_out += len(item.content.left_out) + len(item.content.entries) - len(usable)
-            databases.update(entry.db for entry in alive)
-            if not replaces:
-                taken += _existing(wire, alive)
-            progress.show(batch[-1].position, f"{keys:,} keys read")
-        for db in sorted(databases):
-            wire.ask(b"SELECT", b"%d" % db)
-        defined = taken_entries(wire, catalog) if catalog and not replaces else []
+            load.inspect(alive)
+            progress.show(batch[-1].position, f"{load.total:,} keys read")
     except BadFormat as error:
-        raise Failed(f"{path}: {error}; nothing was imported") from None
-    except Refused as error:
-        raise Failed(f"{error}; nothing was imported") from None
+        raise Failed(f"{path}: {error}") from None
     finally:
         progress.end()
-    if taken:
-        db, key = taken[0]
-        raise Failed(
-            f"{len(taken):,} of the keys exist already, the first is {shown(key)} in database {db}; "
-            "nothing was imported (--replace overwrites them)"
-        )
-    if defined:
-        raise Failed(
-            f"{len(defined):,} indexes or dictionaries exist already and are different, the first is "
-            f"{shown(defined[0])}; nothing was imported (--replace overwrites them)"
-        )
-    return Contents(keys, expired, libraries, catalog, left_out, facts)
+    if not replaces:
+        _check_free(load, catalog, sources)
+    libraries = [(b"FUNCTION", b"LOAD", *[b"REPLACE"] * replaces, source) for source in sources]
+    load.check([*libraries, *((b"MAKO", b"DEFINE", *each) for each in catalog.items())])
+    return Contents(load.total, expired, len(sources), catalog, left_out, facts), libraries
 
 
-def _existing(wire: Wire, entries: list[Entry]) -> list[tuple[int, bytes]]:
-    replies = ask_in_databases(wire, [(entry.db, (b"EXISTS", entry.key)) for entry in entries])
-    return [(entry.db, entry.key) for entry, reply in zip(entries, replies) if reply]
+def _check_free(load: Load, catalog: dict[bytes, bytes], sources: list[bytes]) -> None:
+    """Raises: Failed if the server has some of the file's keys, indexes or libraries."""
+    remedy = "(--replace overwrites them)"
+    if (first := load.first_present) is not None:
+        where = f"{shown(first.key)} in database {first.db}"
+        raise Failed(f"{load.present:,} of the keys exist already, the first is {where} {remedy}")
+    if defined := taken_entries(load.target.wire(), catalog) if catalog else []:
+        differing = f"{len(defined):,} indexes or dictionaries exist already and are different"
+        raise Failed(f"{differing}, the first is {shown(defined[0])} {remedy}")
+    rows = load.target.look(b"FUNCTION", b"LIST") if sources else None
+    names = {found[1].decode(errors="replace") for source in sources if (found := _LIBRARY_NAME.match(source))}
+    if taken := sorted(names.intersection(as_dict(row)["library_name"] for row in rows or ())):
+        raise Failed(f"{len(taken):,} function libraries exist already, the first is '{taken[0]}' {remedy}")
 
 
-def _write_all(
-    wire: Wire, path: Path, checked: Contents, now_ms: int, held: HeldDeadlines | None, *, replaces: bool
-) -> None:
-    written = 0
-    options: Words = (b"ABSTTL", b"REPLACE") if replaces else (b"ABSTTL",)
-    config = DataConfig()
-    progress = Progress(sys.stderr, checked.keys)
+def _requests(load: Load, path: Path, now_ms: int, held: HeldDeadlines | None) -> Iterator[Request]:
     try:
-        define(wire, checked.catalog)
         for batch in batches_of(path):
-            _load_libraries(wire, batch, replaces=replaces)
-            entries = [item for item in batch if isinstance(item, Entry) and not _is_expired(item, now_ms)]
-            if held is not None:
-                entries = [held.hold_entry(entry) for entry in entries]
-            requests = [
-                (each.db, (b"RESTORE", each.key, b"%d" % each.deadline_ms, dump(each.value, config), *options))
-                for each in entries
-            ]
-            for entry, reply in zip(entries, ask_in_databases(wire, requests)):
-                if isinstance(reply, Error):
-                    raise Refused(f"{shown(entry.key)} in database {entry.db}: {error_text(reply)}")
-                written += 1
-            progress.show(written, f"{written:,} keys imported")
-    except (Refused, BadFormat, KeyboardInterrupt) as error:
-        raise Failed(
-            f"{str(error) or 'interrupted'}; stopped after {written:,} of {checked.keys:,} keys, which are in the "
-            "server now (the rest are not; run again with --replace to start over)"
-        ) from None
-    finally:
-        progress.end()
-
-
-def _load_libraries(wire: Wire, batch: list[_Item], *, replaces: bool) -> None:
-    words: Words = (b"FUNCTION", b"LOAD", b"REPLACE") if replaces else (b"FUNCTION", b"LOAD")
-    for item in batch:
-        if isinstance(item, Library):
-            wire.ask(*words, item.source)
+            for item in batch:
+                if isinstance(item, Entry) and not _is_expired(item, now_ms):
+                    yield from load.requests_of(item if held is None else held.hold_entry(item))
+    except BadFormat as error:
+        raise Failed(f"{path} has changed: {error}") from None
 
 
 def batches_of(path: Path, facts: FileFacts | None = None) -> Iterator[list[_Item]]:
@@ -400,7 +374,3 @@ def _slices(keys: Iterable[bytes]) -> Iterator[list[bytes]]:
     remaining = iter(keys)
     while batch := list(islice(remaining, BATCH_KEYS)):
         yield batch
-
-
-def shown(key: bytes) -> str:
-    return repr(key.decode("utf-8", "backslashreplace")[:200])

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from makoredis.admin.held_deadlines import HeldDeadlines
+from makoredis.admin.loader.target import connect
 from makoredis.admin.logged_forms import client_form
 from makoredis.admin.rdb_tool import Contents, import_contents
 from makoredis.admin.wire import BATCH_BYTES, BATCH_KEYS, Address, Failed, Wire, error_text
@@ -74,7 +75,7 @@ class Replay:
 
     def _connection(self) -> Wire:
         if self._wire is None:
-            self._wire = Wire(self._target)
+            self._wire = connect(self._target)
         return self._wire
 
     def _disconnect(self) -> None:

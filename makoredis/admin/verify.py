@@ -12,8 +12,8 @@ from pathlib import Path
 
 from makoredis.admin.held_deadlines import field_deadlines, released
 from makoredis.admin.progress import Progress
-from makoredis.admin.rdb_tool import batches_of, libraries_of, shown
-from makoredis.admin.wire import Failed, Refused, Wire, ask_in_databases, database_sizes, error_text
+from makoredis.admin.rdb_tool import batches_of, libraries_of
+from makoredis.admin.wire import Failed, Refused, Wire, ask_in_databases, database_sizes, error_text, shown
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.errors import BadFormat
 from makoredis.data.rdb.file import Entry, Library

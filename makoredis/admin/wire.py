@@ -125,6 +125,11 @@ def error_text(reply: Error) -> str:
     return reply.text.decode("utf-8", "replace")
 
 
+def shown(key: bytes) -> str:
+    """A key for a message."""
+    return repr(key.decode("utf-8", "backslashreplace")[:200])
+
+
 def plain(reply: Any) -> Any:
     """A reply as JSON can say it."""
     if isinstance(reply, Map):

@@ -35,7 +35,7 @@ def metric(node: Node, name: str) -> float:
 
 
 def test_the_recipe_undoes_a_flushall(tmp_path: Path, target: Node) -> None:
-    page = (ROOT / "docs/operations.md").read_text()
+    page = (ROOT / "docs/restore.md").read_text()
     block = page.partition("### Undo a FLUSHALL")[2].split("```")[1]
     look, restore = [shlex.split(line)[2:] for line in block.splitlines() if line.startswith("$ makoctl")]
     with (
@@ -93,7 +93,7 @@ def test_moments_deadlines_damage_and_refusals(tmp_path: Path, target: Node) -> 
         assert archiver.stop() == 0
     assert "another cluster" in ctl("--port", target.port, "archive", *archiver.place, status=1)["error"]
 
-    assert archiver.restore(target, brief_ts)["expired"] == 1
+    assert archiver.restore(target, brief_ts)["expired"] == 2
     for number, ts in enumerate(moments):
         archiver.restore(target, ts)
         assert target.contents(is_replica=False) == ({b"number": b"%d" % number} if number else {})

@@ -9,7 +9,8 @@ from unittest.mock import Mock
 import pytest
 import redis
 
-from makoredis.admin import backup_tool, makoctl, options, resharding
+from makoredis.admin import makoctl, options, resharding
+from makoredis.admin.loader.load import Load
 from makoredis.admin.wire import Refused
 from makoredis.command_line import main
 from tests.cluster.commands import Commands
@@ -114,8 +115,8 @@ def test_backups_and_exports_are_private_and_a_backup_is_recorded(tmp_path: Path
             cluster.start()
             assert never not in _get(node.settings["http_port"], "/metrics")[1]
 
-            write_all = backup_tool._write_all
-            monkeypatch.setattr(backup_tool, "_write_all", lambda *args: write_all(*args) + node.client().delete("k1"))
+            write = Load.write
+            monkeypatch.setattr(Load, "write", lambda *args: write(*args) or node.client().delete("k1"))
             status, _, errors = ctl(node, "restore", "--replace", backup)
             assert status == 1 and "1 restored keys are gone" in errors
     finally:

@@ -44,7 +44,7 @@ def test_no_tool_omits_a_shard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         client.mset({"key:0": "other", "more": "1"})
         assert main(["--port", str(node.port), "each", "CONFIG", "SET", "requirepass", "secret"]) == 0
         monkeypatch.setenv("MAKOREDIS_PASSWORD", "secret")
-        assert main(["--port", str(node.port), "restore", "--replace", str(tmp_path / "backup")]) == 0
+        assert main(["--port", str(node.port), "restore", "--replace", "--users", str(tmp_path / "backup")]) == 0
         for each in cluster.nodes:
             with each.client(password="secret") as other:
                 assert other.dbsize() == len(KEYS) and other.mget(KEYS) == list(KEYS.values())

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from makoredis.admin import backup_tool, rdb_tool
+from makoredis.admin.loader.restore import Wanted
 from makoredis.admin.wire import Address, Failed
 from makoredis.data.rdb.file import read_file
 from makoredis.search.catalog import definitions
@@ -81,7 +82,7 @@ def test_tools_see_everything_through_a_witness(tmp_path: Path, shards: int) -> 
 
         backup_tool.save(Address("127.0.0.1", cluster[1].port, "default", ""), tmp_path / "backup", 60)
         with pytest.raises(Failed, match="there are 2 keys"):
-            backup_tool.restore(witness, tmp_path / "backup", replaces=False)
+            backup_tool.restore(witness, tmp_path / "backup", Wanted())
 
 
 @pytest.mark.parametrize("shards", [1, 3])

@@ -7,22 +7,20 @@ in a temporary file, so that memory is needed for one shard at a time.
 import argparse
 import sys
 import tempfile
-from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 
-from makoredis.admin import backup_tool
 from makoredis.admin.archive.archive import Archive
 from makoredis.admin.archive.format import FullBackup, Manifest
 from makoredis.admin.archive.moments import LATEST, moment_text
 from makoredis.admin.archive.replay import Replay, Spool
 from makoredis.admin.archive.sealing import Damaged
-from makoredis.admin.backup_tool import Deadlines, Outcome, Restored
+from makoredis.admin.backup_tool import Outcome
+from makoredis.admin.loader.load import ending_with
+from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text, wanted_of
 from makoredis.admin.progress import Progress
-from makoredis.admin.wire import Address, Failed, Wire, Words, error_text
+from makoredis.admin.wire import Address, Failed, Words
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.data.keyspace import Keyspace
-from resp.replies import Error
 
 _decode_request: Callable[[bytes], tuple[int, Words]] = wire_decoder(tuple[int, tuple[bytes, ...]])
 
@@ -48,79 +46,63 @@ class _Phases:
 
 
 def run(archive: Archive, address: Address, options: argparse.Namespace) -> Outcome:
-    """The command. Raises: Failed, Refused."""
+    """The command. Raises: Failed."""
     try:
-        return restore(archive, address, None if options.at == LATEST else options.at, replaces=options.replace)
-    except KeyboardInterrupt:
-        raise Failed("interrupted; if keys were written already, run again with --replace") from None
+        return restore(archive, address, None if options.at == LATEST else options.at, wanted_of(options))
+    except KeyboardInterrupt as interrupt:
+        raise Failed(str(interrupt) or "interrupted") from None
 
 
-def restore(archive: Archive, address: Address, ts: int | None, *, replaces: bool) -> Outcome:
+def restore(archive: Archive, address: Address, ts: int | None, wanted: Wanted) -> Outcome:
     """
     Args:
         ts: None for the newest restorable moment.
-    Raises: Failed, Refused.
+    Raises: Failed.
     """
-    manifest = archive.manifest()
-    ts = manifest.restorable_ts() if ts is None else ts
-    backup = manifest.backup_for(ts)
-    if backup is None:
-        raise Failed(f"{archive.location}: {_not_restorable(manifest, ts)}; nothing was restored")
-    with closing(Wire(address)) as wire:  # a wrong address or a cluster with keys is refused before the download
-        if not replaces:
-            backup_tool.check_empty(wire)
-    with closing(Spool()) as spool:
-        restored, expired = _prepare(archive, manifest, backup, ts, spool)
-        _check_databases(address, restored.deadlines)
-        print(f"makoctl: writing {restored.total:,} keys to {address.place}", file=sys.stderr, flush=True)
-        counts = backup_tool.write_restored(address, restored, replaces=replaces)
+    with ExitStack() as stack:
+        with ending_with(NOTHING_RESTORED):
+            manifest = archive.manifest()
+            ts = manifest.restorable_ts() if ts is None else ts
+            backup = manifest.backup_for(ts)
+            if backup is None:
+                raise Failed(f"{archive.location}: {_not_restorable(manifest, ts)}")
+            restoring = stack.enter_context(closing(Restore(address, wanted)))
+            spool = stack.enter_context(closing(Spool()))
+            backup = _prepare(archive, manifest, backup, ts, spool, restoring)
+        restoring.write(_spooled(spool))
+    counts = restoring.outcome()
     text = f"{counts['keys']:,} keys, {counts['libraries']:,} function libraries, {counts['users']:,} users and "
     text += f"{counts['parameters']:,} parameters restored as of {moment_text(ts)}"
-    text += f"; {expired:,} keys were left out because their deadline has passed" if expired else ""
     facts = {"archive": archive.location, "at": moment_text(ts), "ts": ts, "full_backup": moment_text(backup.ts)}
-    return {**facts, **counts, "expired": expired, "text": text}
+    return {**facts, **counts, "text": outcome_text(counts, text)}
 
 
-def _prepare(archive: Archive, manifest: Manifest, backup: FullBackup, ts: int, spool: Spool) -> tuple[Restored, int]:
-    """What is to be written, and how many keys have expired. Raises: Failed."""
+def _prepare(
+    archive: Archive, manifest: Manifest, backup: FullBackup, ts: int, spool: Spool, restoring: Restore
+) -> FullBackup:
+    """Spools the requests, and checks the target. Returns the full backup that was used. Raises: Failed, Refused."""
     phases = _Phases()
     replay = Replay(spool, ts, phases.advance)
-    counts, deadlines = Counter[str](), Deadlines()
     try:
         later = [each.log_bytes_before for each in manifest.backups if each.ts > backup.ts]
         log_bytes = min(later, default=manifest.log_bytes) - backup.log_bytes_before
         phases.begin(f"verifying the full backup of {moment_text(backup.ts)} and its log", backup.bytes + log_bytes)
-        replay.download(archive, manifest, backup)
+        backup = replay.download(archive, manifest, backup)
         shards = replay.shards()
         phases.begin(f"replaying up to {moment_text(ts)}", spool.size)
         for shard in shards:
-            _spool_requests(replay.keyspace(shard), spool, counts, deadlines)
-        definitions, settings = replay.definitions()
+            for request in restoring.requests(restoring.select(replay.keyspace(shard), ts // 1000)):
+                spool.add(("requests", 0), wire_encode(request))
+        definitions, settings = replay.definitions()  # this reads the spool, so all of that is written by now
     except Damaged as damage:
         advice = "`makoctl archive-status --verify` lists all damage and what can still be restored"
-        raise Failed(f"{damage}; nothing was restored; {advice}") from None
+        raise Failed(f"{damage}; {advice}") from None
     except OSError as error:
-        place = tempfile.gettempdir()
-        raise Failed(f"{place}: {error.strerror}; nothing was restored; set TMPDIR to a place with more room") from None
+        raise Failed(f"{tempfile.gettempdir()}: {error.strerror}; set TMPDIR to a place with more room") from None
     finally:
         phases.end()
-    restored = Restored(definitions, settings, _spooled(spool), counts["kept"], deadlines)
-    return restored, counts["all"] - counts["kept"]
-
-
-def _check_databases(address: Address, deadlines: Deadlines) -> None:
-    """Raises: Failed, Refused."""
-    highest = max((number for number, _ in deadlines), default=0)
-    with closing(Wire(address)) as wire:
-        if highest and isinstance(reply := wire.ask_all([(b"SELECT", b"%d" % highest)])[0], Error):
-            raise Failed(f"the archive has keys in database {highest}: {error_text(reply)}; nothing was restored")
-
-
-def _spool_requests(space: Keyspace, spool: Spool, counts: Counter[str], deadlines: Deadlines) -> None:
-    counts["all"] += sum(database.size for database in space.by_id)
-    for request in backup_tool.restore_requests(space, deadlines):
-        spool.add(("requests", 0), wire_encode(request))
-        counts["kept"] += 1
+    restoring.check(definitions, settings)
+    return backup
 
 
 def _spooled(spool: Spool) -> Iterator[tuple[int, Words]]:

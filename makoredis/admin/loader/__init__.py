@@ -1,0 +1,10 @@
+"""Writes keys into a running cluster, for `makoctl restore`, `makoredis import` and `follow` (docs/adr/0126).
+
+A load reads its keys twice. The first pass proves that the target will take them, and only the second changes it.
+
+* `target`: the connection, and ways to try a command without executing it
+* `requests`: the commands that create a key
+* `sizes`, `capacity`: what the keys will take, and whether the nodes have it
+* `load`: the two passes
+* `selection`, `settings`, `restore`: what a restore adds to a load
+"""

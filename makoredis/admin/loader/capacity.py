@@ -1,0 +1,115 @@
+"""The target's nodes, and whether each has the memory and the disk space for its share of a load."""
+
+from dataclasses import replace
+from typing import Any
+
+from makoredis.admin.balancing import size_text
+from makoredis.admin.loader.sizes import Sizes
+from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict, info_at
+from makoredis.base.addresses import read_address
+from makoredis.base.ids import SLOT_COUNT
+from makoredis.base.record import record
+from makoredis.server.memory.meter import STARTUP_BYTES
+
+INFO_SECONDS = 3.0
+HEADROOM = 1.1
+"""Where a node would evict or refuse keys, so many times the estimate has to fit below `maxmemory`."""
+WORKING_BYTES = 2 << 20
+"""A node that takes many writes counts about so much more, for buffers and tables of its own."""
+COPIES = 3
+"""Of a value while it is written: the request, the effect and the log entry."""
+OVERCOMMIT = 1.25
+"""Elsewhere the estimate may be so many times `maxmemory`, so that a full node takes back its own backup."""
+LOG_BYTES_MAX = 1 << 30
+"""So much of a load may be on disk twice, in the log and in a checkpoint."""
+
+Slots = list[range]
+
+
+@record
+class Node:
+    name: str
+    slots: Slots
+    """Those that it has replicas of."""
+    info: dict[str, str]
+    """If it cannot be reached from here, that of the connected node."""
+
+    def number(self, field: str) -> int:
+        return int(self.info.get(field, 0))
+
+
+class Capacity:
+    """What the user may not see of the target is not checked."""
+
+    def __init__(self, target: Target) -> None:
+        """Raises: Refused."""
+        self._target = target
+        status = as_dict(target.look(b"MAKO", b"STATUS") or [])
+        shards = [as_dict(each) for each in status.get("shards", ())]
+        self.shards = [[range(a, b + 1) for a, b in zip(each["slots"][::2], each["slots"][1::2])] for each in shards]
+        """The slots of each."""
+        replicas = [[as_dict(replica) for replica in shard["replicas"]] for shard in shards]
+        self.followers = min((len(each) - 1 for each in replicas), default=None)
+        """Of the shard that has the fewest."""
+        own = info_at(target.address, INFO_SECONDS)
+        self._nodes: list[Node] = []
+        for node in map(as_dict, status.get("nodes", ())):
+            holders = [{each["node"] for each in group if each["role"] != "witness"} for group in replicas]
+            slots = [run for runs, ids in zip(self.shards, holders) if node["id"] in ids for run in runs]
+            if slots and len(status["nodes"]) > 1:
+                self._nodes.append(Node(f"node {node['id']}", slots, self._info_of(node) or own))
+        self._nodes = self._nodes or [Node(target.address.place, [range(SLOT_COUNT)], own)]
+
+    def _info_of(self, node: dict[str, Any]) -> dict[str, str]:
+        address = self._target.address
+        place = (node.get("client_tls_address") if address.tls else None) or node["client_address"]
+        if place is None or node["live"] == 0:
+            return {}
+        host, port = read_address(place)
+        return info_at(replace(address, host=host, port=port), INFO_SECONDS)
+
+    def least(self, field: str) -> int:
+        return min(node.number(field) for node in self._nodes)
+
+    def shortage(self, sizes: Sizes, parameters: dict[str, str], *, flushes: bool) -> str:
+        """Why keys do not fit, with the remedy; empty if they do.
+
+        Args:
+            parameters: fields of INFO to assume in place of the nodes' own.
+        """
+        memory_bytes, total = sizes.memory_bytes(), sum(sizes.slot_bytes)
+        for node in self._nodes:
+            if share := sum(sum(sizes.slot_bytes[run.start : run.stop]) for run in node.slots):
+                assumed = replace(node, info=node.info | parameters)
+                added = (sizes.key_bytes if node.info.get("cold_values") == "yes" else memory_bytes) * share // total
+                lack = self._memory_shortage(assumed, added, sizes, flushes=flushes)
+                if lack := lack or self._disk_shortage(node, share):
+                    return f"{node.name} {lack}"
+        return ""
+
+    def _memory_shortage(self, node: Node, added: int, sizes: Sizes, *, flushes: bool) -> str:
+        used = node.number("used_memory") - node.number("mem_not_counted_for_evict")
+        kept = STARTUP_BYTES if flushes else used
+        limit, policy = node.number("maxmemory"), node.info.get("maxmemory_policy", "")
+        needs = f"would need about {size_text(kept + added)} of memory"
+        if 0 < node.number("total_system_memory") < kept + added:
+            return f"{needs}, and its machine has {size_text(node.number('total_system_memory'))}; add nodes or shards"
+        safe = int(kept + added * HEADROOM + min(added, WORKING_BYTES) + COPIES * min(added, sizes.largest_bytes))
+        if not limit or safe <= limit:
+            return ""
+        wanted = f"raise maxmemory to {int(safe * HEADROOM) // (1 << 20) + 1}mb"
+        lack = f"{needs}, and its maxmemory is {size_text(limit)}"
+        if kept + added > OVERCOMMIT * max(limit, used if flushes else 0):
+            return f"{lack}; {wanted}"
+        if policy.startswith("allkeys") or (policy.startswith("volatile") and (sizes.has_deadlines or not flushes)):
+            return f"{lack}, so it could evict keys; {wanted}, or set maxmemory-policy to noeviction meanwhile"
+        return "" if self._target.facts else f"{lack}; {wanted}, or {ORDINARY_REMEDY}"
+
+    def _disk_shortage(self, node: Node, size: int) -> str:
+        """Flushed keys give their space back too late to count."""
+        needed = size + min(size, LOG_BYTES_MAX) + self._target.facts.get("disk_free_bytes_min", 0)
+        free = node.number("disk_free_bytes")
+        if not node.number("aof_enabled") or "disk_free_bytes" not in node.info or needed <= free:
+            return ""
+        reserve = "including disk_free_bytes_min"
+        return f"needs about {size_text(needed)} of free disk space, {reserve}, and has {size_text(free)}; free some"

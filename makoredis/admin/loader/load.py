@@ -1,0 +1,229 @@
+"""The two passes of a load: `inspect` and `check` change nothing, and `write` follows them."""
+
+import signal
+import sys
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from enum import Enum, auto
+from functools import cached_property
+from itertools import islice
+
+from makoredis.admin.loader.capacity import Capacity
+from makoredis.admin.loader.requests import NOT_REPEATABLE, content_bytes, requests_of
+from makoredis.admin.loader.sizes import Sizes
+from makoredis.admin.loader.target import ORDINARY_REMEDY, Request, Target
+from makoredis.admin.progress import Progress
+from makoredis.admin.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
+from makoredis.data.rdb.file import Entry
+from makoredis.data.slots import slot_of
+from makoredis.data.values import Value
+from resp.replies import Error, Reply
+
+BATCH_BYTES = 512 << 10
+"""Half of the least that `proto-max-bulk-len` and `client-query-buffer-limit` can be. A larger request goes alone."""
+REQUEST_BYTES_MAX = 2_800_000_000
+"""What a log entry takes."""
+WHOLE_BYTES_MAX = 32 << 20
+WHOLE_LENGTH_MAX = 500_000
+"""A value with more bytes, or a collection with more elements, is sent in pieces."""
+RESTRICTED_FACTOR = 12
+"""Pieces need more commands than RESTORE, so a user who may lack some gets them only for so much larger values."""
+_PROBE_ERROR = b"ERR Invalid TTL"
+
+
+class Existing(Enum):
+    """What becomes of the keys that the target has."""
+
+    FLUSHED = auto()
+    """It has none when the writes begin."""
+    OVERWRITTEN = auto()
+    KEPT = auto()
+    REFUSED = auto()
+
+
+class Load:
+    """Methods raise Failed with a remedy, and Refused."""
+
+    def __init__(self, target: Target, existing: Existing) -> None:
+        self.target = target
+        self.total = 0
+        self.present = 0
+        """How many of the inspected keys the target has; not counted if they are flushed."""
+        self.first_present: Entry | None = None
+        self.written = 0
+        self.sizes = Sizes()
+        self._existing = existing
+        self._is_restricted = bool(target.facts.get("is_restricted", True))
+        self._databases: set[int] = set()
+        self._key_of_slot: dict[int, bytes] = {}
+        self._largest: Words = ()
+        """The request; its words are kept only for an ordinary client."""
+        self._largest_bytes = BATCH_BYTES
+        self._skipped: tuple[int, bytes] | None = None
+        """The last key that was kept, whose pieces must not be added to it."""
+
+    def requests_of(self, entry: Entry) -> Iterator[Request]:
+        """The same in both passes."""
+        return requests_of(entry, is_split=self._is_split(entry.value))
+
+    def _is_split(self, value: Value) -> bool:
+        factor = RESTRICTED_FACTOR if self._is_restricted else 1
+        if isinstance(value, bytes | bytearray):
+            return len(value) > factor * WHOLE_BYTES_MAX and len(value) <= self._string_bytes_max
+        return len(value) > factor * WHOLE_LENGTH_MAX or content_bytes(value) > factor * WHOLE_BYTES_MAX
+
+    @cached_property
+    def _string_bytes_max(self) -> int:
+        """What SETRANGE may make on every node; 0 if that is unknown."""
+        return Capacity(self.target).least("proto-max-bulk-len")
+
+    # -- the first pass
+
+    def inspect(self, entries: Iterable[Entry]) -> None:
+        """Takes note of keys, and checks the rights to them. May be called several times."""
+        remaining = iter(entries)
+        while batch := list(islice(remaining, BATCH_KEYS)):
+            for db in {entry.db for entry in batch} - self._databases:
+                self._check_database(db)
+            commands = [words for entry in batch for words in self._rehearsal(entry)]
+            if self._is_restricted or not self.total or len(commands) > len(batch):
+                self.target.rehearse(commands)
+            for entry, is_present in zip(batch, self._presence(batch)):
+                slot = slot_of(entry.key)
+                self._key_of_slot.setdefault(slot, entry.key)
+                if is_present:
+                    self.present += 1
+                    self.first_present = self.first_present or entry
+                else:
+                    self.sizes.add(slot, entry.key, entry.value, entry.deadline_ms)
+            self.total += len(batch)
+
+    def _check_database(self, db: int) -> None:
+        (reply,) = self.target.wire().ask_all([(b"SELECT", b"%d" % db)])
+        if isinstance(reply, Error):
+            raise Failed(f"there are keys in database {db}, so `databases` must be above that: {error_text(reply)}")
+        self._databases.add(db)
+
+    def _rehearsal(self, entry: Entry) -> list[Words]:
+        """One of each command that a key needs. A large key's requests are made on trial."""
+        commands: dict[bytes, Words] = {b"RESTORE": (b"RESTORE", entry.key, b"0", b"")}
+        if len(entry.key) + content_bytes(entry.value) > BATCH_BYTES // 4 or self._is_split(entry.value):
+            for _, words in self.requests_of(entry):
+                commands.setdefault(words[0], (*words[:2], *(b"" for _ in words[2:6])))
+                size = sum(map(len, words))
+                if size > REQUEST_BYTES_MAX:
+                    raise Failed(f"{shown(entry.key)} takes {size:,} bytes, more than one transaction may write")
+                if size > self._largest_bytes and not self.target.facts:
+                    self._largest, self._largest_bytes = words, size
+        return list(commands.values())
+
+    def _presence(self, batch: list[Entry]) -> list[bool]:
+        if self._existing is Existing.FLUSHED:
+            return [False] * len(batch)
+        replies = self.target.send([(entry.db, (b"EXISTS", entry.key)) for entry in batch])
+        for reply in replies if self._existing is not Existing.OVERWRITTEN else ():
+            if isinstance(reply, Error):
+                raise Failed(self.target.explained(error_text(reply)))
+        return [reply == 1 for reply in replies]
+
+    def check(self, commands: Sequence[Words]) -> Capacity:
+        """Checks what concerns all keys, and the other commands that will be sent."""
+        target = self.target
+        if not target.rehearse(commands) and (b"FLUSHALL",) in commands:
+            raise Failed(target.explained("NOPERM MULTI is needed to check the user's rights before data is deleted"))
+        try:
+            if self._largest:
+                target.rehearse([self._largest])
+        except (Refused, Failed):
+            raise Failed(
+                f"{shown(self._largest[1])} needs a request of {self._largest_bytes:,} bytes; raise proto-max-bulk-len "
+                f"and client-query-buffer-limit above that, or {ORDINARY_REMEDY}"
+            ) from None
+        capacity = Capacity(target)
+        if shortage := capacity.shortage(self.sizes, {}, flushes=self._existing is Existing.FLUSHED):
+            raise Failed(shortage)
+        self._probe_leaders(capacity)
+        return capacity
+
+    def _probe_leaders(self, capacity: Capacity) -> None:
+        """Sends each shard a RESTORE that fails only when its leader executes it, after all other refusals."""
+        known = self._key_of_slot
+        of_shards = ([known[slot] for run in runs for slot in run if slot in known] for runs in capacity.shards)
+        for key in [keys[0] for keys in of_shards if keys] or islice(known.values(), BATCH_KEYS):
+            (reply,) = self.target.wire().ask_all([(b"RESTORE", key, b"-1", b"", b"REPLACE")])
+            if isinstance(reply, Error) and not reply.text.startswith((_PROBE_ERROR, b"OOM")):
+                raise Failed(self.target.explained(error_text(reply)))
+
+    # -- the second pass
+
+    def write(self, requests: Iterable[Request]) -> None:
+        """Sends the requests of the inspected keys."""
+        progress = Progress(sys.stderr, self.total)
+        try:
+            for batch in _batches(requests):
+                if batch[0][1][0] == b"RESTORE":
+                    self._create(batch)
+                elif (batch[0][0], batch[0][1][1]) != self._skipped:
+                    send = self.target.send_once if batch[0][1][0] in NOT_REPEATABLE else self.target.send
+                    for request, reply in zip(batch, send(batch)):
+                        self._check_reply(request, reply)
+                progress.show(self.written, f"{self.written:,} keys written")
+        finally:
+            progress.end()
+
+    def _create(self, batch: list[Request]) -> None:
+        replaces = self._existing in (Existing.FLUSHED, Existing.OVERWRITTEN)
+        retries = self.target.retries
+        replies = self.target.send([(db, (*words, b"REPLACE")) for db, words in batch] if replaces else batch)
+        for (db, words), reply in zip(batch, replies):
+            is_taken = isinstance(reply, Error) and reply.text.startswith(b"BUSYKEY")
+            if is_taken and self._existing is Existing.KEPT:
+                self._skipped = (db, words[1])
+                continue
+            if not (is_taken and self.target.retries > retries):  # its first attempt has created it
+                self._check_reply((db, words), reply)
+            self.written += 1
+
+    def _check_reply(self, request: Request, reply: Reply) -> None:
+        if isinstance(reply, Error):
+            db, words = request
+            raise Failed(f"{shown(words[1])} in database {db}: {self.target.explained(error_text(reply))}")
+
+
+def _batches(requests: Iterable[Request]) -> Iterator[list[Request]]:
+    """Each has only RESTOREs, or only pieces of one key."""
+    batch: list[Request] = []
+    batch_bytes = 0
+    for request in requests:
+        size = sum(map(len, request[1]))
+        if batch and (len(batch) >= BATCH_KEYS or batch_bytes + size > BATCH_BYTES or batch[0][1][0] != request[1][0]):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(request)
+        batch_bytes += size
+    if batch:
+        yield batch
+
+
+@contextmanager
+def ending_with(consequence: str) -> Iterator[None]:
+    """Adds to the text of any failure or interruption what has become of the target."""
+    is_main = threading.current_thread() is threading.main_thread()
+    signals = [each for each in (signal.SIGTERM, signal.SIGHUP) if is_main and signal.getsignal(each) is signal.SIG_DFL]
+    for number in signals:
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    except (Failed, Refused) as error:
+        raise Failed(f"{error}; {consequence}") from None
+    except MemoryError:
+        raise Failed(f"this process has run out of memory; {consequence}") from None
+    except OSError as error:
+        place = f"{error.filename}: " if error.filename else ""
+        raise Failed(f"{place}{error.strerror or error}; {consequence}") from None
+    except KeyboardInterrupt:
+        raise KeyboardInterrupt(f"interrupted; {consequence}") from None
+    finally:
+        for number in signals:
+            signal.signal(number, signal.SIG_DFL)

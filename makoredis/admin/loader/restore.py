@@ -1,0 +1,222 @@
+"""What restores of a file and of an archive share: their options, their checks, the order of their writes.
+
+A *whole* restore makes the target equal to the backup. A *partial* one (`--match`, `--db`) writes only the selected
+keys into a live database, and deletes nothing.
+"""
+
+import argparse
+import os
+import sys
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from makoredis.admin import arguments
+from makoredis.admin.held_deadlines import field_deadlines
+from makoredis.admin.loader import settings
+from makoredis.admin.loader.load import Existing, Load, ending_with
+from makoredis.admin.loader.selection import Selection
+from makoredis.admin.loader.target import Request, Target
+from makoredis.admin.wire import Address, Failed, Refused, Words, database_sizes
+from makoredis.base.record import record
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.rdb.file import Entry
+from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
+
+NOTHING_RESTORED = "nothing was restored"
+CLOCK_MARGIN_MS = 60_000
+"""A key that expires within this time may have expired by the cluster's clock."""
+MINUTE_MS = 60_000
+
+
+@record
+class Wanted:
+    """The options of the command."""
+
+    replaces: bool = False
+    users: bool = False
+    patterns: tuple[bytes, ...] = ()
+    databases: tuple[int, ...] = ()
+    extension_ms: int = 0
+    is_dry_run: bool = False
+    patience_seconds: float = 120.0
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--replace", action="store_true", help="delete all data first; with --match or --db, overwrite existing keys")
+    only = "into a live database; may be repeated"
+    add("--match", type=_pattern, action="append", metavar="PATTERN", help=f"restore only these keys, {only}")
+    add("--db", type=_database, action="append", metavar="N", help=f"restore only this database's keys, {only}")
+    add("--users", action="store_true", help="restore users and passwords, even if the target has its own")
+    expired = "restore keys whose deadline has passed since, and let them live this long"
+    add("--keep-expired", type=arguments.duration, default=0, metavar="DURATION", help=expired)
+    add("--dry-run", action="store_true", help="check everything and show what would be done, but change nothing")
+
+
+def _pattern(text: str) -> bytes:
+    if not text:
+        raise argparse.ArgumentTypeError("the pattern is empty; write one such as 'user:*'")
+    return os.fsencode(text)
+
+
+def _database(text: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) < 10):
+        raise argparse.ArgumentTypeError(f"'{text}' is not the number of a database; repeat --db for several")
+    return int(text)
+
+
+def wanted_of(options: argparse.Namespace) -> Wanted:
+    patterns, databases = tuple(options.match or ()), tuple(options.db or ())
+    extension_ms = options.keep_expired // 1000
+    return Wanted(options.replace, options.users, patterns, databases, extension_ms, options.dry_run, options.timeout)
+
+
+class Restore:
+    """`select` for each keyspace of the backup, `check`, then `write`. Methods raise Failed and Refused."""
+
+    def __init__(self, address: Address, wanted: Wanted) -> None:
+        """Refuses at once what does not depend on the backup."""
+        self._wanted = wanted
+        self._selection = Selection(wanted.patterns, wanted.databases, wanted.extension_ms)
+        self._is_whole = not self._selection.is_partial
+        self._target = Target(address, wanted.patience_seconds)
+        partly = Existing.OVERWRITTEN if wanted.replaces else Existing.KEPT
+        self._load = Load(self._target, Existing.FLUSHED if self._is_whole else partly)
+        self._deadlines = Counter[tuple[int, int]]()
+        """The numbers of keys, by database and by the minute in which they expire; 0 for those that do not."""
+        self._before: list[Words] = []
+        self._settings: Entries = {}
+        self._libraries = 0
+        self._warnings: list[str] = []
+        try:
+            self._deleted = self._count_present()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._target.close()
+
+    def _count_present(self) -> int:
+        """The keys that a whole restore deletes."""
+        if not self._is_whole:
+            return 0
+        wire = self._target.wire()
+        try:
+            keys = sum(database_sizes(wire).values())
+        except Refused as error:
+            raise Failed(self._target.explained(str(error))) from None
+        libraries = [] if self._wanted.replaces else self._target.ask(b"FUNCTION", b"LIST")
+        if (keys or libraries) and not self._wanted.replaces:
+            count = len(libraries) if isinstance(libraries, list) else 0
+            remedy = "--replace deletes them first, and --match or --db restores some keys beside them"
+            raise Failed(f"there are {keys:,} keys and {count} function libraries already; {remedy}")
+        return keys
+
+    def select(self, space: Keyspace, moment_ms: int) -> list[Entry]:
+        """Returns the keys to be written, which have passed their checks."""
+        entries = self._selection.take(space, moment_ms)
+        self._load.inspect(entries)
+        lasting = (entry for entry in entries if not field_deadlines(entry.value))  # others may go with their fields
+        self._deadlines.update((entry.db, entry.deadline_ms // MINUTE_MS) for entry in lasting)
+        return entries
+
+    def requests(self, entries: Iterable[Entry]) -> Iterator[Request]:
+        for entry in entries:
+            yield from self._load.requests_of(entry)
+
+    def check(self, definitions: Keyspace, entries: Entries) -> None:
+        """Takes the backup's libraries, indexes, users and parameters, and checks all that remains."""
+        if self._is_whole:
+            self._libraries = len(definitions.libraries)
+            self._before = [
+                *([(b"FLUSHALL",), (b"FUNCTION", b"FLUSH")] if self._wanted.replaces else ()),
+                *((b"FUNCTION", b"LOAD", b"REPLACE", source) for source in definitions.libraries.values()),
+                *((b"MAKO", b"DEFINE", name, content) for name, content in definitions.catalog.items()),
+            ]
+        elif not self._load.total:
+            hint = f"; {self._selection.expired:,} have expired since (--keep-expired)" * bool(self._selection.expired)
+            raise Failed(f"the backup has no key that --match and --db select{hint}")
+        self._settings = self._wanted_settings(entries)
+        commands = settings.commands_of(self._settings, self._target)
+        capacity = self._load.check([*self._before, *commands])
+        if commands:
+            settings.check_transactions(self._target)
+        for key, reason in settings.unsuitable(self._settings, capacity, self._load.sizes).items():
+            del self._settings[key]
+            self._warnings.append(f"the backup's {key.decode()} is left out: {reason}")
+        self._deleted = self._count_present()  # clients may have written during a long download
+
+    def _wanted_settings(self, entries: Entries) -> Entries:
+        users = {key: value for key, value in entries.items() if settings.is_of_users(key)}
+        if is_open(users.get(DEFAULT_USER)):
+            del users[DEFAULT_USER]
+        if users and not self._wanted.users and (not self._is_whole or settings.has_users(self._target)):
+            if self._is_whole:
+                self._warnings.append("the target keeps its users and passwords; --users restores the backup's")
+            users = {}
+        parameters = {key: value for key, value in entries.items() if not settings.is_of_users(key)}
+        return parameters | users if self._is_whole else users
+
+    def write(self, requests: Iterable[Request]) -> None:
+        """Does nothing in a dry run."""
+        for text in self._warnings:
+            print(f"makoctl: warning: {text}", file=sys.stderr, flush=True)
+        if self._wanted.is_dry_run:
+            return
+        target, load = self._target, self._load
+        partial = f"{target.address.place} may now have only part of the data: run the restore again with --replace"
+        print(f"makoctl: writing {load.total:,} keys; if this is killed, {partial}", file=sys.stderr, flush=True)
+        limits = {key: value for key, value in self._settings.items() if settings.is_encoding_limit(key)}
+        with ending_with(f"the restore is partial, and {partial}"):
+            for words in self._before:
+                target.ask(*words)
+            settings.apply(settings.commands_of(limits, target), target)
+            load.write(requests)
+            if self._is_whole:
+                self._check_kept()
+        with ending_with("all keys were restored"):  # these may refuse writes, or end this connection
+            others = {key: value for key, value in self._settings.items() if key not in limits}
+            settings.apply(settings.commands_of(others, target), target)
+
+    def _check_kept(self) -> None:
+        lasting, later_ms = Counter[int](), time.time_ns() // 1_000_000 + CLOCK_MARGIN_MS
+        for (number, minute), count in self._deadlines.items():
+            lasting[number] += count if not minute or minute * MINUTE_MS > later_ms else 0
+        if missing := (lasting - Counter(database_sizes(self._target.wire()))).total():
+            raise Failed(f"{missing:,} restored keys are gone: a client deleted them, or maxmemory is too low")
+
+    def outcome(self) -> dict[str, Any]:
+        """The counts for `--json`."""
+        load, wanted = self._load, self._wanted
+        planned = load.total - (0 if wanted.replaces else load.present)
+        keys = planned if wanted.is_dry_run else load.written
+        return {
+            "keys": keys,
+            "libraries": self._libraries,
+            "users": sum(key.startswith(USER) and value is not None for key, value in self._settings.items()),
+            "parameters": sum(not key.startswith(USER) for key in self._settings),
+            "deleted": self._deleted,
+            "overwritten": load.present if wanted.replaces else 0,
+            "kept": load.total - keys,
+            "expired": self._selection.expired,
+            "extended": self._selection.extended,
+            "dry_run": wanted.is_dry_run,
+            "warnings": self._warnings,
+        }
+
+
+def outcome_text(counts: dict[str, Any], summary: str) -> str:
+    """A summary, followed by the counts that are not zero."""
+    were = "would be" if counts["dry_run"] else "were"
+    notes = {
+        "deleted": f"keys {were} deleted first",
+        "overwritten": f"of them {were} overwritten",
+        "kept": f"existing keys {were} kept as they are (--replace overwrites them)",
+        "expired": f"keys {were} left out because their deadline has passed (--keep-expired)",
+        "extended": f"expired keys {were} given a new deadline",
+    }
+    text = "; ".join([summary, *(f"{counts[name]:,} {note}" for name, note in notes.items() if counts[name])])
+    return f"dry run, nothing was changed: {text}" if counts["dry_run"] else text

@@ -1,0 +1,53 @@
+"""Which keys of a backup are restored, and with which deadlines."""
+
+import time
+from collections.abc import Iterator, Sequence
+
+from makoredis.admin.held_deadlines import field_deadlines
+from makoredis.commands.glob import matcher
+from makoredis.data.keyspace import Keyspace
+from makoredis.data.rdb.file import Entry
+from makoredis.data.values import Hash
+
+
+class Selection:
+    """Counts what it leaves out or changes."""
+
+    def __init__(self, patterns: Sequence[bytes], databases: Sequence[int], extension_ms: int) -> None:
+        """
+        Args:
+            patterns, databases: a key has to have one of each; none stands for all.
+            extension_ms: a key or field whose deadline has passed since the backup lives so long from now; 0: it is
+                left out.
+        """
+        self.is_partial = bool(patterns or databases)
+        self.expired = 0
+        self.extended = 0
+        self._matchers = [matcher(pattern) for pattern in patterns]
+        self._databases = databases
+        self._extension_ms = extension_ms
+
+    def take(self, space: Keyspace, moment_ms: int) -> list[Entry]:
+        """The selected keys of a keyspace as of a moment. Deadlines of fields are changed in place."""
+        return list(self._entries(space, moment_ms, time.time_ns() // 1_000_000))
+
+    def _entries(self, space: Keyspace, moment_ms: int, now_ms: int) -> Iterator[Entry]:
+        def new(deadline_ms: int) -> int:
+            return now_ms + self._extension_ms if moment_ms < deadline_ms <= now_ms else deadline_ms
+
+        for number, database in enumerate(space.databases):
+            for key in database.keys() if not self._databases or number in self._databases else ():
+                value = database.get(key)
+                if value is None or (self._matchers and not any(matches(key) for matches in self._matchers)):
+                    continue
+                deadline_ms, fields = database.expires.get(key, 0), field_deadlines(value)
+                passed = {field: at for field, at in fields.items() if new(at) <= now_ms}
+                if 0 < new(deadline_ms) <= now_ms or (passed and len(passed) == len(value)):
+                    self.expired += 1
+                    continue
+                renewed = [field for field, at in fields.items() if new(at) > max(at, now_ms)]
+                for field in renewed:
+                    assert isinstance(value, Hash)
+                    value.set_deadline(field, new(fields[field]))
+                self.extended += bool(renewed) or new(deadline_ms) != deadline_ms
+                yield Entry(number, key, value, new(deadline_ms), 0)

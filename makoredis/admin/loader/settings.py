@@ -1,0 +1,81 @@
+"""Which of a backup's users and parameters a restore sets."""
+
+from makoredis.admin.loader.capacity import Capacity
+from makoredis.admin.loader.sizes import Sizes
+from makoredis.admin.loader.target import Target
+from makoredis.admin.wire import Failed, Words, error_text
+from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
+from makoredis.server.users.user import DEFAULT, user_from
+from resp.replies import Error
+
+_UNRESTRICTED = {"on", "nopass", "~*", "&*", "+@all"}
+_OF_MEMORY = {b"maxmemory": "maxmemory", b"maxmemory-policy": "maxmemory_policy"}
+"""With their fields in INFO."""
+
+
+def is_of_users(key: bytes) -> bool:
+    return key.startswith(USER) or key == b"acl-pubsub-default"
+
+
+def is_encoding_limit(key: bytes) -> bool:
+    return key.decode("latin-1") in ENCODING_LIMITS
+
+
+def has_users(target: Target) -> bool:
+    """Whether anyone has changed who may do what. A refusal to tell is proof of that."""
+    lines = target.look(b"ACL", b"LIST")
+    if lines is None or len(lines) > 1:
+        return True
+    return {rule for rule in lines[0].split()[2:] if "sanitize" not in rule} != _UNRESTRICTED
+
+
+def unsuitable(entries: Entries, capacity: Capacity, sizes: Sizes) -> dict[bytes, str]:
+    """The parameters with which this target would lose the restored keys or take no writes, each with the reason."""
+    values = {key: value[0].decode("latin-1") for key, value in entries.items() if value and not key.startswith(USER)}
+    reasons: dict[bytes, str] = {}
+    memory = {field: values[key] for key, field in _OF_MEMORY.items() if key in values}
+    if memory and capacity.shortage(sizes, memory, flushes=True):
+        reasons |= {key: "the restored keys might not fit" for key in _OF_MEMORY if key in values}
+    if capacity.followers is not None and int(values.get(b"min-replicas-to-write", 0)) > capacity.followers:
+        reasons[b"min-replicas-to-write"] = "the target has too few replicas"
+    return reasons
+
+
+def commands_of(entries: Entries, target: Target) -> list[Words]:
+    """The target keeps its other users, and never loses its password."""
+    commands: list[Words] = []
+    for key, value in entries.items():
+        name = key.removeprefix(USER)
+        if value is None:
+            commands.append((b"ACL", b"DELUSER", name))
+        elif name == key:
+            commands.append((b"CONFIG", b"SET", name, *value))
+        elif key != DEFAULT_USER or not is_open(value):
+            if key == DEFAULT_USER and _outdates_requirepass(value, target):
+                commands.append((b"CONFIG", b"SET", b"requirepass", b""))
+            commands.append((b"ACL", b"SETUSER", name, b"reset", *value))
+    return commands
+
+
+def _outdates_requirepass(rules: list[bytes], target: Target) -> bool:
+    """Whether CONFIG GET would go on showing a password that no longer works. A backup has only hashes."""
+    (reply,) = target.send([(0, (b"CONFIG", b"GET", b"requirepass"))])
+    password = reply[1] if isinstance(reply, list) and reply else b""
+    return bool(password) and not user_from(DEFAULT, rules).accepts(password)
+
+
+def check_transactions(target: Target) -> None:
+    """Raises: Failed if `apply` could not begin or end its transaction, Refused."""
+    for reply in target.wire().ask_all([(b"MULTI",), (b"EXEC",)]):
+        if isinstance(reply, Error):
+            raise Failed(target.explained(error_text(reply)))
+
+
+def apply(commands: list[Words], target: Target) -> None:
+    """In one transaction, because they may end the connection or take its rights. Raises: Failed, Refused."""
+    if not commands:
+        return
+    *queued, executed = target.wire().ask_all([(b"MULTI",), *commands, (b"EXEC",)])
+    for reply in (*queued, *(executed if isinstance(executed, list) else [executed])):
+        if isinstance(reply, Error):
+            raise Failed(f"users or parameters cannot be restored: {target.explained(error_text(reply))}")

@@ -1,0 +1,149 @@
+"""The connection of a load.
+
+`MAKO RESTORE` exempts it from redirects and from the limits on requests. A server of an earlier release does not know
+that command, and a user may lack the right to it. The connection is then an ordinary client's, and the checks of the
+first pass meet an ordinary client's limits.
+"""
+
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from typing import Any
+
+from makoredis.admin.wire import Address, Failed, Refused, Wire, Words, ask_in_databases, error_text, plain
+from resp.replies import Error, Reply
+
+PATIENCE_SECONDS = 30.0
+RETRY_SECONDS = 0.2
+_TRANSIENT = (b"CLUSTERDOWN", b"TRYAGAIN", b"UNKNOWN", b"LOADING", b"BUSY ", b"OOM")
+"""Flushed keys count against `maxmemory` for a moment."""
+ORDINARY_REMEDY = "use a user with +mako|restore on a current makoredis"
+
+Request = tuple[int, Words]
+"""A command with the number of its database."""
+
+
+def connect(address: Address) -> Wire:
+    """A connection that reaches all keys, if the server allows it. Raises: Refused."""
+    wire = Wire(address)
+    wire.ask_all([(b"MAKO", b"RESTORE")])
+    return wire
+
+
+class Target:
+    """Connects again when the server has closed the connection, as it does with an idle one after `timeout`."""
+
+    def __init__(self, address: Address, patience_seconds: float = PATIENCE_SECONDS) -> None:
+        """Raises: Refused."""
+        self.address = address
+        self.facts: dict[str, int] = {}
+        """The reply to MAKO RESTORE; empty for an ordinary client."""
+        self.retries = 0
+        self._patience_seconds = patience_seconds
+        self._wire = self._connect()
+
+    def _connect(self) -> Wire:
+        wire = Wire(self.address)
+        reply = wire.ask_all([(b"MAKO", b"RESTORE", b"OVERCOMMIT")])[0]
+        self.facts = {} if isinstance(reply, Error) else as_dict(plain(reply))
+        return wire
+
+    def close(self) -> None:
+        self._wire.close()
+
+    def _reconnect(self) -> None:
+        self._wire.close()
+        self._wire = self._connect()
+
+    def wire(self) -> Wire:
+        """A connection that is open now, in any database. Raises: Refused."""
+        self._exchange([(0, (b"PING",))])
+        return self._wire
+
+    def _exchange(self, requests: list[Request]) -> list[Reply]:
+        try:
+            return ask_in_databases(self._wire, requests)
+        except Refused:
+            self._reconnect()
+            self.retries += 1
+        try:
+            return ask_in_databases(self._wire, requests)
+        except Refused as error:
+            raise Refused(self.explained(str(error))) from None
+
+    def send(self, requests: list[Request]) -> list[Reply]:
+        """Sends commands that may be repeated, and repeats those that meet a failover. Raises: Refused."""
+        replies = self._exchange(requests)
+        deadline = time.monotonic() + self._patience_seconds
+        while (due := [at for at, each in enumerate(replies) if _is_transient(each)]) and time.monotonic() < deadline:
+            time.sleep(RETRY_SECONDS)
+            self.retries += 1
+            for at, reply in zip(due, self._exchange([requests[at] for at in due])):
+                replies[at] = reply
+        return replies
+
+    def send_once(self, requests: list[Request]) -> list[Reply]:
+        """Sends commands that must not be repeated. Raises: Refused."""
+        return ask_in_databases(self._wire, requests)
+
+    def ask(self, *words: bytes) -> Reply:
+        """One command that may be repeated. Raises: Refused, also for an error reply."""
+        (reply,) = self.send([(0, words)])
+        if isinstance(reply, Error):
+            raise Refused(self.explained(error_text(reply)))
+        return reply
+
+    def look(self, *words: bytes) -> Any:
+        """A reply as `plain` gives it, or None for an error: the user need not have the right. Raises: Refused."""
+        (reply,) = self._exchange([(0, words)])
+        return None if isinstance(reply, Error) else plain(reply)
+
+    def rehearse(self, commands: Sequence[Words]) -> bool:
+        """Queues commands in a transaction and discards it, which checks their names, rights and sizes.
+
+        Returns: False if the user may not begin a transaction.
+        Raises: Failed, Refused.
+        """
+        if self.look(b"MULTI") is None:
+            return False
+        *replies, discarded = self._wire.ask_all([*commands, (b"DISCARD",)])
+        if isinstance(discarded, Error):
+            self._reconnect()
+        for reply in replies:
+            if isinstance(reply, Error) and not reply.text.startswith(b"OOM"):  # memory has a check of its own
+                raise Failed(self.explained(error_text(reply)))
+        return True
+
+    def explained(self, error: str) -> str:
+        """A refusal of the target with its remedy."""
+        remedies = {
+            "NOPERM": f"grant that to the user '{self.address.user}' with ACL SETUSER, or name another with --user",
+            "NOAUTH": "set MAKOREDIS_PASSWORD, and --user unless it is the default user",
+            "ERR unknown": "remove its rename-command, or upgrade the target",
+            "MOVED": f"{ORDINARY_REMEDY}, or the ordinary client port of a node with `redirect: forward`",
+            "NOREPLICAS": "start the missing nodes, or lower min-replicas-to-write",
+            "CLUSTERDOWN": "see `makoctl health`",
+            "UNKNOWN": "see `makoctl health`",
+            "OOM": "raise maxmemory",
+        }
+        error = error.partition(", with args beginning with")[0]
+        return "; ".join([error, *(remedy for start, remedy in remedies.items() if start in error)])
+
+
+def _is_transient(reply: Reply) -> bool:
+    return isinstance(reply, Error) and reply.text.startswith(_TRANSIENT)
+
+
+def as_dict(pairs: list[Any]) -> dict[str, Any]:
+    """A map, which RESP2 sends as a list."""
+    return dict(zip(pairs[::2], pairs[1::2]))
+
+
+def info_at(address: Address, seconds: float) -> dict[str, str]:
+    """A node's INFO and its `proto-max-bulk-len`, as far as they can be had."""
+    found: dict[str, str] = {}
+    with suppress(Refused), closing(Wire(address, seconds)) as wire:
+        lines = plain(wire.ask(b"INFO", b"memory", b"persistence")).splitlines()
+        found.update(line.split(":", 1) for line in lines if ":" in line)
+        found.update(as_dict(plain(wire.ask(b"CONFIG", b"GET", b"proto-max-bulk-len"))))
+    return found
