@@ -12,6 +12,7 @@ import redis
 from makoredis.admin import rdb_tool
 from makoredis.admin.loader import capacity, load, requests
 from makoredis.admin.loader.load import Load
+from makoredis.admin.replay import Replay
 from makoredis.admin.wire import Address, Refused, Wire
 from makoredis.storage.space import DISK_FREE_BYTES_MIN
 from tests.cluster import every_type
@@ -154,6 +155,12 @@ def test_a_node_that_redirects(tmp_path, file, way):
         error = ctl(*words, "--replace", *user(client, "~*", "+@all", "-mako|restore"), status=1)["error"]
         assert "MOVED" in error and "+mako|restore" in error and client.dbsize() == 600
         assert ctl(*words, "--replace")["keys"] == client.dbsize() == 600
+        with closing(Wire(Address("127.0.0.1", port, "default", ""))) as wire, pytest.raises(Refused, match="MOVED"):
+            wire.ask(b"SET", b"{a}key:1", b"ordinary")
+        replay = Replay(Address("127.0.0.1", port, "default", ""), "a source of `follow`")
+        replay.apply([[b"SET", b"{a}key:1", b"followed"]])
+        replay.finish()
+        assert client.get("{a}key:1") == b"followed"
 
         ctl("-p", cluster[1].port, "each", "CONFIG", "SET", "request-timeout-ms", 500)
         client.config_set("min-replicas-to-write", 2)
@@ -175,7 +182,8 @@ def test_every_missing_right_is_found_first(node, file):
         error = refusal(node, file, "--replace", "--users", *user(client, *rules))
         assert "NOPERM" in error and "ACL SETUSER" in error, rules
         assert client.dbsize() == len(KEYS) + 1 and client.fcall("one", 0) == 1
-    restore(node, file, "--replace", "--users", *user(client, "~key:*", *(f"+{name}" for name in needed.split())))
+    least = user(client, "~key:*", *(f"+{name}" for name in needed.split()))
+    assert "INFO was refused" in restore(node, file, "--replace", "--users", *least)["warnings"][0]
     assert strings(client) == KEYS
 
 
@@ -205,9 +213,9 @@ def test_a_target_that_cannot_take_the_backup(node, file, tmp_path, configuratio
 def test_a_disk_that_would_fill_up(node, file, monkeypatch):
     node.client().mset(KEYS)
     back_up(node, file)
-    info_at = capacity.info_at
+    info_of = capacity.info_of
     almost_full = {"disk_free_bytes": str(DISK_FREE_BYTES_MIN + 1000)}
-    monkeypatch.setattr(capacity, "info_at", lambda *words: info_at(*words) | almost_full)
+    monkeypatch.setattr(capacity, "info_of", lambda *words: info_of(*words) | almost_full)
     assert "of free disk space" in refusal(node, file, "--replace")
     assert strings(node.client()) == KEYS
 
@@ -302,6 +310,15 @@ def test_a_restore_outlasts_a_failover_and_a_closed_connection(tmp_path, file, m
         restore(node, file, "--replace")
         client.config_set("request-timeout-ms", 30_000)
         assert strings(client) == KEYS
+
+
+def test_an_import_finds_a_library_of_the_same_name_first(node, file, capsys):
+    client = node.client()
+    client.mset(KEYS) and client.function_load(LIBRARY)
+    assert rdb_tool.main(["export", str(file), "--port", str(node.port)]) == 0
+    client.flushall()
+    assert rdb_tool.main(["import", str(file), "--port", str(node.port)]) == 1
+    assert "the first is 'tools' (--replace overwrites them); nothing was imported" in capsys.readouterr().err
 
 
 # -- users

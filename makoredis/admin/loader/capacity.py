@@ -1,11 +1,13 @@
 """The target's nodes, and whether each has the memory and the disk space for its share of a load."""
 
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any
 
 from makoredis.admin.balancing import size_text
 from makoredis.admin.loader.sizes import Sizes
-from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict, info_at
+from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict
+from makoredis.admin.wire import Refused, Wire, plain
 from makoredis.base.addresses import read_address
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record
@@ -38,8 +40,18 @@ class Node:
         return int(self.info.get(field, 0))
 
 
+def info_of(wire: Wire) -> dict[str, str]:
+    """A node's INFO and its `proto-max-bulk-len`, as far as the user may see them."""
+    found: dict[str, str] = {}
+    with suppress(Refused):
+        lines = plain(wire.ask(b"INFO", b"memory", b"persistence")).splitlines()
+        found.update(line.split(":", 1) for line in lines if ":" in line)
+        found.update(as_dict(plain(wire.ask(b"CONFIG", b"GET", b"proto-max-bulk-len"))))
+    return found
+
+
 class Capacity:
-    """What the user may not see of the target is not checked."""
+    """The nodes as they are when it is created."""
 
     def __init__(self, target: Target) -> None:
         """Raises: Refused."""
@@ -51,7 +63,10 @@ class Capacity:
         replicas = [[as_dict(replica) for replica in shard["replicas"]] for shard in shards]
         self.followers = min((len(each) - 1 for each in replicas), default=None)
         """Of the shard that has the fewest."""
-        own = info_at(target.address, INFO_SECONDS)
+        own = info_of(target.wire())
+        self.is_known = bool(own)
+        """False if the user may not run INFO, so that no shortage is found."""
+        self._hint = "" if status else " (it is taken to hold all shards, because MAKO STATUS was refused)"
         self._nodes: list[Node] = []
         for node in map(as_dict, status.get("nodes", ())):
             holders = [{each["node"] for each in group if each["role"] != "witness"} for group in replicas]
@@ -66,7 +81,9 @@ class Capacity:
         if place is None or node["live"] == 0:
             return {}
         host, port = read_address(place)
-        return info_at(replace(address, host=host, port=port), INFO_SECONDS)
+        with suppress(Refused), closing(Wire(replace(address, host=host, port=port), INFO_SECONDS)) as wire:
+            return info_of(wire)
+        return {}
 
     def least(self, field: str) -> int:
         return min(node.number(field) for node in self._nodes)
@@ -84,7 +101,7 @@ class Capacity:
                 added = (sizes.key_bytes if node.info.get("cold_values") == "yes" else memory_bytes) * share // total
                 lack = self._memory_shortage(assumed, added, sizes, flushes=flushes)
                 if lack := lack or self._disk_shortage(node, share):
-                    return f"{node.name} {lack}"
+                    return f"{node.name}{self._hint} {lack}"
         return ""
 
     def _memory_shortage(self, node: Node, added: int, sizes: Sizes, *, flushes: bool) -> str:

@@ -142,6 +142,8 @@ class Restore:
         self._settings = self._wanted_settings(entries)
         commands = settings.commands_of(self._settings, self._target)
         capacity = self._load.check([*self._before, *commands])
+        if not capacity.is_known:
+            self._warnings.append("the target's memory and disk space are not checked, because INFO was refused")
         if commands:
             settings.check_transactions(self._target)
         for key, reason in settings.unsuitable(self._settings, capacity, self._load.sizes).items():

@@ -7,7 +7,6 @@ first pass meet an ordinary client's limits.
 
 import time
 from collections.abc import Sequence
-from contextlib import closing, suppress
 from typing import Any
 
 from makoredis.admin.wire import Address, Failed, Refused, Wire, Words, ask_in_databases, error_text, plain
@@ -137,13 +136,3 @@ def _is_transient(reply: Reply) -> bool:
 def as_dict(pairs: list[Any]) -> dict[str, Any]:
     """A map, which RESP2 sends as a list."""
     return dict(zip(pairs[::2], pairs[1::2]))
-
-
-def info_at(address: Address, seconds: float) -> dict[str, str]:
-    """A node's INFO and its `proto-max-bulk-len`, as far as they can be had."""
-    found: dict[str, str] = {}
-    with suppress(Refused), closing(Wire(address, seconds)) as wire:
-        lines = plain(wire.ask(b"INFO", b"memory", b"persistence")).splitlines()
-        found.update(line.split(":", 1) for line in lines if ":" in line)
-        found.update(as_dict(plain(wire.ask(b"CONFIG", b"GET", b"proto-max-bulk-len"))))
-    return found
