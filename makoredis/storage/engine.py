@@ -26,7 +26,7 @@ import re
 import threading
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, wait
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, Final, Protocol, cast
 from makoredis.base.errors import StorageError
 from makoredis.storage.errors import Damaged, DirectoryRefused, DiskFull
 from makoredis.storage.leveldb import binding
+from makoredis.storage.pins import Pins
 from makoredis.storage.wal import WriteAheadLog
 
 if TYPE_CHECKING:
@@ -183,50 +184,13 @@ EMPTY_BYTES = 4104
 """What LevelDB says it takes when nothing was written."""
 
 
-class _Pins:
-    """The write buffers that open iterators keep in memory, measured by their log files. For any thread."""
-
-    def __init__(self, wal: WriteAheadLog) -> None:
-        self._wal = wal
-        self._lock = threading.RLock()  # the garbage collector may end a scan at any moment
-        self._descriptors: set[int] = set()
-
-    @contextmanager
-    def held(self) -> Iterator[None]:
-        """For as long as an iterator is open that was made just now."""
-        own: list[int] = []
-        with suppress(OSError):  # only the measurement suffers
-            for log in self._wal.files():
-                with suppress(FileNotFoundError):
-                    own.append(os.open(log, os.O_RDONLY))
-        with self._lock:
-            self._descriptors.update(own)
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._descriptors.difference_update(own)
-            for descriptor in own:
-                os.close(descriptor)
-
-    def memory_bytes(self) -> int:
-        """Of the buffers that nothing else keeps."""
-        sizes: dict[int, int] = {}
-        with self._lock:
-            for descriptor in self._descriptors.copy():
-                with suppress(OSError):
-                    status = os.fstat(descriptor)
-                    sizes[status.st_ino] = 0 if status.st_nlink else status.st_size
-        return sum(sizes.values())
-
-
 class _LevelDbView:
     """A frozen view: one LevelDB iterator, which pins the tables and write buffers of the moment it was made.
 
     All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread.
     """
 
-    def __init__(self, db: "plyvel.DB", place: str, pins: _Pins) -> None:
+    def __init__(self, db: "plyvel.DB", place: str, pins: Pins) -> None:
         self.place = place
         self.is_open = True
         self._errors = _MappedErrors(place)
@@ -277,7 +241,7 @@ class LevelDbEngine:
         self.place = place = str(path)
         self._errors = _MappedErrors(place)
         self._wal = WriteAheadLog(path)
-        self._pins = _Pins(self._wal)
+        self._pins = Pins(self._wal)
         self._views: list[_LevelDbView] = []
         self._calls = threading.Condition()
         self._call_count = 0
@@ -473,6 +437,7 @@ class LevelDbEngine:
             while self._call_count:
                 self._calls.wait()
         self._db.close()
+        self._pins.close()
 
 
 _TABLE_LINE = re.compile(rb"^ \d+:\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$")

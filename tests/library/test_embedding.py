@@ -16,6 +16,7 @@ import makoredis
 from makoredis.library.transport import CommandTransport
 from tests.cluster.processes import wait_for
 from tests.cluster.threads import Threads
+from tools.server_command import is_current
 
 PACKAGES = str(Path(makoredis.__file__).parents[1])
 DOCS = Path(__file__).parents[2] / "docs/library.md"
@@ -112,6 +113,19 @@ def test_bad_arguments_are_refused_before_anything_is_written(tmp_path, argument
     with pytest.raises(makoredis.DatabaseError, match=message):
         makoredis.open(**{"path": tmp_path / "data", **arguments})
     assert not list(tmp_path.iterdir())
+
+
+def test_no_descriptor_outlasts_close(tmp_path):
+    """In a process of its own, which runs the compiled modules where they are installed."""
+    program = """
+import os, sys, makoredis
+for _ in range(3):
+    with makoredis.open(sys.argv[1]) as db:
+        db.put(b"k", b"v")
+print([each for each in os.scandir("/proc/self/fd") if os.readlink(each).startswith(sys.argv[1])])
+"""
+    words = [sys.executable, "-c", program, str(tmp_path / "data")]
+    assert subprocess.check_output(words, cwd=tmp_path if is_current() else PACKAGES) == b"[]\n"
 
 
 def test_a_failed_open_holds_nothing(tmp_path):
