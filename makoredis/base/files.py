@@ -11,12 +11,19 @@ def replace_file(path: Path, content: bytes, mode: int = 0o666) -> None:
     new = path.with_name(path.name + ".new")
     with open(new, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
         with suppress(FileNotFoundError):
-            shutil.copymode(path, new)
+            copy_access(path, new)
         file.write(content)
         file.flush()
         os.fsync(file.fileno())
     new.replace(path)
     sync_directory(path.parent)
+
+
+def copy_access(old: Path, new: Path) -> None:
+    """Gives a file the mode of the one that it replaces, and its group where that is allowed. Raises: OSError."""
+    with suppress(PermissionError):
+        os.chown(new, -1, old.stat().st_gid)
+    shutil.copymode(old, new)
 
 
 def sync_directory(path: Path) -> None:

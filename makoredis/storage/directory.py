@@ -35,6 +35,7 @@ WORKER_PREFIX = "worker-"
 _NEW_IDENTITY_FILE = "identity.new"
 _LOCK_FILE = "lock"
 _DATABASE_DIRECTORY = "db"
+MARK_FILE = "synced"
 _PROCESSES_FILE = "processes.json"
 DAMAGED_PREFIX = "damaged-"
 """Begins the name of a folder that a repair has moved the old data to, where it could not rename the directory."""
@@ -86,9 +87,9 @@ class DataDirectory:
         """
         self.path = path
         try:
-            path.mkdir(mode=0o700, parents=True, exist_ok=True)
+            _create(path)
             _refuse_foreign(path)
-            _make_private(path)
+            self._protect()
             self._lock: int | None = _take_lock(path)
         except OSError as error:
             raise StorageError(f"{path}: {error.strerror}; check the path and its owner") from error
@@ -97,6 +98,15 @@ class DataDirectory:
     def database_path(self) -> Path:
         """Where the ordered store has its files."""
         return self.path / _DATABASE_DIRECTORY
+
+    def _protect(self) -> None:
+        """The log has passwords in clear text. The directory itself keeps its mode, and so does what an operator has
+        opened to a group alone."""
+        for name in (_DATABASE_DIRECTORY, MARK_FILE):
+            with suppress(OSError):  # it does not exist yet, or has another owner
+                mode = stat.S_IMODE((self.path / name).stat().st_mode)
+                if mode & stat.S_IRWXO:
+                    (self.path / name).chmod(mode & ~0o077)
 
     def read_identity(self) -> Identity | None:
         """The identity; None if the directory was never completely initialised.
@@ -154,7 +164,11 @@ class DataDirectory:
 
     def finish_initialising(self) -> None:
         """Makes the identity final: from here on the directory may hold acknowledged data."""
+        self._protect()
         try:
+            if self.database_path.exists():
+                sync_directory(self.database_path)  # LevelDB leaves that out for the files of a new database
+            sync_directory(self.path)
             os.rename(self.path / _NEW_IDENTITY_FILE, self.path / IDENTITY_FILE)
             sync_directory(self.path)
         except OSError as error:
@@ -239,12 +253,12 @@ def _refuse_foreign(path: Path) -> None:
         )
 
 
-def _make_private(path: Path) -> None:
-    """The log has passwords in clear text. A directory of another owner, such as a volume, keeps its mode."""
-    mode = path.stat().st_mode
-    if mode & 0o077 and not mode & stat.S_ISVTX:
-        with suppress(OSError):
-            path.chmod(stat.S_IMODE(mode) & ~0o077)
+def _create(path: Path) -> None:
+    """Makes the directory, and those above it, so that they outlast a power cut."""
+    missing = [each for each in path.absolute().parents if not each.exists()]
+    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for each in missing:
+        sync_directory(each.parent)
 
 
 def _take_lock(path: Path) -> int:

@@ -10,14 +10,13 @@ from pathlib import Path
 
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import NodeId
-from makoredis.storage.directory import DataDirectory, Identity, check_identity
+from makoredis.storage.directory import MARK_FILE, DataDirectory, Identity, check_identity
 from makoredis.storage.engine import Batch, Engine, LevelDbEngine, Ops
 from makoredis.storage.errors import Damaged, DiskFull
 from makoredis.storage.layout import BATCH_NUMBER_KEY, FORMAT_VERSION, seal, unseal
 from makoredis.storage.space import BALLAST_BYTES, DISK_FREE_BYTES_MIN, DiskSpace
 from makoredis.storage.synced import SyncedMark
-
-_MARK_FILE = "synced"
+from makoredis.storage.torn import find_torn_tail
 
 EngineOpener = Callable[[Path, bool], Engine]
 """Opens the store in a directory; True to create it, False if it must exist."""
@@ -44,7 +43,7 @@ class Store:
         self.identity = identity
         self.space = space
         self._open_engine = open_engine
-        self._mark = SyncedMark(directory.path / _MARK_FILE)
+        self._mark = SyncedMark(directory.path / MARK_FILE)
         try:
             self.engine, self._written_number = self._open_checked(create)
         except StorageError:
@@ -139,7 +138,7 @@ class Store:
 
     def _open_checked(self, create: bool) -> tuple[Engine, int]:
         """The engine and its batch number, which must not be behind the mark once the latest writes are there again."""
-        engine = self._open_engine(self.directory.database_path, create)
+        engine = self._open_whole(create)
         try:
             number = _last_batch_number(engine)
             while (lost := self._mark.after(number)) is not None:
@@ -155,6 +154,40 @@ class Store:
             engine.close()
             raise
         return engine, number
+
+    def _open_whole(self, create: bool) -> Engine:
+        """The engine, without what a power cut has torn."""
+        path = self.directory.database_path
+        self._cut_torn_tail(is_suspected=False)
+        try:
+            return self._open_engine(path, create)
+        except Damaged:
+            if not self._cut_torn_tail(is_suspected=True):
+                raise
+        return self._open_engine(path, create)
+
+    def _cut_torn_tail(self, *, is_suspected: bool) -> bool:
+        """Returns whether there was one. Raises: Damaged if it is known to have been synced."""
+        path = self.directory.database_path
+        try:
+            is_suspected = is_suspected or find_torn_tail(path, checks_records=False) is not None
+            tail = find_torn_tail(path, checks_records=True) if is_suspected else None
+            if tail is None:
+                return False
+            number = _number_in(tail.last_write)
+            if number is not None and not self._mark.covers(number):
+                what = f"batch {self._mark.number} was synced, but the log has a gap or zeros behind batch {number}"
+                raise Damaged(str(path), what)
+            tail.cut()
+        except OSError as error:
+            raise StorageError(f"{path}: {error.strerror}; check the disk") from error
+        return True
+
+
+def _number_in(write: bytes) -> int | None:
+    """The batch number with which a record of the engine's log ends."""
+    number = write[-8:]
+    return int.from_bytes(number, "big") if number and write.endswith(seal(BATCH_NUMBER_KEY, number)) else None
 
 
 def _last_batch_number(engine: Engine) -> int:

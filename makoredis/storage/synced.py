@@ -24,6 +24,7 @@ from typing import Final
 from zlib import crc32
 
 from makoredis.base.errors import StorageError
+from makoredis.base.files import replace_file
 from makoredis.storage.engine import Ops, ops_size
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import unseal
@@ -103,6 +104,12 @@ class SyncedMark:
                     return last, _read_copy(self._map[start + _COPY.size : start + COPY_BYTES_MAX], count, checksum)
         return None
 
+    def covers(self, number: int) -> bool:
+        """Whether a store that ends with batch `number` lacks nothing synced, once it has the copies."""
+        while (kept := self.after(number)) is not None:
+            number = kept[0]
+        return number >= self.number
+
     def close(self) -> None:
         """Brings the number itself to the disk: after an orderly end it is exact."""
         if not self._map.closed:
@@ -111,15 +118,12 @@ class SyncedMark:
 
 
 def _map_file(path: Path) -> mmap.mmap:
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
+    if not path.exists() or not path.stat().st_size:
+        replace_file(path, _SLOT.pack(0, crc32(bytes(8))).ljust(_SLOT_DISTANCE, b"\0") * 2, 0o600)
+    descriptor = os.open(path, os.O_RDWR)
     try:
-        size = os.fstat(descriptor).st_size
-        if 0 < size < _MARK_BYTES:
+        if os.fstat(descriptor).st_size < _MARK_BYTES:
             raise Damaged(str(path), "too short")
-        if size == 0:
-            empty = _SLOT.pack(0, crc32(bytes(8)))
-            os.pwrite(descriptor, empty.ljust(_SLOT_DISTANCE, b"\0") + empty.ljust(_SLOT_DISTANCE, b"\0"), 0)
-            os.fsync(descriptor)
         try:
             os.posix_fallocate(descriptor, 0, _FILE_BYTES)  # a map of what the disk has no space for ends the process
         except OSError:

@@ -1,0 +1,158 @@
+"""Finds what a power cut has left unfinished in LevelDB's logs, so that it can be cut off before the store opens.
+
+A file's size can reach the disk before its pages, and pages and files reach it in any order. Unsynced writes then read
+as zeros, or are missing in front of later ones. LevelDB accepts only a file that is cut short. It refuses zeros inside
+a record, and goes on behind a gap as if nothing were missing.
+
+* The writes from the first gap on were never acknowledged, because a sync covers everything before it. The caller
+  checks that against the synced mark, as for a file that is cut short.
+* A bad record counts as torn only if a sector of it is zero. Any other damage is left for LevelDB to refuse.
+
+The formats are those of LevelDB's `doc/log_format.md`, `db/write_batch.cc` and `db/version_edit.cc`.
+
+Left out: an older log that has lost all its records looks like one that never had any.
+"""
+
+import os
+import struct
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+
+from makoredis.base.record import record
+from makoredis.storage.wal import WriteAheadLog
+
+BLOCK_BYTES = 32 * 1024
+SECTOR_BYTES = 512
+"""The least that a disk writes or loses as a whole."""
+_HEADER = struct.Struct("<IHB")
+"""Of a fragment: checksum, length, type."""
+_FULL, _FIRST, _LAST = 1, 2, 4
+_BATCH = struct.Struct("<QI")
+"""Begins a record of a write-ahead log: the sequence number of its first operation, and their count."""
+_COMPARATOR, _LOG_NUMBER = 1, 2
+"""Tags with which a record of the manifest may begin, in this order."""
+
+
+@record
+class TornTail:
+    """What has to be cut off."""
+
+    sizes: dict[Path, int]
+    """What remains of each file that is concerned, in the order in which to cut."""
+    last_write: bytes
+    """The last record that remains in the write-ahead logs; empty if there is none."""
+
+    def cut(self) -> None:
+        """Raises: OSError."""
+        for path, size in self.sizes.items():
+            with path.open("r+b") as file:
+                file.truncate(size)
+                os.fsync(file.fileno())
+
+
+def find_torn_tail(directory: Path, *, checks_records: bool) -> TornTail | None:
+    """None if nothing is torn, or the directory has no database. Raises: OSError.
+
+    Args:
+        checks_records: whether to verify records with zeros in them. That is slow, and LevelDB notices those itself.
+    """
+    try:
+        manifest = _Log(directory / os.fsdecode((directory / "CURRENT").read_bytes().strip()), checks_records=True)
+    except (FileNotFoundError, IsADirectoryError, ValueError):
+        return None
+    first_number = max(map(_log_number, manifest.records()), default=0)
+    paths = [path for path in WriteAheadLog(directory).files() if int(path.stem) >= first_number]
+    sizes, last_write = _torn_logs(paths, checks_records)
+    # Once a record of the manifest is synced, the logs that it replaces are deleted.
+    if manifest.is_torn and (not first_number or (paths and int(paths[0].stem) == first_number)):
+        sizes[manifest.path] = manifest.whole_bytes
+    return TornTail(sizes, last_write) if sizes else None
+
+
+def _torn_logs(paths: list[Path], checks_records: bool) -> tuple[dict[Path, int], bytes]:
+    """Later files are emptied first, so that an interrupted cut leaves the gap to be found again."""
+    last = b""
+    for at, path in enumerate(paths):
+        log = _Log(path, checks_records=checks_records)
+        for count, write in enumerate(log.records()):
+            if not count and _has_gap(last, write):
+                return dict.fromkeys(reversed(paths[at:]), 0), last
+            last = write
+        if log.is_torn or (log.is_cut_short and paths[at + 1 :]):
+            return dict.fromkeys(reversed(paths[at + 1 :]), 0) | {path: log.whole_bytes}, last
+        if log.is_damaged:
+            break
+    return {}, last
+
+
+def _has_gap(write: bytes, following: bytes) -> bool:
+    if min(len(write), len(following)) < _BATCH.size:
+        return False
+    return bool(sum(_BATCH.unpack_from(write)) < _BATCH.unpack_from(following)[0])
+
+
+class _Log:
+    """One file in the log format. Its flags say why `records` has ended before the file does."""
+
+    def __init__(self, path: Path, *, checks_records: bool) -> None:
+        self.path = path
+        self._content = path.read_bytes()
+        self._checks_records = checks_records
+        self.whole_bytes = 0
+        """The end of the last whole record."""
+        self.is_torn = self.is_cut_short = self.is_damaged = False
+
+    def records(self) -> Iterator[bytes]:
+        content, at, parts = self._content, 0, list[bytes]()
+        while at + _HEADER.size <= len(content):
+            checksum, length, kind = _HEADER.unpack_from(content, at)
+            end, block_end = at + _HEADER.size + length, at - at % BLOCK_BYTES + BLOCK_BYTES
+            is_bad = not _FULL <= kind <= _LAST or end > block_end or bool(parts) == (kind <= _FIRST)
+            if not is_bad and end > len(content):
+                break
+            if is_bad or self._checks_records:
+                has_zeros = self._has_zero_sector(at, at + _HEADER.size if is_bad else end)
+                if is_bad or (has_zeros and _checksum(content[at + _HEADER.size - 1 : end]) != checksum):
+                    self.is_torn, self.is_damaged = has_zeros, not has_zeros
+                    return
+            parts.append(content[at + _HEADER.size : end])
+            if kind in (_FULL, _LAST):
+                self.whole_bytes = end
+                yield b"".join(parts)
+                parts = []
+            at = block_end if block_end - end < _HEADER.size else end
+        self.is_cut_short = bool(parts) or at < len(content)
+
+    def _has_zero_sector(self, start: int, end: int) -> bool:
+        """Whether a sector that overlaps a fragment is zero. What it had before the fragment may be there."""
+        sectors = range(start - start % SECTOR_BYTES, end, SECTOR_BYTES)
+        return not all(self._content[max(start, at) : at + SECTOR_BYTES].strip(b"\0") for at in sectors)
+
+
+def _log_number(edit: bytes) -> int:
+    """The oldest write-ahead log that a record of the manifest needs; 0 if it does not say."""
+    at = 2 + edit[1] if len(edit) > 1 and edit[0] == _COMPARATOR else 0
+    number = 0
+    for count, byte in enumerate(edit[at + 1 : at + 11] if edit[at : at + 1] == bytes([_LOG_NUMBER]) else b""):
+        number |= (byte & 0x7F) << 7 * count
+        if byte < 0x80:
+            break
+    return number
+
+
+def _checksum(content: bytes) -> int:
+    """CRC-32C, masked as LevelDB stores it."""
+    table, crc = _crc_table(), 0xFFFFFFFF
+    for byte in content:
+        crc = table[(crc ^ byte) & 0xFF] ^ crc >> 8
+    crc ^= 0xFFFFFFFF
+    return ((crc >> 15 | crc << 17) + 0xA282EAD8) & 0xFFFFFFFF
+
+
+@cache
+def _crc_table() -> list[int]:
+    table = list(range(256))
+    for _ in range(8):
+        table = [each >> 1 ^ (0x82F63B78 if each & 1 else 0) for each in table]
+    return table
