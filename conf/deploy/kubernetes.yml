@@ -5,13 +5,15 @@
 #   kubectl exec makoredis-0 -- makoctl status
 #   kubectl scale statefulset makoredis --replicas 6
 #
+# A changed image or template restarts nothing by itself. Apply it, then run kubernetes-update.sh.
+#
 # New pods join and get their share of the shards. To scale down, lower `replicas` by one, never below three, and wait
 # until the node's replicas are rebuilt (dead_after_ms); or run `makoctl remove ID` first.
 #
 # A pod with an empty volume joins as a new node, and replaces the one that had its name. Pod 0 founds the cluster only
 # if pods 1 and 2, and all others that exist, answer that they are empty too.
 #
-# A pod is ready once it has its replicas and votes, so an update or an eviction waits until the data is safe again.
+# A pod is ready once it has its replicas and votes, so an eviction, and with it an update, waits until the data is safe again.
 #
 # The tests validate this file against Kubernetes's schema, and run its command lines and files as processes. They do not
 # run Kubernetes.
@@ -64,8 +66,10 @@ metadata:
 spec:
   serviceName: makoredis
   replicas: 3
-  # All at once: the first three pods wait for each other. Updates still go from one to the next.
+  # All at once: pods that start together, at first or after an outage, wait for each other.
   podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate does not wait for a pod that is already down, and may take a second one.
+  updateStrategy: {type: OnDelete}
   minReadySeconds: 10
   selector:
     matchLabels: {app: makoredis}
