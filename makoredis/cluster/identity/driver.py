@@ -175,6 +175,12 @@ class NodeIdentity:
         present = {self._settings.id, *(hello.node for hello in self.callers())}
         return sorted(self._latest().members().difference(present)) if self.is_admitted else []
 
+    def empty_nodes(self) -> list[NodeId]:
+        """Those of this node and its callers that take part in no group."""
+        standings = {hello.node: hello.credentials.standing for hello in self.callers()}
+        standings[self._settings.id] = self.standing
+        return [NodeId(node) for node, standing in standings.items() if standing < Standing.FOUNDING]
+
     def _records(self) -> list[Directory]:
         """What this node and its callers know of its directory. A record of the present one is committed."""
         found = [self._committed().directories.get(self._settings.id)]
