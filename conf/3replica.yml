@@ -66,7 +66,7 @@ nodes:
     dir: ./makoredis-data/n3
 
 # Number of shards that share the 16384 hash slots. See 3shard.yml for the keys that apply to several shards:
-# `first_shards`, `execution` and `prefer_spread_leaders`.
+# `first_shards` and `prefer_spread_leaders`.
 shards: 1
 
 # Consensus protocol. `raft`: only an up-to-date replica can be elected. `paxos`: any replica can, and it fetches

@@ -58,8 +58,8 @@ shards: 3
 # reshard` or `rebalance`. Do not change it afterwards.
 first_shards: 0
 
-# How cross-shard transactions commit. `speculative`: locks are released before replication. `synchronous`: classic
-# two-phase commit that holds locks until the writes are durable; a baseline for benchmarks.
+# How transactions commit, on one shard or several. `speculative`: locks are released before replication.
+# `synchronous`: they are held until the writes are durable, as in classic two-phase commit; a baseline for benchmarks.
 execution: speculative
 
 # true: spread the shard leaders over the nodes. false: all shards prefer the first node.

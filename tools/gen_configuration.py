@@ -32,8 +32,8 @@ FILE_KEYS = {
     "entries.",
     "durability": "When a write reaches the disk: `sync` (before its reply), `interval` (within a second) or `memory` "
     "(at `SAVE` and shutdown; single node only).",
-    "execution": "Cross-shard commit: `speculative` unlocks before replication, `synchronous` once the writes are "
-    "durable.",
+    "execution": "When a transaction, on one shard or several, releases its keys: `speculative` before replication, "
+    "`synchronous` once its writes are durable.",
     "reads": "How a leader confirms its leadership for a read: with a `lease`, or with a round trip to a `quorum`.",
     "redirect": "A command whose leader is another node is forwarded (`forward`) or gets a MOVED reply (`moved`).",
     "heartbeat_ms": "Interval between a leader's heartbeats.",
@@ -43,7 +43,7 @@ FILE_KEYS = {
     "max_clock_offset_ms": "A peer whose clock is ahead by more is refused. `election_ms` must be at least twice this.",
     "prefer_spread_leaders": "Whether shard leaders are spread over the nodes. If false, all shards prefer the first "
     "node.",
-    "shows_cluster": "Whether clients see a cluster, or each node as [a single server](operations.md#clients).",
+    "shows_cluster": "Whether clients see a cluster, or each node as [a single server](connecting.md#clients).",
     "http_api": "Whether `http_port` also serves [the HTTP API](http.md).",
     "checkpoint_log_bytes": "Bytes of log between checkpoints. This limits the log that a restart must replay.",
     "log_keep_bytes": "Log kept in memory for replicas that fall behind. A replica that misses more gets a snapshot.",
@@ -59,13 +59,13 @@ NODE_KEYS = {
     "host": "Address for clients and peers.",
     "port": "Port for clients.",
     "tls_port": "Port for TLS clients; 0: the value of `tls-port`. With a TLS port, `port: 0` disables the plain port.",
-    "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](operations.md#cluster-clients); "
+    "cluster_client_port": "Port that `CLUSTER SLOTS` names, [for cluster clients](connecting.md#cluster-clients); "
     "0: they use `port`.",
     "cluster_client_tls_port": "The same with TLS; 0: they use `tls_port`.",
     "cluster_replica_port": "Port at which a master is also listed as a replica; 0: none.",
     "cluster_replica_tls_port": "The same with TLS.",
     "peer_port": "Port for the other nodes. Default: `port` + 10000.",
-    "http_port": "Port for [metrics, health checks and the console](operations.md#metrics-and-health); 0: none.",
+    "http_port": "Port for [metrics, health checks and the console](monitoring.md#metrics-and-health); 0: none.",
     "zone": "Where the node runs, such as a rack or an availability zone. A shard's replicas are spread over zones.",
     "machine": "Nodes with the same machine never hold the same shard. Default: shared with no other node.",
     "region": "The region of the node's zone. A shard's replicas are spread over regions first.",
@@ -75,7 +75,7 @@ NODE_KEYS = {
     "layout (one shard or several). Set it when you change `dir`.",
     "witness": "The node votes but stores no data.",
     "join": "The node starts empty and waits for `makoctl add`. Set it for nodes that you add to a running cluster.",
-    "announce_host": "The address announced to clients [behind NAT](operations.md#behind-nat). Default: `host`.",
+    "announce_host": "The address announced to clients [behind NAT](connecting.md#behind-nat). Default: `host`.",
     "announce_port": "The port announced to clients. Default: `port`.",
     "announce_tls_port": "The port announced to TLS clients. Default: `tls_port`.",
     "announce_cluster_client_port": "The port announced to cluster clients. Default: `cluster_client_port`.",
@@ -178,7 +178,7 @@ MEANINGS = {
     "tls-client-key-file": "Private key of `tls-client-cert-file`.",
     "tls-client-key-file-pass": "Passphrase of `tls-client-key-file`.",
     "tls-cluster": "Whether nodes use TLS with each other. Use `optional` while you "
-    "[switch a running cluster](operations.md#tls-and-secrets).",
+    "[switch a running cluster](security.md#tls-and-secrets).",
     "tls-dh-params-file": "Diffie-Hellman parameters.",
     "tls-key-file": "Private key of `tls-cert-file`.",
     "tls-key-file-pass": "Passphrase of `tls-key-file`.",
