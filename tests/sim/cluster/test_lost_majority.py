@@ -7,6 +7,7 @@ import pytest
 from makoredis.data.sizes import LARGE_LENGTH
 from makoredis.txn.state.follower import PATIENCE_SECONDS
 from tests.sim.cluster.world import Client, World, in_turn, replies
+from tests.sim.marks import reaches
 
 LOST, KEPT, OTHER = 1, 2, 3
 PATIENCE_MS = int(1000 * PATIENCE_SECONDS)
@@ -171,6 +172,7 @@ def test_a_new_leader_and_a_replica_that_needs_a_snapshot(world):
     assert world.ask(1, f"APPEND {key} x") == written + 1
 
 
+@reaches("in doubt: the leadership is transferred")
 def test_a_transaction_in_doubt_does_not_hold_back_the_watermark(world):
     """Its coordinator is gone, and the other participant cannot be asked."""
     lost, kept, other = (key_in(world, shard) for shard in (LOST, KEPT, OTHER))

@@ -9,6 +9,7 @@ from makoredis.consensus.core import ElectionRule, Limits
 from makoredis.consensus.messages import Heartbeat, Prepare, PreVoteResponse, Promise, VoteRequest, VoteResponse
 from makoredis.consensus.state import BALLOT_NODES
 from makoredis.consensus.types import Entry, EntryKind, Role, encode_configuration
+from tests.sim.marks import reaches
 from tests.unit.consensus.bench import Bench, configuration, entry, with_log
 
 THREE = configuration(1, 2, 3)
@@ -94,6 +95,7 @@ def test_the_value_of_the_highest_ballot_is_taken_not_the_longest_log() -> None:
     assert bench.log_of(1) == bench.log_of(3) == bench.log_of(2)
 
 
+@reaches("paxos: a candidate fetches a log in pieces")
 def test_what_is_learned_in_several_messages() -> None:
     bench = group(limits=Limits(append_bytes_max=30))
     elect(bench, 1)
@@ -141,6 +143,7 @@ def test_only_what_the_proposer_lacks_is_told() -> None:
     assert [message.entries for message in bench.sent_by(3, Promise)] == [[]]
 
 
+@reaches("paxos: a candidate needs a snapshot first")
 def test_a_node_whose_lack_is_compacted_elsewhere_does_not_stand() -> None:
     bench = group()
     elect(bench, 1)
@@ -176,6 +179,7 @@ def test_a_preferred_node_that_cannot_learn_lets_another_one_lead(seed: int) -> 
     assert bench[3].status().commit_index > 6
 
 
+@reaches("paxos: the learned configuration needs more promises")
 def test_the_quorum_is_counted_by_the_configuration_that_was_learned() -> None:
     """Two nodes that missed a change must not be a majority of the past."""
     bench = group(configuration(1, 2, 3), nodes=(4, 5))

@@ -13,6 +13,7 @@ from makoredis.consensus.messages import (
     VoteResponse,
 )
 from makoredis.consensus.types import EntryKind, Role
+from tests.sim.marks import reaches
 from tests.unit.consensus.bench import Bench, configuration, entry, with_log
 
 THREE = configuration(1, 2, 3)
@@ -278,6 +279,7 @@ def test_5_3_consistency_check() -> None:
     assert bench.sent_by(1, AppendResponse)[-1].accepted and bench.log_of(1) == [(1, 1), (2, 1), (3, 2)]
 
 
+@reaches("raft: a follower cuts off conflicting entries")
 def test_5_3_conflicting_entries_are_overwritten() -> None:
     """§5.3: conflicting entries in follower logs will be overwritten with entries from the leader's log."""
     bench = Bench(THREE)

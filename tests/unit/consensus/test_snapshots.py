@@ -9,6 +9,7 @@ from makoredis.base.ids import Index, NodeId, Term
 from makoredis.consensus.core import ChunkRequest, Limits
 from makoredis.consensus.messages import AppendRequest, AppendResponse, SnapshotChunk, SnapshotResponse
 from makoredis.consensus.types import SnapshotMetadata
+from tests.sim.marks import reaches
 from tests.unit.consensus.bench import Bench, configuration, entry
 
 IMAGE = b"0123456789"
@@ -174,6 +175,7 @@ def test_repeated_answers_do_not_multiply_chunks() -> None:
     assert len(bench.seats[1].chunk_requests) == requests
 
 
+@reaches("snapshot: the receiver starts over")
 def test_a_receiver_that_restarted_gets_everything_again_as_a_new_transfer() -> None:
     """Another reading of the state might have other bytes: they must not be mixed."""
     bench = lagging()
@@ -204,6 +206,7 @@ def test_a_snapshot_that_cannot_be_read_any_more_starts_again() -> None:
     assert bench[3].status().commit_index == 6
 
 
+@reaches("snapshot: the log is cut behind a snapshot in transit")
 def test_a_snapshot_older_than_what_is_needed_is_refused() -> None:
     bench = lagging()
     asked = request(bench)
@@ -215,6 +218,7 @@ def test_a_snapshot_older_than_what_is_needed_is_refused() -> None:
     assert request(bench).transfer != asked.transfer
 
 
+@reaches("snapshot: a damaged one is rejected")
 def test_a_damaged_snapshot_is_not_installed_and_sent_again() -> None:
     bench = lagging()
     transfer_all(bench)
@@ -261,6 +265,7 @@ def test_what_was_kept_of_an_earlier_transfer_does_not_count_for_a_later_one() -
     assert not bench.sent_by(3, SnapshotResponse)
 
 
+@reaches("snapshot: a silent receiver is given up")
 def test_a_transfer_to_a_silent_receiver_is_given_up() -> None:
     bench = lagging()
     supply(bench)
@@ -271,6 +276,7 @@ def test_a_transfer_to_a_silent_receiver_is_given_up() -> None:
     assert bench[1].status().peers[NodeId(3)].state == "probe"
 
 
+@reaches("snapshot: the log has overtaken it")
 def test_entries_that_arrived_meanwhile_are_not_replaced_by_the_snapshot() -> None:
     """They were acknowledged: an older snapshot must not take them away again."""
     bench = Bench(configuration(1, 2, 3))
@@ -450,6 +456,7 @@ def test_an_entry_above_the_limit_is_the_callers_error() -> None:
         bench[1].propose(b"x" * 11)
 
 
+@reaches("raft: a follower with a full log ignores entries")
 def test_a_follower_slow_to_apply_refuses_more_but_never_what_commits_it() -> None:
     """Its own memory is bounded as well; uncommitted entries are their leader's to bound."""
     bench = Bench(configuration(1, 2, 3), limits=SMALL)

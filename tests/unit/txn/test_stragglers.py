@@ -10,6 +10,7 @@ from makoredis.txn.state.checkpoint import decode_checkpoint, finish
 from makoredis.txn.state.follower import PATIENCE_SECONDS, Snapshot
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
+from tests.sim.marks import reaches
 from tests.unit.txn.test_replica import elements, follower, leader, load
 
 WAITS = CrossShard(None, [(1, 1, 50)])
@@ -26,6 +27,7 @@ def passed(*records):
     return replica, knowledge
 
 
+@reaches("replica: undecided transactions are passed")
 def test_a_straggler_and_what_saw_it_apply_in_order_once_they_are_final():
     replica, knowledge = passed(push(50, b"k", WAITS), push(60, b"other"), push(70, b"k", WAITS))
     assert replica.ts == 90 and elements(replica.space) == [] and replica.space.by_id[0].get(b"other") is not None
@@ -34,6 +36,7 @@ def test_a_straggler_and_what_saw_it_apply_in_order_once_they_are_final():
     assert elements(replica.space) == [b"50", b"70"] and not replica.stragglers()
 
 
+@reaches("replica: the log proves a missed watermark")
 def test_a_later_write_that_does_not_wait_proves_the_earlier_one_final():
     """Its leader had heard the watermark; this replica never will."""
     replica, _ = passed(push(50, b"k", WAITS), push(70, b"k"))
@@ -48,6 +51,7 @@ def test_a_write_behind_a_void_one_proves_nothing():
     assert elements(replica.space) == [b"70"] and replica.stragglers() == [records[1]]
 
 
+@reaches("replica: an undecided flush holds back what follows")
 def test_an_undecided_flush_is_not_passed():
     replica, _ = passed(push(40, b"k"), TransactionRecord(50, [FlushDatabase(0)], cross=WAITS))
     assert replica.ts == 49 and elements(replica.space) == [b"40"] and not replica.stragglers()
@@ -88,6 +92,7 @@ def test_a_replica_waits_for_the_snapshot_and_then_goes_on():
         assert snapshot.may_read_key(0, 0, b"k") == snapshot._shows_all(0) == (not expected)
 
 
+@reaches("replica: a late one catches up with the snapshot")
 def test_a_replica_that_arrives_holds_nothing_up_and_catches_up():
     knowledge = Knowledge([1])
     snapshot = Snapshot([], knowledge)
