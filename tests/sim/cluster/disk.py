@@ -32,11 +32,17 @@ class MemoryEngine:
     def write_ops(self, ops: Ops, *, sync: bool) -> None:
         self.rows.write(ops)
 
-    def _nothing(self, *arguments: object) -> int:
+    def _nothing(self, *arguments: object) -> None:
         """There are no files, buffers or views."""
+
+    def _zero(self, *arguments: object) -> int:
         return 0
 
-    sync = flush = compact = close = has_views = approximate_size = memory_bytes = buffered_bytes = _nothing
+    def has_views(self) -> bool:
+        return False
+
+    sync = flush = compact = close = _nothing
+    approximate_size = memory_bytes = buffered_bytes = _zero
 
 
 class SimulatedDisk(DiskThread[Any]):
