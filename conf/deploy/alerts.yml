@@ -95,3 +95,10 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no recent restorable moment"
           description: See the log of `makoctl archive`, and `makoctl archive-status`.
+      - alert: MakoredisConsumerLag
+        expr: min by (job) (makoredis_feed_lag_seconds > 0) > 300
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A consumer of {{ $labels.job }}'s change feed is behind, and may lose its position"
+          description: "`makoctl status` names it. Restart it, or retire it with `makoctl each MAKO ARCHIVE FORGET NAME`."

@@ -16,6 +16,7 @@ from makoredis.commands.arguments import (
     pick_count,
     wrong_arity,
 )
+from makoredis.commands.publishing import publish_fields
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
 from makoredis.data import events
@@ -65,11 +66,14 @@ def _set_fields(access: Access, name: str, key: bytes, pairs: tuple[bytes, ...])
 def _put(
     access: Access, key: bytes, value: Hash | None, pairs: list[bytes], event: bytes, keep_deadlines: bool = False
 ) -> None:
+    keep_deadlines = keep_deadlines and value is not None and value.deadlines is not None
     effect = HashSet(access.database.id, key, pairs, keep_deadlines)
     if value is None or access.is_replica:
         access.apply(effect)  # a replica's value may be a copy
     else:
         access.note(effect, hash_set_change(effect, value, access.space.config))
+    if keep_deadlines and value is not None and access.space.config.is_followed:
+        publish_fields(access, key, value, pairs)
     if access.space.config.notify_events:
         access.notify(events.HASH, event, key)
 

@@ -9,6 +9,7 @@ from makoredis.base.errors import ClientError, printable
 from makoredis.commands.arguments import INT64_MAX, int64, ranged, wrong_arity
 from makoredis.commands.deadlines import KEYWORDS
 from makoredis.commands.hashes import remove_fields
+from makoredis.commands.publishing import publish_fields
 from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import Access
@@ -219,7 +220,9 @@ def hsetex(access: Access, key: bytes, *rest: bytes) -> Reply:
         count = 0 if value is None else sum(field in value for field in fields)
         if count != (len(fields) if condition == b"FXX" else 0):
             return 0
-    access.apply(HashSet(access.database.id, key, pairs, keyword == b"KEEPTTL"))
+    access.apply(HashSet(access.database.id, key, pairs, keyword == b"KEEPTTL" and value is not None))
+    if keyword == b"KEEPTTL" and value is not None and access.space.config.is_followed:
+        publish_fields(access, key, value, pairs)
     access.notify(events.HASH, b"hset", key)
     if keyword in KEYWORDS:
         value = access.hash(key)

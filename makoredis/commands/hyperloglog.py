@@ -1,6 +1,7 @@
 """HyperLogLogs: counting different elements in 12 kB. The format and the mathematics are in `makoredis.data`."""
 
 from makoredis.base.errors import ClientError, printable
+from makoredis.commands.publishing import publish_value
 from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data import hyperloglog as dense
@@ -66,15 +67,20 @@ def _raise_sparse(access: Access, key: bytes, value: bytes | bytearray, wanted: 
     size = len(value)
     grown = _raised(editor, wanted)
     if grown is not None:
-        access.apply(SpliceString(access.database.id, key, 0, size, bytes(grown)))
+        _splice(access, key, 0, size, bytes(grown))
     elif editor.start < size:
         start, tail = editor.start, editor.tail
         data = bytes(editor.data[start : len(editor.data) - tail])
-        access.apply(SpliceString(access.database.id, key, start, size - tail - start, data))
+        _splice(access, key, start, size - tail - start, data)
     else:
         return False
     _invalidate(access, key, value)
     return True
+
+
+def _splice(access: Access, key: bytes, offset: int, removed: int, data: bytes) -> None:
+    access.apply(SpliceString(access.database.id, key, offset, removed, data))
+    publish_value(access, key)
 
 
 def _invalidate(access: Access, key: bytes, value: bytes | bytearray) -> None:
@@ -175,7 +181,7 @@ def _put_whole(access: Access, key: bytes, old: bytes | bytearray | None, new: b
     if old is None:
         access.apply(SetRange(access.database.id, key, 0, new))
     elif old != new:
-        access.apply(SpliceString(access.database.id, key, 0, len(old), new))
+        _splice(access, key, 0, len(old), new)
 
 
 @command("PFDEBUG", "Internal commands for debugging HyperLogLog values.")

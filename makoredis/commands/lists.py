@@ -13,6 +13,7 @@ from makoredis.commands.arguments import (
     ranged,
     wrong_arity,
 )
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.data import events
 from makoredis.data.access import WRONG_TYPE, Access
@@ -165,6 +166,8 @@ def linsert(access: Access, key: bytes, where: bytes, pivot: bytes, element: byt
     if at < 0:
         return -1
     access.apply(ListInsert(access.database.id, key, at + (side == b"AFTER"), element))
+    if access.space.config.is_followed:
+        publish(access, key, [b"LINSERT", key, side, pivot, element])
     access.notify(events.LIST, b"linsert", key)
     return value.length
 
@@ -181,6 +184,8 @@ def lrem(access: Access, key: bytes, count: bytes, element: bytes) -> Reply:
     found.sort()
     is_last = len(found) == value.length
     access.apply(ListRemove(access.database.id, key, found))
+    if access.space.config.is_followed:
+        publish(access, key, [b"LREM", key, b"%d" % (len(found) if limit >= 0 else -len(found)), element])
     access.notify(events.LIST, b"lrem", key)
     if is_last:
         access.notify(events.GENERIC, b"del", key)

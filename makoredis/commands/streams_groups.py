@@ -3,6 +3,7 @@
 from makoredis.base.errors import ClientError, SubcommandError, printable
 from makoredis.commands.arguments import int64
 from makoredis.commands.help import help_reply
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import any_id, strict_id
 from makoredis.data import events
@@ -15,7 +16,7 @@ from makoredis.data.effects import (
     StreamPutInfo,
 )
 from makoredis.data.values import Stream
-from makoredis.data.values.stream import pack_id
+from makoredis.data.values.stream import id_text, pack_id
 from makoredis.data.values.stream_group import NEVER_ACTIVE, UNKNOWN_READ, Group
 from resp.replies import OK, Reply
 
@@ -63,9 +64,14 @@ def xgroup_create(access: Access, key: bytes, name: bytes, id: bytes, *options: 
     db = access.database.id
     if stream is None:
         access.apply(StreamPutInfo(db, key, pack_id(0), 0, pack_id(0)))
+        if access.space.config.is_followed:
+            publish(access, key)
     elif name in stream.groups:
         raise GROUP_EXISTS
     access.apply(StreamPutGroup(db, key, name, pack_id(last_id), entries_read))
+    if access.space.config.is_followed:
+        read = [b"ENTRIESREAD", b"%d" % entries_read] if entries_read >= 0 else []
+        publish(access, key, [b"XGROUP", b"CREATE", key, name, id_text(last_id), b"MKSTREAM", *read])
     access.notify(events.STREAM, b"xgroup-create", key)
     return OK
 

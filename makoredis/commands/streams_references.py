@@ -9,6 +9,7 @@ from itertools import islice
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import INT64_MAX, SYNTAX_ERROR, ranged
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.commands.stream_arguments import strict_ids
 from makoredis.data import events
@@ -107,6 +108,8 @@ def trim_entries(access: Access, key: bytes, stream: Stream, policy: bytes, coun
             access.space.begins_long(count)
             ids = list(islice(_ids(stream), count))
         access.apply(StreamTrim(access.database.id, key, count))
+        if access.space.config.is_followed:
+            publish(access, key, [b"XTRIM", key, b"MAXLEN", b"%d" % stream.length])
         _drop_references(access, key, stream, ids)
     if count:
         access.notify(events.STREAM, b"xtrim", key)

@@ -71,4 +71,8 @@ class DataConfig:
     """How long an affix has to be, and how many words may stand for it."""
     notify_events: int = 0
     """Which keyspace notifications are on: a mask of `makoredis.data.events` classes."""
+    is_followed: bool = False
+    """Whether the change feed has a consumer. It implies the feature level `CHANGE_FEED`."""
+    is_followed_in_part: bool = False
+    """Whether a consumer takes only some keys, so that no effect may refer to another key's value."""
     filters: FilterConfig = field(default_factory=FilterConfig)

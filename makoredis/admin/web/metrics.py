@@ -70,6 +70,7 @@ FIELDS = {
         "log_bytes_since_checkpoint": "makoredis_log_bytes_since_checkpoint",
         "store_disk_bytes": "makoredis_store_disk_bytes",
         "archive_kept_log_bytes": "makoredis_archive_kept_log_bytes",
+        "feed_consumers": "makoredis_feed_consumers",
     },
 }
 """By section of INFO: its fields, and the metrics that they are. Those whose names end with `_total` only grow."""
@@ -103,6 +104,12 @@ class NodeMetrics:
         yield _one("makoredis_finalize_pending", versions.is_finalize_pending, "1 if all nodes support a higher level")
         text = "Of the archive's newest restorable moment; 0 without an archive"
         yield _one("makoredis_archive_age_seconds", cast(int, sections["mako"]["archive_age_ms"]) / 1000, text)
+        text = "Of the named consumer of the change feed that is furthest behind; 0 without one"
+        yield _one("makoredis_feed_lag_seconds", cast(int, sections["mako"]["feed_lag_ms"]) / 1000, text)
+        lags = GaugeMetricFamily("makoredis_consumer_lag_seconds", "Age of a consumer's position", labels=["consumer"])
+        for name, lag_ms in server.archives.consumer_lags_ms().items():
+            lags.add_metric([name], lag_ms / 1000)
+        yield lags
         yield _instance(sections)
         yield from self._commands()
         yield from self._databases()

@@ -36,6 +36,12 @@ class Hold(Wire):
     """Of an archive that is known by its id. Before the feature level `RESTORE`, the location is the hold's name."""
     full_backup_ts: int = 0
     """Of the newest full backup; 0: none, or unknown."""
+    is_consumer: bool = False
+    """Of the change feed. Its `location` is its name, and `restorable_ts` the timestamp of its position."""
+    lifetime_us: int = 0
+    """For how long it lasts behind `placed_us`; 0: until it is forgotten."""
+    has_pattern: bool = False
+    """Whether the consumer takes only some keys."""
 
     def fetched_index(self, shard: int) -> int:
         return self.fetched.get(shard, 0 if shard > self.last_shard else UNLIMITED)
@@ -55,7 +61,7 @@ class LogRetention:
 
     def __init__(self, files: LogFiles | None = None) -> None:
         self.holds: dict[str, Hold] = {}
-        """By name: the archive's id."""
+        """By name: an archive's id, or a consumer's."""
         self.orphans: dict[int, KeptLog] = {}
         """By shard. `LocalReplicas` deletes such a log when it is no longer listed."""
         self.files = files

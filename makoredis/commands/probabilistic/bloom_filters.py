@@ -6,6 +6,7 @@ from typing import Final
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import double, int64, ranged, wrong_arity
 from makoredis.commands.module_values import existing, get
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.effects import BloomAdd, BloomCreate, FilterWrite
@@ -180,6 +181,8 @@ def _insert(
     if added:
         db = access.database.id
         access.note(BloomAdd(db, key, added), TakeBackItems(db, key, changes))
+        if access.space.config.is_followed:
+            publish(access, key, [b"BF.MADD", key, *(item for item, reply in zip(items, replies) if reply is _YES)])
     return replies
 
 
@@ -277,4 +280,5 @@ def load_chunk(access: Access, key: bytes, iterator: bytes, data: bytes) -> Repl
     if len(data) > len(found[0]) - found[1]:
         raise ClientError("ERR invalid chunk - Too big for current filter")
     access.apply(FilterWrite(access.database.id, key, at - len(data) - 1, data))
+    publish(access, key, [b"BF.LOADCHUNK", key, iterator, data])
     return OK

@@ -4,6 +4,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.arguments import INT64_MAX, int64, ranged, wrong_arity
 from makoredis.commands.module_values import existing, get
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.effects import CuckooAdd, CuckooCompact, CuckooCreate, CuckooRemove, FilterWrite
@@ -158,7 +159,7 @@ def _insert(
     sub_filters_max = access.space.config.filters.cf_max_expansions
     access.space.begins_long(value.next_bytes() // BYTES_PER_ELEMENT)
     undo = RestoreCuckoo.of(db, key, value)
-    added = []
+    added, added_items = [], []
     replies = []
     for item in items:
         hash = value.hash(item)
@@ -171,9 +172,11 @@ def _insert(
             continue
         undo.changes.extend(changes)
         added.append(hash)
+        added_items.append(item)
         replies.append(outcomes.added)
     if added:
         access.note(CuckooAdd(db, key, added), undo)
+        publish(access, key, [b"CF.INSERT", key, b"NOCREATE", b"ITEMS", *added_items])
     return replies
 
 
@@ -209,6 +212,7 @@ def delete(access: Access, key: bytes, item: bytes) -> Reply:
     if not value.count(hash):
         return Boolean(False)
     access.apply(CuckooRemove(access.database.id, key, hash))
+    publish(access, key, [b"CF.DEL", key, item])
     return Boolean(True)
 
 
@@ -282,4 +286,5 @@ def load_chunk(access: Access, key: bytes, iterator: bytes, data: bytes) -> Repl
     if found is None or len(data) > len(found[0]) - found[1]:
         raise ClientError("Couldn't load chunk!")
     access.apply(FilterWrite(access.database.id, key, offset, data))
+    publish(access, key, [b"CF.LOADCHUNK", key, iterator, data])
     return OK

@@ -3,6 +3,7 @@
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import double, ranged, wrong_arity
 from makoredis.commands.module_values import existing
+from makoredis.commands.publishing import publish_value
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.effects import TopKCreate, TopKPut
@@ -79,6 +80,7 @@ def _count(access: Access, key: bytes, amounts: list[tuple[bytes, int | None]]) 
     if puts:
         db = access.database.id
         access.note(TopKPut(db, key, puts), TakeBackPuts(db, key, changes))
+        publish_value(access, key)
     return replies
 
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import wrong_arity
+from makoredis.commands.publishing import publish, publish_value
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.options import unparsed
 from makoredis.commands.time_series.query import parse_aggregation, parse_timestamp
@@ -86,9 +87,15 @@ def add_compactions(access: Access, key: bytes, labels: list[tuple[bytes, bytes]
         more = [*labels, (b"aggregation", name), (b"time_bucket", b"%d" % each.bucket_ms)]
         settings = Settings(each.retention_ms, config.series_chunk_bytes, config.series_is_compressed, labels=more)
         access.apply(TimeSeriesSet(db, destination, settings))
-        access.apply(TimeSeriesTie(db, destination, destination, key, []))
+        tie(access, destination, key, [])
         rules.append(Rule(destination, each.aggregation, each.bucket_ms, each.alignment_ms))
-    access.apply(TimeSeriesTie(db, key, key, None, rules))
+    tie(access, key, None, rules)
+
+
+def tie(access: Access, key: bytes, source: bytes | None, rules: list[Rule]) -> None:
+    """Sets a series' source and rules."""
+    access.apply(TimeSeriesTie(access.database.id, key, key, source, rules))
+    publish_value(access, key)
 
 
 # -- following a source
@@ -99,12 +106,16 @@ def _drop_loose_rules(access: Access, key: bytes, series: TimeSeries) -> None:
     rules = rules_of(access, key, series)
     if len(rules) < len(series.rules):
         access.apply(TimeSeriesTie(access.database.id, key, series.key, series.source, rules))
+        publish(access, key)
 
 
 def put(access: Access, key: bytes, series: TimeSeries, timestamp: int, value: float) -> None:
     """Sets a sample, and what follows from it."""
     is_new = not series.timestamps or timestamp > series.last_timestamp
+    policy = _policy_for_replicas(series, timestamp, value) if access.space.config.is_followed else b""
     access.apply(TimeSeriesPut(access.database.id, key, timestamp, value))
+    if policy:
+        publish(access, key, [b"TS.ADD", key, b"%d" % timestamp, repr(value).encode(), b"ON_DUPLICATE", policy])
     if series.rules and (not is_new or any(_is_over(rule, timestamp) for rule in series.rules)):
         _drop_loose_rules(access, key, series)  # else nobody looks at the compactions: they may be in other shards
     for place, rule in enumerate(series.rules):
@@ -112,6 +123,15 @@ def put(access: Access, key: bytes, series: TimeSeries, timestamp: int, value: f
             _extend(access, key, place, rule, timestamp, value)
         else:
             _compute(access, key, series, place, rule, timestamp)
+
+
+def _policy_for_replicas(series: TimeSeries, timestamp: int, value: float) -> bytes:
+    """One with which TS.ADD sets a sample that it might ignore under LAST; empty if LAST will do."""
+    if not series.timestamps or timestamp < series.last_timestamp:
+        return b""
+    if not 0 <= abs(value - series.last_value) <= series.settings.ignore_difference:
+        return b""
+    return b"MIN" if value < series.last_value else b"MAX"
 
 
 def _is_over(rule: Rule, timestamp: int) -> bool:
@@ -188,6 +208,7 @@ def trim(access: Access, key: bytes, series: TimeSeries) -> None:
     count = series.first_kept()
     if count >= _TRIMMED_MIN and count * _TRIMMED_PART >= len(series.timestamps):
         access.apply(TimeSeriesRemove(access.database.id, key, 0, count))
+        publish(access, key)
 
 
 # -- removing samples
@@ -205,6 +226,7 @@ def remove(access: Access, key: bytes, series: TimeSeries, first: int, last: int
         return 0
     newest = series.last_timestamp
     access.apply(TimeSeriesRemove(access.database.id, key, start, stop))
+    publish(access, key, [b"TS.DEL", key, b"%d" % first, b"%d" % min(last, newest)])
     _drop_loose_rules(access, key, series)
     for place, rule in enumerate(series.rules):
         _follow_removal(access, key, series, place, rule, (first, min(last, newest)), newest)
@@ -254,6 +276,7 @@ def _remove_results(access: Access, rule: Rule, first: int, last: int) -> None:
     start, stop = series_at(access, rule.destination).places(max(first, 0), max(last, 0))
     if start < stop:
         access.apply(TimeSeriesRemove(access.database.id, rule.destination, start, stop))
+        publish(access, rule.destination, [b"TS.DEL", rule.destination, b"%d" % max(first, 0), b"%d" % max(last, 0)])
 
 
 # -- commands
@@ -279,10 +302,9 @@ def createrule(access: Access, source: bytes, destination: bytes, *words: bytes)
         raise ClientError("ERR TSDB: the destination key already has a dst rule")
     if source_of(access, destination, compaction) is not None:
         raise ClientError("ERR TSDB: the destination key already has a src rule")
-    db = access.database.id
     rules = [*rules_of(access, source, series), Rule(destination, numbers[0], bucket_ms, alignment_ms)]
-    access.apply(TimeSeriesTie(db, source, source, None, rules))
-    access.apply(TimeSeriesTie(db, destination, destination, source, []))
+    tie(access, source, None, rules)
+    tie(access, destination, source, [])
     access.notify(events.MODULE, b"ts.createrule:src", source)
     access.notify(events.MODULE, b"ts.createrule:dest", destination)
     return OK
@@ -296,9 +318,8 @@ def deleterule(access: Access, source: bytes, destination: bytes) -> Reply:
     if len(others) == len(rules):
         raise ClientError("ERR TSDB: compaction rule does not exist")
     compaction = series_at(access, destination)
-    db = access.database.id
-    access.apply(TimeSeriesTie(db, source, source, series.source, others))
-    access.apply(TimeSeriesTie(db, destination, destination, None, compaction.rules))
+    tie(access, source, series.source, others)
+    tie(access, destination, None, compaction.rules)
     access.notify(events.MODULE, b"ts.deleterule:src", source)
     access.notify(events.MODULE, b"ts.deleterule:dest", destination)
     return OK

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import wrong_arity
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.commands.time_series.options import (
     BLOCK,
@@ -72,6 +73,7 @@ def alter(access: Access, key: bytes, *words: bytes) -> Reply:
     series = series_at(access, key)
     settings = parse_settings(words, series.settings, "TS.ALTER")
     access.apply(TimeSeriesSet(access.database.id, key, settings))
+    publish(access, key, [b"TS.ALTER", key, *words])
     access.notify(events.MODULE, b"ts.alter", key)
     return OK
 

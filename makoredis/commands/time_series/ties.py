@@ -1,6 +1,7 @@
 """What becomes of compactions when a time series gets another name, or is copied."""
 
-from makoredis.commands.time_series.rules import series_at
+from makoredis.commands.publishing import publish
+from makoredis.commands.time_series.rules import series_at, tie
 from makoredis.data.access import Access
 from makoredis.data.effects import TimeSeriesTie
 from makoredis.data.values import TimeSeries
@@ -15,21 +16,21 @@ def cut_ties(access: Access, key: bytes) -> None:
     series = access.get(key)
     if isinstance(series, TimeSeries) and series.key != key:
         access.apply(TimeSeriesTie(access.database.id, key, key, None, []))
+        publish(access, key)
 
 
 def take_ties_along(access: Access, former: bytes, key: bytes) -> None:
     """A series has another name now: tells those it is tied to."""
     series = series_at(access, key)
-    db = access.database.id
-    access.apply(TimeSeriesTie(db, key, key, series.source, series.rules))
+    tie(access, key, series.source, series.rules)
     for rule in series.rules:
         compaction = access.get_unnamed(rule.destination)
         if isinstance(compaction, TimeSeries) and compaction.source == former:
-            access.apply(TimeSeriesTie(db, rule.destination, rule.destination, key, compaction.rules))
+            tie(access, rule.destination, key, compaction.rules)
     source = None if series.source is None else access.get_unnamed(series.source)
     if series.source is not None and isinstance(source, TimeSeries):
         rules = [_with_destination(rule, key) if rule.destination == former else rule for rule in source.rules]
-        access.apply(TimeSeriesTie(db, series.source, series.source, source.source, rules))
+        tie(access, series.source, source.source, rules)
 
 
 def _with_destination(rule: Rule, key: bytes) -> Rule:

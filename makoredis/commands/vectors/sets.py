@@ -7,6 +7,7 @@ from makoredis.base.errors import ClientError
 from makoredis.base.record import record
 from makoredis.commands.arguments import INT64_MAX, int64, pick_count, ranged, wrong_arity
 from makoredis.commands.module_values import get
+from makoredis.commands.publishing import publish
 from makoredis.commands.registry import command
 from makoredis.commands.vectors.arguments import INVALID_VECTOR, dimension_mismatch, fitted, parse_vector
 from makoredis.data.access import Access
@@ -87,6 +88,7 @@ def vadd(access: Access, key: bytes, *rest: bytes) -> Reply:
     quantized = vectors.quantize(fitted(vector, value), value.form.quantization)
     is_new = element not in value.rows
     access.apply(VectorSetPut(access.database.id, key, value.form, element, quantized))
+    publish(access, key, [b"VADD", key, *([b"REDUCE", b"%d" % dimension] if dimension else []), *rest])
     if options.attributes is not None:
         access.apply(VectorSetDescribe(access.database.id, key, element, options.attributes))
     return Boolean(is_new)

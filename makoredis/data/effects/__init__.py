@@ -45,6 +45,7 @@ from makoredis.data.effects.filters import (
 from makoredis.data.effects.hashes import HashDelete, HashExpire, HashSet
 from makoredis.data.effects.keys import Delete, MoveValue, PutValue, SetDeadline
 from makoredis.data.effects.lists import ListInsert, ListPop, ListPush, ListRemove, ListSet
+from makoredis.data.effects.published import Published
 from makoredis.data.effects.sets import SetAdd, SetRemove
 from makoredis.data.effects.sketches import CountMinAdd, CountMinCreate, TDigestAdd, TopKCreate, TopKPut
 from makoredis.data.effects.slots import AssignSlots, PutSlotTable
@@ -139,6 +140,7 @@ Effect = Union[  # noqa: UP007 - msgspec reads the union at run time
     TDigestAdd,
     SuggestionPut,
     SuggestionRemove,
+    Published,
 ]
 
 decode_effects = wire_decoder(list[Effect])
@@ -148,6 +150,7 @@ REPLACES_VALUE: frozenset[type] = frozenset({Delete, PutValue, MoveValue, SetStr
 
 WAKES_NOBODY: frozenset[type] = frozenset(
     {
+        Published,
         StreamTrim,
         StreamDelete,
         StreamPutInfo,
@@ -194,6 +197,7 @@ __all__ = [
     "ListRemove",
     "ListSet",
     "MoveValue",
+    "Published",
     "PutDefinition",
     "PutLibrary",
     "PutSlotTable",

@@ -1,7 +1,8 @@
 """A node's part in continuous backup: it takes archivers' holds, and hands out committed log entries.
 
 The archiver (`makoredis.admin.archive`) is a client. It sends `MAKO ARCHIVE HOLD` to every node about once a second,
-and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records.
+and `MAKO ARCHIVE READ` to any node that has the entries. Requests and replies are `Wire` records. A consumer of the
+change feed (`makoredis.admin.feed`) does the same, more often.
 
 A hold lapses, until the archiver's next request, when the kept log exceeds its bound or the disk runs short.
 Nodes pass their holds on, so one that joins while the archiver is down keeps the log too.
@@ -16,9 +17,9 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import ARCHIVE, RESTORE
+from makoredis.base.levels import ARCHIVE, CHANGE_FEED, RESTORE
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
-from makoredis.cluster.directory.shard_set import ShardSet
+from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.log_files import Range, read_rows
@@ -28,6 +29,9 @@ from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
 from makoredis.storage.log import decode_record
+from makoredis.txn.entries import ClosedEpochs
+from makoredis.txn.state.checkpoint import known_facts
+from makoredis.txn.state.replica import Replica
 from resp.replies import Map, Reply
 
 HOLDS_FILE = "archives"
@@ -35,6 +39,9 @@ SAVE_SECONDS = 30.0
 """How old the positions in that file may be. After a restart, old positions only keep more of the log."""
 LOOK_SECONDS = 0.2
 HOLDS_MAX = 8
+CONSUMERS_MAX = 64
+IDLE_US = 5_000_000
+"""At that limit, a temporary hold that was not renewed for so long makes room."""
 FORGOTTEN_MAX = 64
 """So many retired archives are remembered, or a node that was down would bring their holds back."""
 READ_BYTES = 512 * 1024
@@ -44,6 +51,7 @@ PART_BYTES = 256 << 20
 OTHER_HISTORY = "ERR this node belongs to another cluster than the archive"
 DIVERGED = "ERR this log does not continue the archive's"
 
+_LIMITS = {False: (HOLDS_MAX, "archives"), True: (CONSUMERS_MAX, "consumers")}
 _NORMAL = EntryKind.NORMAL
 _Number = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
@@ -56,6 +64,8 @@ class HoldRequest(Wire):
     """None only asks for the description."""
     id: str = ""
     """Of the archive. An archiver of level 2 sends none."""
+    closes_logs: bool = True
+    wants_facts: bool = False
 
 
 class Description(Wire):
@@ -73,6 +83,12 @@ class Description(Wire):
     """The number of the last recovery from a lost majority, which may have dropped committed entries."""
     backup_wanted_ts: int = 0
     """When this node was last asked for a full backup of the archive."""
+    level: int = ARCHIVE
+    """The active feature level."""
+    clock_ts: int = 0
+    """No transaction that this node has executed or logged is later."""
+    facts: list[ClosedEpochs] = field(default_factory=list)
+    """If they were asked for: all epoch ends that this node knows."""
 
 
 class ReadRequest(Wire):
@@ -118,6 +134,7 @@ class Archives:
         """
         self._node = node
         self._reclaim = reclaim
+        self._config = node.shards.definitions.local[METADATA].space.config
         self._retention = node.keepers.retention
         self._path = node.store.directory.path / HOLDS_FILE
         self._look_due = self._save_due = 0.0
@@ -125,23 +142,48 @@ class Archives:
         self._backup_wanted_ts: dict[str, int] = {}
         self._files = node.keepers.log_files
         self._load()
-        node.shards.roster.is_archived = bool(self._retention.holds)
+        self._note_holds()
         self._saved = self._state()
 
     def info(self) -> dict[str, int]:
         """Fields of INFO. Of several archives the stalest counts; one without a restorable moment counts from 1970."""
-        holds = self._retention.holds.values()
+        holds = [hold for hold in self._retention.holds.values() if not hold.is_consumer]
+        consumers = self._consumers()
         restorable_ms = min((hold.restorable_ts // 1000 for hold in holds), default=0)
         return {
             "archives": len(holds),
             "archive_restorable_ms": restorable_ms,
             "archive_age_ms": max(0, self._node.shards.wall_us // 1000 - restorable_ms) if holds else 0,
             "archive_kept_log_bytes": self._kept_bytes(),
+            "feed_consumers": len(consumers),
+            "feed_lag_ms": max((self._age_ms(hold) for hold in consumers if not hold.lifetime_us), default=0),
         }
 
     def status(self) -> list[tuple[Reply, Reply]]:
         """Fields of MAKO STATUS."""
-        return [(b"archives", [self._archive_status(*pair) for pair in sorted(self._retention.holds.items())])]
+        archives = [pair for pair in sorted(self._retention.holds.items()) if not pair[1].is_consumer]
+        return [
+            (b"archives", [self._archive_status(*pair) for pair in archives]),
+            (b"consumers", [self._consumer_status(hold) for hold in self._consumers()]),
+        ]
+
+    def consumer_lags_ms(self) -> dict[str, int]:
+        """Of the named consumers."""
+        return {hold.location: self._age_ms(hold) for hold in self._consumers() if not hold.lifetime_us}
+
+    def _consumers(self) -> list[Hold]:
+        return [hold for _, hold in sorted(self._retention.holds.items()) if hold.is_consumer]
+
+    def _consumer_status(self, hold: Hold) -> Map:
+        return Map(
+            [
+                (b"name", hold.location.encode()),
+                (b"is_temporary", int(hold.lifetime_us > 0)),
+                (b"lag_ms", self._age_ms(hold)),
+                (b"idle_ms", max(0, self._node.shards.wall_us - hold.placed_us) // 1000),
+                (b"has_lapsed", int(hold.has_lapsed)),
+            ]
+        )
 
     def _archive_status(self, name: str, hold: Hold) -> Map:
         return Map(
@@ -190,7 +232,8 @@ class Archives:
         led = [int(shard) for shard, group in node.shards.groups.items() if group.is_settled()]
         if request.hold is not None:
             self._place(request, request.hold)
-            self._close_logs(led)
+            if request.closes_logs:
+                self._close_logs(led)
         logs = {shard: log for shard in (*node.shards.groups, *self._retention.orphans) if (log := self._log(shard))}
         if request.hold is not None and request.hold.fetched:
             for shard in {file[0] for file in self._files.sizes}:
@@ -199,25 +242,60 @@ class Archives:
         members = sorted(map(int, node.metadata.core.status().configuration.members()))
         recoveries = max(node.identity.lost().values(), default=0)
         wanted_ts = self._backup_wanted_ts.get(request.id, 0)
-        return Description(history, node.settings.id, members, node.shards.slots.set, logs, led, recoveries, wanted_ts)
+        for_feeds = (node.levels.active, self._clock_ts(), known_facts(node.shards.knowledge) * request.wants_facts)
+        known = node.shards.slots.set
+        return Description(history, node.settings.id, members, known, logs, led, recoveries, wanted_ts, *for_feeds)
+
+    def _clock_ts(self) -> int:
+        shards = self._node.shards
+        groups = (*shards.definitions.local.values(), *shards.snapshot.local.values())
+        clocks = [each.clock_ts if isinstance(each, Replica) else each.clock.last for each in groups]
+        return max([shards.wall_us, *clocks])
 
     def _place(self, request: HoldRequest, hold: Hold) -> None:
         holds = self._retention.holds
-        if request.id and self._node.levels.active >= RESTORE:
+        if hold.is_consumer:
+            self._node.levels.require(CHANGE_FEED, "the change feed")
+            name, hold = request.id, changed(hold, location=request.location)
+        elif request.id and self._node.levels.active >= RESTORE:
             name, hold = request.id, changed(hold, location=request.location)
             if name not in holds and request.location in holds:  # its name at the earlier level
                 self._retire(request.location)
         else:
             name, hold = request.location, changed(hold, location="", full_backup_ts=0)
-        if name not in holds and len(holds) >= HOLDS_MAX:
-            raise ClientError(f"ERR this node serves {HOLDS_MAX} archives; drop one with MAKO ARCHIVE FORGET")
+        if name not in holds:
+            self._make_room(hold)
         holds[name] = changed(hold, placed_us=self._next_us(name))
+        self._note_holds()
+
+    def _make_room(self, new: Hold) -> None:
+        """Raises: ClientError."""
+        holds, (limit, kind) = self._retention.holds, _LIMITS[new.is_consumer]
+        alike = {name: hold for name, hold in holds.items() if hold.is_consumer == new.is_consumer}
+        if len(alike) < limit:
+            return
+        idle_us = self._node.shards.wall_us - IDLE_US
+        idle = [(hold.placed_us, name) for name, hold in alike.items() if hold.lifetime_us and hold.placed_us < idle_us]
+        if not idle:
+            raise ClientError(f"ERR this node serves {limit} {kind}; drop one with MAKO ARCHIVE FORGET")
+        for _, name in sorted(idle)[: len(alike) - limit + 1]:
+            del holds[name]
+
+    def _note_holds(self) -> None:
+        holds = self._retention.holds
+        self._node.shards.roster.is_archived = bool(holds)
+        self._config.is_followed = any(hold.is_consumer for hold in holds.values())
+        self._config.is_followed_in_part = any(hold.has_pattern for hold in holds.values())
+
+    def _has_expired(self, hold: Hold) -> bool:
+        return 0 < hold.lifetime_us < self._node.shards.wall_us - hold.placed_us
 
     def _want_backup(self, name: str) -> list[Reply]:
         """Returns the request's timestamp, and the ids of the archives. Their next holds pick the request up."""
         self._node.levels.require(RESTORE, "MAKO ARCHIVE BACKUP")
         holds, now_ts = self._retention.holds, self._node.shards.wall_us
-        ids = [id for id, hold in holds.items() if hold.location and name in ("", id, hold.location)]
+        named = [(id, hold) for id, hold in holds.items() if name in ("", id, hold.location)]
+        ids = [id for id, hold in named if hold.location and not hold.is_consumer]
         if not ids:
             raise ClientError("ERR no such archive has an archiver of this version; `makoctl status` lists them")
         self._backup_wanted_ts.update(dict.fromkeys(ids, now_ts))
@@ -299,8 +377,9 @@ class Archives:
             if at_us > self._changed_us(location):
                 self._drop(location, at_us)
         for location, hold in message.holds.items():
-            if hold.placed_us > self._changed_us(location):
+            if hold.placed_us > self._changed_us(location) and not self._has_expired(hold):
                 self._retention.holds[location] = changed(hold, has_lapsed=False)
+        self._note_holds()
 
     def _changed_us(self, location: str) -> int:
         hold = self._retention.holds.get(location)
@@ -310,7 +389,7 @@ class Archives:
         return max(self._node.shards.wall_us, self._changed_us(location) + 1)
 
     def _forget(self, name: str) -> bool:
-        """By an archive's id or its location."""
+        """By an archive's id or its location, or a consumer's name."""
         names = [each for each, hold in self._retention.holds.items() if name in (each, hold.location or each)]
         if len(names) > 1:
             raise ClientError(f"ERR several archives have this place; name one by its id: {', '.join(names)}")
@@ -326,6 +405,7 @@ class Archives:
     def _drop(self, location: str, at_us: int) -> None:
         self._retention.holds.pop(location, None)
         self._backup_wanted_ts.pop(location, None)
+        self._note_holds()
         if self._node.is_replicated:
             latest = sorted({**self._forgotten_us, location: at_us}.items(), key=lambda pair: pair[1])
             self._forgotten_us = dict(latest[-FORGOTTEN_MAX:])
@@ -334,15 +414,16 @@ class Archives:
 
     def tick(self) -> None:
         retention, now = self._retention, self._node.now()
-        self._node.shards.roster.is_archived = bool(retention.holds)
         if now < self._look_due or not (retention.holds or self._saved.holds or self._files.sizes):
             return
         self._look_due = now + LOOK_SECONDS
+        retention.holds = {name: hold for name, hold in retention.holds.items() if not self._has_expired(hold)}
+        self._note_holds()
         self._release()
         for location, hold in sorted(retention.holds.items(), key=lambda pair: pair[1].restorable_ts):
             if not hold.has_lapsed and (reason := self._reason_to_lapse(hold)):
-                place = hold.location or location
-                console.log("warning", f"the log is no longer kept for the archive {place}: {reason}")
+                holder = f"{'consumer' if hold.is_consumer else 'archive'} {hold.location or location}"
+                console.log("warning", f"the log is no longer kept for the {holder}: {reason}")
                 retention.holds[location] = changed(hold, has_lapsed=True)
                 self._release()
                 self._reclaim()
