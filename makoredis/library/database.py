@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import count
 from random import Random
 from types import EllipsisType
-from typing import Any, Final, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeVar
 
 from redis import Redis
 from redis.connection import parse_url
@@ -29,6 +29,9 @@ from makoredis.library.views import (
     as_bytes,
     table_prefix,
 )
+
+if TYPE_CHECKING:
+    from makoredis.library.changes import ChangeFeed
 
 T = TypeVar("T")
 
@@ -160,6 +163,32 @@ class Database(Table):
     def redis(self, **options: Any) -> Redis:
         """A redis-py client for the same data, with options for its connections, such as `decode_responses`."""
         return self._transport.client(options)
+
+    def changes(
+        self,
+        *,
+        after: str | bytes | None = None,
+        match: Data | None = None,
+        consumer: str | None = None,
+        snapshot: bool = False,
+        node_log_max: int = 1 << 30,
+    ) -> "ChangeFeed":
+        """An endless iterator over the transactions of all shards, as Redis commands (docs/change-feed.md).
+
+        Args:
+            after: the `position` of the last change that was processed. Default: the present.
+            match: a glob pattern for keys.
+            consumer: a name under which the nodes keep the log while the program is down.
+            snapshot: without `after`, deliver the existing keys first.
+            node_log_max: the bytes of log that each node keeps for this consumer.
+
+        Raises: PositionLost, Unavailable, DatabaseError, also while iterating; ValueError for a bad argument.
+        """
+        from makoredis.library.changes import ChangeFeed, subscription  # it loads much of the server
+
+        pattern = None if match is None else as_bytes(match, "match")
+        position = after.decode("latin-1") if isinstance(after, bytes) else after
+        return ChangeFeed(self._transport, subscription(consumer, pattern, node_log_max), position, snapshot=snapshot)
 
     def close(self) -> None:
         """Closes the connections. A database of this process writes what is left and releases its directory."""

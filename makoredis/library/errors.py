@@ -13,5 +13,9 @@ class Unavailable(DatabaseError):
     """No node, or no leader, could be reached. A later retry is safe."""
 
 
+class PositionLost(DatabaseError):
+    """The change feed cannot resume from a position: it is too old, or another cluster's."""
+
+
 class UnknownOutcome(DatabaseError):
     """No node has answered a write in time. All of it took effect, or none of it; read before repeating it."""

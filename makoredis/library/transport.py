@@ -172,6 +172,11 @@ class CommandTransport:
         """A client with other connections than the library's own, so that its SELECT or MULTI affects nothing here."""
         return redis.Redis(connection_pool=self._pool("program", self._current, options))
 
+    def reachable_node(self) -> Options:
+        """How to connect to a node that has just responded. Raises: DatabaseError."""
+        self.call("HELLO", 2, is_write=False)
+        return self._nodes[self._current]
+
     def check_open(self) -> None:
         """Raises: DatabaseError."""
         if self._is_closed:

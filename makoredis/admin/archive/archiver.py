@@ -31,7 +31,7 @@ from makoredis.admin.archive.format import (
 )
 from makoredis.admin.archive.full_backups import Upload
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.archive.nodes import Answers, Nodes
+from makoredis.admin.archive.nodes import REFUSALS, Answers, Nodes
 from makoredis.admin.archive.pruning import last_run, pruned, sweep
 from makoredis.admin.archive.stores import Conflict, Full
 from makoredis.admin.wire import Address, Failed, Refused
@@ -48,7 +48,6 @@ BACKUP_RETRY_SECONDS_MAX = 60.0
 LOG_FACTOR = 10
 LOG_BYTES_MIN = 1 << 30
 """A full backup is also due when the log behind the last has this size, and `LOG_FACTOR` times the backup's."""
-_REFUSALS = ("ERR", "NOAUTH", "NOPERM", "WRONGPASS", "DENIED")
 
 
 @record
@@ -155,7 +154,7 @@ class Archiver:
             except Refused as error:
                 if str(error).startswith(OTHER_HISTORY):
                     raise self._other_history(str(error)) from None
-                if str(error).startswith(_REFUSALS) or time.monotonic() >= deadline:
+                if str(error).startswith(REFUSALS) or time.monotonic() >= deadline:
                     raise
                 if not is_reported:
                     report("warning", f"{error}; retrying")

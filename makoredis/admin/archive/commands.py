@@ -1,4 +1,4 @@
-"""makoctl's commands on archives: `archive`, `archive-status`, `full-backup` and `restore --at`."""
+"""makoctl's commands that follow the logs or read an archive. Those of the change feed are in `feed.commands`."""
 
 import argparse
 import signal
@@ -14,9 +14,10 @@ from makoredis.admin.archive.archiver import Archiver, Policy
 from makoredis.admin.archive.moments import LATEST
 from makoredis.admin.archive.status import status
 from makoredis.admin.backup_tool import Outcome
+from makoredis.admin.feed import commands as feed_commands
 from makoredis.admin.wire import Address, Failed
 
-COMMANDS = ("archive", "archive-status", "full-backup")
+COMMANDS = ("archive", "archive-status", "full-backup", *feed_commands.COMMANDS)
 _PLACE = arguments.ARCHIVE_FORMS
 
 
@@ -40,6 +41,7 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser], restore_pars
     restore_parser.add_argument("--at", type=arguments.moment, metavar="TIME", help=at)
     for parser in (archive, shown, restore_parser):
         parser.add_argument("--key-file", metavar="FILE", help="the key that the archive is encrypted with")
+    feed_commands.add_parsers(add)
 
 
 def is_meant(options: argparse.Namespace) -> bool:
@@ -52,11 +54,13 @@ def is_meant(options: argparse.Namespace) -> bool:
 
 def status_lines(status: Outcome) -> list[str]:
     """For `makoctl status`."""
-    return overview.status_lines(status)
+    return [*overview.status_lines(status), *feed_commands.status_lines(status)]
 
 
 def run(address: Address, options: argparse.Namespace) -> Outcome:
     """Raises: Failed, Refused, OSError."""
+    if options.command in feed_commands.COMMANDS:
+        return feed_commands.run(address, options)
     if options.command == "full-backup":
         return overview.full_backup(address, options.name, options.timeout, waits=not options.no_wait)
     if options.command == "restore" and options.at is None:

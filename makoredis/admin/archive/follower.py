@@ -7,6 +7,7 @@ matter which replica has them, or whether that one still leads.
 
 import time
 from collections import deque
+from collections.abc import Callable
 
 from makoredis.admin.archive.format import Cursor, Flush, Position, Segment
 from makoredis.admin.archive.nodes import Answers, Link, is_complete
@@ -16,7 +17,7 @@ from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.state.log_retention import Hold
 from makoredis.data.effects import FlushDatabase
 from makoredis.server.transfer.archives import DIVERGED, Entries, ReadRequest
-from makoredis.txn.entries import ClosedEpochs, decode_payload
+from makoredis.txn.entries import ClosedEpochs, EntryPayload, decode_payload
 
 SEGMENT_BYTES = 8 << 20
 """No more is fetched for one segment, which bounds the archiver's memory."""
@@ -24,6 +25,10 @@ GAP_SECONDS = 30.0
 """How long a member that is down is waited for, if only it can still have some entries."""
 GAP_SECONDS_MIN = 2.0
 """The same when all members respond: a replica may be starting."""
+
+
+Visit = Callable[[int, EntryPayload, int], None]
+"""Takes a group, one of its entries, and the size of that."""
 
 
 class Gap(Exception):
@@ -64,19 +69,31 @@ def hold_at(cursor: Cursor | None, bytes_max: int, ts: int) -> Hold:
 class Follower:
     """Between two rounds it remembers only since when entries are missing."""
 
-    def __init__(self) -> None:
+    def __init__(self, round_bytes: int = SEGMENT_BYTES, visit: Visit | None = None) -> None:
+        """
+        Args:
+            visit: sees each entry, in the order of its log.
+        """
+        self._round_bytes = round_bytes
+        self._visit = visit
         self._missing_since: dict[int, float] = {}
 
-    def fetch(self, history: str, cursor: Cursor, end_ts: int, answers: Answers) -> Fetched:
-        """One round. Raises: Gap."""
+    def fetch(self, history: str, cursor: Cursor, end_ts: int, answers: Answers, *, is_full: bool = False) -> Fetched:
+        """One round.
+
+        Args:
+            is_full: read only the groups that hold `end_ts` back.
+        Raises: Gap.
+        """
         if max(each.recoveries for each in answers.values()) > cursor.recoveries:
             raise Gap("the cluster was recovered from a lost majority")
-        known, round_ = newest_set(answers), _Round(cursor)
+        known, round_ = newest_set(answers), _Round(cursor, self._visit)
         positions = round_.positions
         positions.update({shard: Position(0) for shard in range(cursor.last_shard + 1, known.last + 1)})
         # The group that is furthest behind goes first, so none starves.
-        queue = deque(sorted(positions, key=lambda shard: positions[shard].closed_ts))
-        while queue and round_.size < SEGMENT_BYTES:
+        wanted = [shard for shard, position in positions.items() if not is_full or position.closed_ts <= end_ts]
+        queue = deque(sorted(wanted, key=lambda shard: positions[shard].closed_ts))
+        while queue and round_.size < self._round_bytes:
             shard = queue.popleft()
             entries = _read(history, shard, positions[shard], answers)
             if entries is not None:
@@ -105,7 +122,8 @@ class Follower:
 class _Round:
     """What is fetched for one segment."""
 
-    def __init__(self, cursor: Cursor) -> None:
+    def __init__(self, cursor: Cursor, visit: Visit | None) -> None:
+        self._visit = visit
         self.positions = dict(cursor.positions)
         self.set_version = cursor.set_version
         self.entries: dict[int, list[tuple[int, bytes]]] = {}
@@ -120,6 +138,8 @@ class _Round:
             closed_ts = max(closed_ts, entry.closed_ts)
             self.size += len(payload)
             self.facts += entry.facts
+            if self._visit is not None:
+                self._visit(shard, entry, len(payload))
             if any(each.effects for each in entry.transactions):
                 self.entries.setdefault(shard, []).append((index, payload))
             for each in entry.transactions:
@@ -151,7 +171,7 @@ def _read(history: str, shard: int, position: Position, answers: Answers) -> Ent
             return link.read(ReadRequest(history, shard, position.index, position.term))
         except Refused as error:
             if str(error) == DIVERGED:
-                raise Gap(f"{_name(shard)} has lost entries that were archived") from None
+                raise Gap(f"{_name(shard)} has lost entries that were fetched") from None
     return None
 
 

@@ -50,6 +50,20 @@ def read_backup(pieces: Iterator[bytes]) -> tuple[BackupHead, Iterator[tuple[int
     return decoded_head(*next(frames), NotABackup), frames
 
 
+def begin_behind(wire: Wire, history: str, metadata_index: int) -> None:
+    """Begins a backup. It does not say how far its node's metadata replica was, so that is checked beforehand.
+
+    Raises: Refused.
+    """
+    deadline = time.monotonic() + CATCH_UP_SECONDS
+    while (log := describe(wire, history).logs.get(METADATA)) is None or log.last_index < metadata_index:
+        if time.monotonic() >= deadline:
+            raise Refused("its metadata replica is behind")
+        time.sleep(0.05)
+    begin_backup(wire, time.monotonic() + BEGIN_SECONDS)
+    wire.set_timeout(READ_SECONDS)
+
+
 class Upload:
     """One full backup of the newest chain. It must have all that the segments before `first_segment` have."""
 
@@ -67,9 +81,7 @@ class Upload:
         manifest = self._manifest
         wire = Wire(self._address, READ_SECONDS)
         try:
-            self._await_definitions(wire)
-            begin_backup(wire, time.monotonic() + BEGIN_SECONDS)
-            wire.set_timeout(READ_SECONDS)
+            begin_behind(wire, manifest.history, self._positions[METADATA].index)
             head, frames = read_backup(self._uploaded(wire))
             if any(part.index < self._positions.get(part.shard, Position(0)).index for part in head.shards):
                 raise Failed("its replicas are behind the archive")
@@ -83,16 +95,6 @@ class Upload:
         ts = max(head.ts, (head.created_ms + 1) * 1000)  # its definitions and users are of the later time
         chain, first = manifest.chains[-1].number, manifest.next_segment
         return FullBackup(manifest.run, self._number, chain, first, ts, self._pieces, self._bytes, manifest.log_bytes)
-
-    def _await_definitions(self, wire: Wire) -> None:
-        """A backup does not say how far its node's metadata replica was, so that is checked beforehand."""
-        deadline = time.monotonic() + CATCH_UP_SECONDS
-        while time.monotonic() < deadline:
-            log = describe(wire, self._manifest.history).logs.get(METADATA)
-            if log is not None and log.last_index >= self._positions[METADATA].index:
-                return
-            time.sleep(0.05)
-        raise Refused("its metadata replica is behind the archive")
 
     def _uploaded(self, wire: Wire) -> Iterator[bytes]:
         """What the node sends. The archive has all of it when the last item has been taken."""

@@ -1,10 +1,11 @@
-"""The archiver's connections to the members of a cluster (`server.transfer.archives` is the other side)."""
+"""The connections of an archiver or a consumer to the members of a cluster (`server.transfer.archives`)."""
 
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
+from math import inf
 from typing import cast
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
@@ -22,7 +23,13 @@ PAUSE_SECONDS = 5.0
 """After a timeout, a node is left alone for so long."""
 MEMBERS_SECONDS = 10.0
 """Between two looks at the members' addresses, while all members respond."""
+MEMBERS_SECONDS_MIN = 0.5
 THREADS = 16
+REFUSALS = ("ERR", "NOAUTH", "NOPERM", "WRONGPASS", "DENIED")
+"""Errors that no retry cures."""
+
+Report = Callable[[str, str], None]
+"""Takes a level and a line."""
 
 _decode_description: Callable[[bytes], Description] = wire_decoder(Description)
 _decode_entries: Callable[[bytes], Entries] = wire_decoder(Entries)
@@ -31,8 +38,9 @@ _decode_entries: Callable[[bytes], Entries] = wire_decoder(Entries)
 class Link:
     """To one address. It reconnects by itself; requests raise Refused."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, report: Report) -> None:
         self.address = address
+        self._report = report
         self.failure = ""
         """Of the last `HOLD`."""
         self.paused_until = 0.0
@@ -43,6 +51,20 @@ class Link:
     def hold(self, request: HoldRequest) -> Description:
         return _decode_description(self._ask(b"HOLD", wire_encode(request), REPLY_SECONDS))
 
+    def try_hold(self, request: HoldRequest) -> Description | None:
+        """Reports a failure once, and its end."""
+        try:
+            description = self.hold(request)
+        except Refused as error:
+            if not self.failure:
+                self._report("warning", f"{self.address.place}: {error}; retrying")
+            self.failure = str(error)
+            return None
+        if self.failure:
+            self._report("info", f"{self.address.place} responds again")
+        self.failure = ""
+        return description
+
     def read(self, request: ReadRequest) -> Entries:
         seconds = self._slow_group_seconds.get(request.shard, READ_SECONDS)
         try:
@@ -52,16 +74,17 @@ class Link:
                 self._slow_group_seconds[request.shard] = min(4 * seconds, READ_SECONDS_MAX)
             if time.monotonic() >= self._report_due and not str(error).startswith("TRYAGAIN"):
                 self._report_due = time.monotonic() + REPORT_SECONDS
-                report("warning", f"{self.address.place}: the log of group {request.shard} cannot be read: {error}")
+                text = f"the log of group {request.shard} cannot be read: {error}"
+                self._report("warning", f"{self.address.place}: {text}")
             raise
         self._slow_group_seconds.pop(request.shard, None)
         return entries
 
-    def member_addresses(self) -> list[Address]:
+    def member_addresses(self, but: int | None) -> list[Address]:
         wire = Wire(self.address, REPLY_SECONDS)
         try:
             wire.ask(b"HELLO", b"3")
-            nodes = plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))["nodes"]
+            nodes = [node for node in plain(wire.ask(b"MAKO", b"STATUS", b"LOCAL"))["nodes"] if node["id"] != but]
         finally:
             wire.close()
         places = [(self.address.tls and node["client_tls_address"]) or node["client_address"] for node in nodes]
@@ -91,26 +114,30 @@ Answers = dict[Link, Description]
 class Nodes:
     """The address from the command line, and the members that it has named."""
 
-    def __init__(self, seed: Address) -> None:
-        self.seed = Link(seed)
+    def __init__(self, seed: Address, report: Report = report) -> None:
+        self.seed = Link(seed, report)
+        self._report = report
         self.links = {seed.place: self.seed}
-        self._members_due = 0.0
+        self._members_at = -inf
         self._pool = ThreadPoolExecutor(THREADS)
 
     def hold(self, request: HoldRequest) -> Answers:
         """Sends a request to all nodes at once. Returns the descriptions of those that have taken it."""
         links = [link for link in self.links.values() if link.paused_until <= time.monotonic()]
-        replies = self._pool.map(lambda link: _hold(link, request), links)
+        replies = (self._pool.map if len(links) > 1 else map)(lambda link: link.try_hold(request), links)
         answers = {link: reply for link, reply in zip(links, replies) if reply is not None}
-        if answers and (time.monotonic() >= self._members_due or not is_complete(answers)):
-            self._find_members(max(answers, key=lambda link: 0 in answers[link].led))
+        age = time.monotonic() - self._members_at
+        if answers and age >= (MEMBERS_SECONDS if is_complete(answers) else MEMBERS_SECONDS_MIN):
+            self._find_members(answers)
         return answers
 
-    def _find_members(self, asked: Link) -> None:
-        self._members_due = time.monotonic() + MEMBERS_SECONDS
+    def _find_members(self, answers: Answers) -> None:
+        """The seed's node is not reached twice: the address that it announces may be one that only peers can use."""
+        self._members_at = time.monotonic()
+        asked, seed = max(answers, key=lambda link: 0 in answers[link].led), answers.get(self.seed)
         with suppress(Refused):
-            addresses = [self.seed.address, *asked.member_addresses()]
-            links = {each.place: self.links.get(each.place) or Link(each) for each in addresses}
+            addresses = [self.seed.address, *asked.member_addresses(None if seed is None else seed.node)]
+            links = {each.place: self.links.get(each.place) or Link(each, self._report) for each in addresses}
             for place in self.links.keys() - links.keys():
                 self.links[place].close()
             self.links = links
@@ -134,17 +161,3 @@ def is_complete(answers: Answers) -> bool:
     """Whether every member has responded."""
     members = {node for each in answers.values() for node in each.members}
     return members <= {each.node for each in answers.values()}
-
-
-def _hold(link: Link, request: HoldRequest) -> Description | None:
-    try:
-        description = link.hold(request)
-    except Refused as error:
-        if not link.failure:
-            report("warning", f"{link.address.place}: {error}; retrying")
-        link.failure = str(error)
-        return None
-    if link.failure:
-        report("info", f"{link.address.place} responds again")
-    link.failure = ""
-    return description

@@ -6,7 +6,7 @@ downloaded, verified, and sorted by shard into a temporary file.
 
 import os
 from array import array
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 from tempfile import TemporaryFile
 
@@ -21,17 +21,20 @@ from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.backup import NUMBER, BackupHead, ShardPart
 from makoredis.cluster.state.frames import FrameKind
 from makoredis.cluster.state.loading import ShardLoader
-from makoredis.data.effects import DeleteDefinition, DeleteLibrary
+from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import REQUIREPASS, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
-from makoredis.storage.state import decode_row
+from makoredis.storage.state import Row, decode_row
 from makoredis.txn.entries import TransactionRecord, decode_payload
+from makoredis.txn.state.replica import Replica
 from makoredis.txn.state.rows import apply_unless_included
 from makoredis.txn.state.stragglers import vector_of_record
 from makoredis.txn.watermark.tracker import Knowledge
 
 BLOCK_BYTES = 1 << 20
+ROW_BYTES = 100
+"""What a key costs in memory beside its name and its value."""
 _decode_block: Callable[[bytes], list[bytes]] = wire_decoder(list[bytes])
 
 Section = tuple[str, int]
@@ -83,6 +86,17 @@ class Spool:
         self._file.close()
 
 
+def apply_again(definitions: Keyspace, effects: Iterable[Effect]) -> None:
+    """Effects of the metadata group. They replace or delete whole entries, so a backup may have them already."""
+    for effect in effects:
+        if isinstance(effect, DeleteLibrary):
+            definitions.libraries.pop(effect.name, None)
+        elif isinstance(effect, DeleteDefinition):
+            definitions.catalog.pop(effect.name, None)
+        else:
+            effect.apply(definitions)
+
+
 class Replay:
     """Of one moment."""
 
@@ -125,10 +139,8 @@ class Replay:
         return backup
 
     def _download_backup(self, archive: Archive, backup: FullBackup) -> None:
-        self._spool.clear()
-        self._knowledge = Knowledge([])
         try:
-            self.take_backup(self._intact(archive.read_all(backup.piece_names())))
+            self._take_backup(self._intact(archive.read_all(backup.piece_names())))
         except NotABackup as error:
             raise Damaged(f"{archive.location}/{backup.piece_names()[0]}: {error}") from None
 
@@ -152,7 +164,14 @@ class Replay:
             self._advance(len(content))
             yield content
 
-    def take_backup(self, pieces: Iterator[bytes]) -> None:
+    def take_backup_alone(self, pieces: Iterator[bytes]) -> None:
+        """In place of `download`. The moment is then the backup's own. Raises: NotABackup."""
+        self._take_backup(pieces)
+        self._ts = self.head.ts
+
+    def _take_backup(self, pieces: Iterator[bytes]) -> None:
+        self._spool.clear()
+        self._knowledge = Knowledge([])
         self.head, frames = read_backup(pieces)
         self._parts = {part.shard: part for part in self.head.shards}
         self._knowledge.learn(self.head.facts)
@@ -170,14 +189,45 @@ class Replay:
 
     def keyspace(self, shard: int) -> Keyspace:
         """One shard's keys."""
-        space, part = Keyspace(self.head.databases), self._parts.get(shard)
-        loader = ShardLoader(shard, space, b"" if part is None else part.blob)
-        for row in self._items(("rows", shard)):
-            loader.put(decode_row(row))
-        replica = loader.replica(self._knowledge)
+        replica = self._loaded(shard, self._rows(shard))
+        return self._replayed(replica, self._records(replica.unsettled(), shard))
+
+    def pieces(self, shard: int) -> Iterator[Keyspace]:
+        """The same, a few keys at a time. Only the keys that the log changes are in memory together."""
+        changed: set[bytes] = set()
+        on_databases: list[TransactionRecord] = []
+        for record in self._records(self._loaded(shard, []).unsettled(), shard):
+            changed.update(effect.key for effect in record.effects if effect.key is not None)
+            effects: list[Effect] = [effect for effect in record.effects if effect.key is None]
+            on_databases += [TransactionRecord(record.ts, effects)] if effects else []
+        replica = self._loaded(shard, (row for row in self._rows(shard) if row[2] in changed))
+        yield self._replayed(replica, self._records(replica.unsettled(), shard))
+        del replica
+        rows: list[Row] = []
+        size = 0
+        for row in self._rows(shard):
+            if size >= BLOCK_BYTES and row[2] != rows[-1][2]:  # a large value has several rows
+                yield self._replayed(self._loaded(shard, rows), on_databases)
+                rows, size = [], 0
+            if row[2] not in changed:
+                rows.append(row)
+                size += ROW_BYTES + len(row[2]) + len(row[-1])
+        yield self._replayed(self._loaded(shard, rows), on_databases)
+
+    def _rows(self, shard: int) -> Iterator[Row]:
+        return map(decode_row, self._items(("rows", shard)))
+
+    def _loaded(self, shard: int, rows: Iterable[Row]) -> Replica:
+        part = self._parts.get(shard)
+        loader = ShardLoader(shard, Keyspace(self.head.databases), b"" if part is None else part.blob)
+        for row in rows:
+            loader.put(row)
+        return loader.replica(self._knowledge)
+
+    def _replayed(self, replica: Replica, records: Iterable[TransactionRecord]) -> Keyspace:
         # A shard that the backup lacks was added later, or it was removed before and its keys are in the others.
-        after_ts = self.head.ts if part is None else -1
-        for record in self._records(replica.unsettled(), shard):
+        space, after_ts = replica.space, -1 if replica.shard in self._parts else self.head.ts
+        for record in records:
             if record.ts > max(after_ts, replica.rows_ts):
                 for effect in record.effects:
                     effect.apply(space)
@@ -187,21 +237,12 @@ class Replay:
         return space
 
     def definitions(self) -> tuple[Keyspace, Entries]:
-        """The function libraries and the catalog, and the users and parameters.
-
-        The log may begin before the backup's values. Its effects replace or delete whole entries, so that is harmless.
-        """
+        """The function libraries and the catalog, and the users and parameters."""
         space = Keyspace(1)
         space.libraries.update(self.head.libraries)
         space.catalog.update(self.head.catalog)
         for record in self._records([], METADATA):
-            for effect in record.effects:
-                if isinstance(effect, DeleteLibrary):
-                    space.libraries.pop(effect.name, None)
-                elif isinstance(effect, DeleteDefinition):
-                    space.catalog.pop(effect.name, None)
-                else:
-                    effect.apply(space)
+            apply_again(space, record.effects)
         logged = space.by_id[0].get(SETTINGS_KEY)
         entries = decode_settings(logged).entries if isinstance(logged, bytes) else self.head.settings
         return space, {key: value for key, value in entries.items() if key != REQUIREPASS}

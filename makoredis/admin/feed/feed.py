@@ -1,0 +1,331 @@
+"""One consumer of the change feed.
+
+It is a client of every node, as the archiver is. A round renews its hold, fetches the new entries, and releases the
+transactions up to the timestamp at which all logs are closed. Idle logs are closed on request, which costs each an
+empty entry, so that is asked for only while a transaction waits, and for progress.
+"""
+
+import re
+import secrets
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from math import inf
+from threading import Event
+from typing import cast
+
+from makoredis.admin.archive.archive import Stopped
+from makoredis.admin.archive.follower import Follower, Gap, first_cursor, hold_at
+from makoredis.admin.archive.format import Cursor
+from makoredis.admin.archive.full_backups import begin_behind
+from makoredis.admin.archive.nodes import REFUSALS, Answers, Nodes, Report, is_complete
+from makoredis.admin.archive.replay import Replay, Spool, apply_again
+from makoredis.admin.backup_file import NotABackup
+from makoredis.admin.feed.core_types import Command
+from makoredis.admin.feed.position import Logs, logs_text, parse_position, position_text
+from makoredis.admin.feed.timeline import Item, Timeline
+from makoredis.admin.feed.translation import NotPublished, commands_of, in_databases, steps_of
+from makoredis.admin.wire import Address, Failed, Refused, Wire
+from makoredis.base.levels import CHANGE_FEED
+from makoredis.base.record import changed, record
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.commands.glob import matcher
+from makoredis.data.keyspace import Keyspace
+from makoredis.server.transfer.archives import OTHER_HISTORY, HoldRequest
+
+ROUND_SECONDS = 0.025
+IDLE_ROUND_SECONDS = 0.05
+PROGRESS_SECONDS = 1.0
+"""After so long without a change, an item without commands carries the position."""
+ROUND_BYTES = 1 << 20
+WAITING_BYTES_MAX = 4 << 20
+"""Of transactions that wait for other logs. Beyond it, only those logs are read."""
+HOLD_BEHIND_SECONDS = 10.0
+"""The hold trails the consumer by so long, so a position need not be stored at once."""
+TEMPORARY_US = 300_000_000
+"""The lifetime of the hold of a consumer without a name."""
+LOG_BYTES_DEFAULT = 1 << 30
+MEMBERS_SECONDS = 2.0
+"""A new feed waits so long for all members to take its hold."""
+_NAME = re.compile(r"\w[\w.:-]{0,63}", re.ASCII)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Lost(Failed):
+    """The feed cannot go on from its position."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"{reason}; start again with a snapshot, and name the consumer so that nodes keep the log")
+
+
+class Unreachable(Failed):
+    """No node has responded in time."""
+
+
+@record
+class Change:
+    """One or more whole transactions."""
+
+    position: str | None
+    """The feed resumes behind this change from here. None within a snapshot, which cannot be resumed."""
+    ts: int
+    """Unix microseconds."""
+    commands: list[Command]
+
+    @property
+    def time(self) -> datetime:
+        return _EPOCH + timedelta(microseconds=self.ts)
+
+
+@record
+class Subscription:
+    consumer: str | None = None
+    """None: the hold is temporary."""
+    match: bytes | None = None
+    log_bytes: int = LOG_BYTES_DEFAULT
+
+
+def consumer_name(text: str) -> str:
+    """Raises: ValueError."""
+    if not _NAME.fullmatch(text):
+        raise ValueError(f"{text[:70]!r} is not a consumer's name: up to 64 letters, digits and the characters _.:-")
+    return text
+
+
+class Feed:
+    """Not thread-safe, but for `stop`. Its methods raise Failed, Refused and Stopped."""
+
+    def __init__(self, address: Address, subscription: Subscription, patience_seconds: float, report: Report) -> None:
+        self.stop = Event()
+        self.patience_seconds = patience_seconds
+        """For how long no node may respond."""
+        self.position = ""
+        """Behind all that was returned."""
+        self._subscription = subscription
+        self._name = subscription.consumer or f"~{secrets.token_hex(4)}"
+        self._wanted = None if subscription.match is None else matcher(subscription.match)
+        self._nodes = Nodes(address, report)
+        self._history = ""
+        self._trail: deque[tuple[float, Cursor]] = deque()
+        """Resume points, each with when it was first handed out. The first is held."""
+        self._needs_facts = True
+        self._round_due = self._close_due = self._progress_due = self._renewed_at = 0.0
+        self._failing_since = inf
+        self._ready: list[Item] = []
+        """Released, and not returned yet."""
+        self.ts = 0
+        self._logs = ""
+        """Of `position`."""
+        self._timeline: Timeline
+        self._follower: Follower
+
+    def start(self, after: str | None) -> None:
+        """Behind a position; without one, with every transaction that begins after the call. Raises: ValueError too."""
+        ts, logs = (0, None) if after is None else parse_position(after)
+        self._history = "" if logs is None else logs.history
+        self.check_cluster()
+        ts, cursor = self._present() if logs is None else (ts, logs.cursor)
+        self._timeline = Timeline(ts, cursor)
+        self._follower = Follower(ROUND_BYTES, self._timeline.take)
+        self._move_to(ts, cursor)
+        self._round()
+        deadline = time.monotonic() + self.patience_seconds
+        while after is None and min(each.closed_ts for each in self._timeline.fetched.positions.values()) < ts:
+            if time.monotonic() > deadline:
+                raise Unreachable("the feed cannot start while a shard has no leader; see `makoctl status`")
+            self._close_due = 0.0
+            self._round()
+        self._progress_due = time.monotonic() + PROGRESS_SECONDS
+
+    def poll(self) -> list[Change]:
+        """The changes of one round, which may be none. The call acknowledges all earlier ones."""
+        if not self._ready:
+            self._round()
+        items, self._ready = self._ready, []
+        changes: list[Change] = []
+        for ts, effects in items:
+            try:
+                commands = commands_of(effects, self._wanted)
+            except NotPublished as error:
+                raise Lost(f"the position is too old: {error.args[0]!r} has changed while it was not held") from None
+            if commands:
+                changes.append(Change(position_text(ts, self._logs), ts, commands))
+        self._move_to(self._timeline.ts, self._timeline.resume_point())
+        if not changes and time.monotonic() >= self._progress_due:
+            changes.append(Change(self.position, self.ts, []))
+        if changes:
+            self._progress_due = time.monotonic() + PROGRESS_SECONDS
+        return changes
+
+    def renew(self) -> None:
+        """Keeps the hold alive while the consumer is busy."""
+        if self.stop.is_set():
+            raise Stopped
+        if time.monotonic() - self._renewed_at >= PROGRESS_SECONDS:
+            self._hold(closes_logs=False)
+
+    def close(self) -> None:
+        self._nodes.close()
+
+    # -- the start
+
+    def check_cluster(self) -> None:
+        """A node of an earlier release would take the hold for an archive's."""
+        while not (answers := self._ask(HoldRequest(self._history, "", None))):
+            self._pause(IDLE_ROUND_SECONDS)
+        if max(each.level for each in answers.values()) < CHANGE_FEED:
+            raise Failed("the change feed needs feature level 3: upgrade all nodes, and run `makoctl finalize`")
+        self._history = next(iter(answers.values())).history
+
+    def _present(self) -> tuple[int, Cursor]:
+        """A timestamp, and the ends of the logs, which have nothing later."""
+        began, self.ts = time.monotonic(), time.time_ns() // 1000
+        while True:
+            answers, waited = self._hold(closes_logs=False), time.monotonic() - began
+            if answers and (is_complete(answers) or waited >= MEMBERS_SECONDS) and (cursor := first_cursor(answers)):
+                return max(each.clock_ts for each in answers.values()), cursor
+            if waited >= max(self.patience_seconds, MEMBERS_SECONDS):
+                raise Unreachable("the feed cannot start: no replica of some shard responds; see `makoctl status`")
+            self._pause(IDLE_ROUND_SECONDS)
+
+    # -- a round
+
+    def _round(self) -> None:
+        self._pause(self._round_due - time.monotonic())
+        timeline, began = self._timeline, time.monotonic()
+        closes_logs = timeline.waiting_bytes > 0 or began >= self._close_due
+        if closes_logs:
+            self._close_due = began + PROGRESS_SECONDS / 2
+        answers, self._round_due = self._hold(closes_logs=closes_logs), began + IDLE_ROUND_SECONDS
+        if not answers or not self._has_facts(answers) or not (closes_logs or _has_news(answers, timeline.fetched)):
+            return
+        self._history = next(iter(answers.values())).history
+        is_full, end_ts = timeline.waiting_bytes > WAITING_BYTES_MAX, timeline.ts
+        try:
+            fetched = self._follower.fetch(self._history, timeline.fetched, end_ts, answers, is_full=is_full)
+        except Gap as gap:
+            raise Lost(f"the position is too old: {gap}") from None
+        timeline.learn(fetched.segment.facts)
+        self._ready += timeline.advance(fetched.cursor, fetched.segment.end_ts)
+        if fetched.has_more or (timeline.waiting_bytes and not closes_logs):
+            self._round_due = began
+        elif timeline.waiting_bytes or self._ready:
+            self._round_due = began + ROUND_SECONDS
+
+    def _has_facts(self, answers: Answers) -> bool:
+        """An epoch end before the position can void a transaction behind it. A node with that entry knows the end."""
+        if self._needs_facts:
+            for each in answers.values():
+                self._timeline.learn(each.facts)
+            self._needs_facts = not is_complete(answers) and not all(
+                any(shard in each.logs and each.logs[shard].last_index >= at.index for each in answers.values())
+                or any(each.shard_set.is_removed(shard) for each in answers.values())
+                for shard, at in self._timeline.fetched.positions.items()
+            )
+        return not self._needs_facts
+
+    def _move_to(self, ts: int, cursor: Cursor) -> None:
+        self.ts, self._logs = ts, logs_text(Logs(self._history, cursor))
+        self.position = position_text(ts, self._logs)
+        now, trail = time.monotonic(), self._trail
+        while len(trail) > 1 and trail[1][0] <= now - HOLD_BEHIND_SECONDS:
+            trail.popleft()
+        if not trail or now - trail[-1][0] >= PROGRESS_SECONDS:
+            trail.append((now, cursor))
+
+    def _hold(self, *, closes_logs: bool) -> Answers:
+        subscription, self._renewed_at = self._subscription, time.monotonic()
+        hold = hold_at(self._trail[0][1] if self._trail else None, subscription.log_bytes, self.ts)
+        lifetime_us = 0 if subscription.consumer else TEMPORARY_US
+        hold = changed(hold, is_consumer=True, lifetime_us=lifetime_us, has_pattern=self._wanted is not None)
+        id = f"consumer {self._name}"
+        return self._ask(HoldRequest(self._history, self._name, hold, id, closes_logs, self._needs_facts))
+
+    def _ask(self, request: HoldRequest) -> Answers:
+        """Empty while the nodes fail in ways that may pass."""
+        answers = self._nodes.hold(request)
+        if answers:
+            self._failing_since = inf
+            return answers
+        failures = [link.failure for link in self._nodes.links.values()]
+        if all(text.startswith(OTHER_HISTORY) for text in failures):
+            raise Lost(f"the position is of another cluster: this one is{failures[0].removeprefix(OTHER_HISTORY)[1:]}")
+        if refusal := next((text for text in failures if text.startswith(REFUSALS)), None):
+            raise Refused(refusal)
+        self._failing_since = min(self._failing_since, time.monotonic())
+        if time.monotonic() - self._failing_since >= self.patience_seconds:
+            self._failing_since = inf
+            raise Unreachable(failures[0])
+        return answers
+
+    def _pause(self, seconds: float) -> None:
+        if self.stop.wait(max(0.0, seconds)):
+            raise Stopped
+
+    # -- the snapshot
+
+    def snapshot_changes(self) -> Iterator[Change]:
+        """`snapshot` as one change for each key. The last change has no commands, and the position."""
+        for space in self.snapshot():
+            for step in steps_of(space, self._wanted):
+                self.renew()
+                yield Change(None, self.ts, in_databases([step]))
+        yield Change(self.position, self.ts, [])
+
+    def snapshot(self) -> Iterator[Keyspace]:
+        """The definitions, and then all keys in pieces, as of one moment. It follows `start(None)`.
+
+        The feed goes on from that moment. Raises: OSError too, of the temporary file.
+        """
+        with closing(Spool()) as spool:
+            replay = Replay(spool, 0, lambda size: self.renew())
+            self._download(replay)
+            definitions = replay.definitions()[0]
+            self._skip_to(replay.head.ts, definitions)
+            yield definitions
+            for shard in replay.shards():
+                yield from replay.pieces(shard)
+
+    def _download(self, replay: Replay) -> None:
+        """A backup that is not older than the feed's start. After a failure, another node is asked."""
+        deadline, attempt = time.monotonic() + self.patience_seconds, 0
+        while True:
+            able = [link for link, each in self._hold(closes_logs=True).items() if METADATA in each.logs]
+            try:
+                address = able[attempt % len(able)].address if able else self._nodes.seed.address
+                with closing(Wire(address)) as wire:
+                    begin_behind(wire, self._history, self._trail[0][1].positions[METADATA].index)
+                    replay.take_backup_alone(self._pieces(wire))
+                if replay.head.ts >= self.ts:
+                    return
+            except (Refused, NotABackup) as error:
+                if str(error).startswith(("NOPERM", "NOAUTH", "WRONGPASS")) or time.monotonic() > deadline:
+                    raise Refused(f"the snapshot has failed: {error}") from None
+            attempt += 1
+            self._pause(min(attempt * IDLE_ROUND_SECONDS, PROGRESS_SECONDS))
+
+    def _pieces(self, wire: Wire) -> Iterator[bytes]:
+        """It ends without MAKO BACKUP END, which would count as a backup for the alert on their age."""
+        while data := cast(bytes, wire.ask(b"MAKO", b"BACKUP", b"READ")):
+            self.renew()
+            yield data
+
+    def _skip_to(self, ts: int, definitions: Keyspace) -> None:
+        """Drops the transactions that a backup has. Its definitions may be older, and get those changes."""
+        while True:
+            for _, effects in (item for item in self._ready if item[0] <= ts):
+                apply_again(definitions, effects.get(METADATA, ()))
+            self._ready = [item for item in self._ready if item[0] > ts]
+            if self._timeline.ts >= ts:
+                break
+            self._move_to(self._timeline.ts, self._timeline.resume_point())
+            self._close_due = 0.0
+            self._round()
+        self.ts, self.position = ts, position_text(ts, self._logs)
+
+
+def _has_news(answers: Answers, fetched: Cursor) -> bool:
+    logs = (pair for each in answers.values() for pair in each.logs.items())
+    return any(shard in fetched.positions and log.last_index > fetched.positions[shard].index for shard, log in logs)

@@ -1,0 +1,308 @@
+"""`makoctl serve-replicas`: the master's side of Redis's replication protocol (PSYNC).
+
+Each full resynchronization starts a *history*: a feed of its own, with a replication id and offsets from 0. The bytes
+that its replica has not acknowledged stay in memory. When the link breaks, the feed pauses and the nodes keep the log,
+so a partial resynchronization needs no backlog beyond that.
+"""
+
+import argparse
+import hmac
+import ipaddress
+import os
+import secrets
+import signal
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from tempfile import TemporaryFile
+from typing import IO, TypeVar
+
+import trio
+
+from makoredis.admin.archive.archive import Stopped, report
+from makoredis.admin.feed.feed import TEMPORARY_US, Feed, Subscription, Unreachable
+from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
+from makoredis.admin.wire import Address, Failed, Refused
+from makoredis.base.addresses import address_text
+from resp.parser import RequestParser
+
+HISTORIES_MAX = 16
+UNACKNOWLEDGED_BYTES_MAX = 64 << 20
+"""Then the feed waits for the replica, which acknowledges once a second."""
+HANDSHAKE_SECONDS = 10.0
+SILENCE_SECONDS = 60.0
+"""Redis's own default for `repl-timeout`."""
+KEEPALIVE_SECONDS = 1.0
+PIECE_BYTES = 1 << 20
+_BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, EOFError)
+
+T = TypeVar("T")
+
+
+class _Link:
+    """One connection of a replica."""
+
+    def __init__(self, stream: trio.abc.Stream, name: str) -> None:
+        self.name = name
+        self._stream = stream
+        self._parser = RequestParser(authenticated=False)
+        """Its limits for unknown clients are ample for a replica, and it returns one request at a time."""
+
+    async def send(self, data: bytes) -> None:
+        for at in range(0, len(data), PIECE_BYTES):
+            with trio.fail_after(SILENCE_SECONDS):
+                await self._stream.send_all(data[at : at + PIECE_BYTES])
+
+    async def request(self) -> list[bytes]:
+        """Raises: EOFError."""
+        requests = self._parser.parse()
+        while not requests:
+            data = b"" if self._parser.broken else await self._receive()
+            if not data:
+                raise EOFError
+            requests = self._parser.parse(data)
+        return requests[0]
+
+    async def _receive(self) -> bytes:
+        """A replica that loads its file sends line breaks, which count as signs of life."""
+        with trio.fail_after(SILENCE_SECONDS):
+            return bytes(await self._stream.receive_some())
+
+
+class _History:
+    def __init__(self, feed: Feed) -> None:
+        self.id = secrets.token_hex(20)
+        self.feed = feed
+        self.acknowledged = 0
+        self.backlog = bytearray()
+        """The bytes behind that offset."""
+        self.link: trio.CancelScope | None = None
+        self.turn = trio.Lock()
+        """A replica may come back before its old link is known to be broken."""
+        self.used_at = trio.current_time()
+
+    def acknowledge(self, offset: int) -> bool:
+        """Returns False for an offset that the backlog does not have."""
+        if not 0 <= offset - self.acknowledged <= len(self.backlog):
+            return False
+        del self.backlog[: offset - self.acknowledged]
+        self.acknowledged = offset
+        return True
+
+
+class _Master:
+    def __init__(self, address: Address, options: argparse.Namespace, scope: trio.CancelScope) -> None:
+        self.failure: Failed | None = None
+        self._new_feed = partial(Feed, address, Subscription(log_bytes=options.node_log_max), options.timeout, report)
+        self._password = os.fsencode(options.replica_password)
+        self._forms = ReplicaForms(options.replica_version, skips=options.skip_unsupported)
+        self._tls = _tls(options)
+        self._scope = scope
+        self._histories: dict[str, _History] = {}
+
+    def stop(self) -> None:
+        for history in self._histories.values():
+            history.feed.stop.set()
+        self._scope.cancel()
+
+    async def serve(self, socket: trio.SocketStream) -> None:
+        stream = socket if self._tls is None else trio.SSLStream(socket, self._tls, server_side=True)
+        try:
+            link = _Link(stream, address_text(*socket.socket.getpeername()[:2]))
+            with trio.fail_after(HANDSHAKE_SECONDS):
+                id, offset = await self._handshake(link)
+        except (*_BROKEN, OSError):
+            return
+        try:
+            await self._replicate(link, id, offset)
+        except* Unsupported as group:
+            self.failure = Failed(_text(group))
+            self.stop()
+        except* (Failed, Refused, OSError) as group:
+            report("warning", f"replica {link.name}: {_text(group)}")
+        except* _BROKEN:
+            report("info", f"replica {link.name}: the link is broken")
+        except* Stopped:
+            pass
+
+    async def _handshake(self, link: _Link) -> tuple[str, int]:
+        """Returns the history that the replica has, and how much of it."""
+        is_known = not self._password
+        while True:
+            name, *words = await link.request()
+            name, reply = name.upper(), b"+OK"
+            if name == b"AUTH":
+                is_known = not self._password or hmac.compare_digest(b"".join(words[-1:]), self._password)
+                reply = b"+OK" if is_known else b"-WRONGPASS invalid username-password pair or user is disabled."
+            elif not is_known:
+                reply = b"-NOAUTH Authentication required."
+            elif name == b"PSYNC" and len(words) == 2:
+                return words[0].decode("latin-1"), _offset(words[1]) - 1
+            elif name != b"REPLCONF":
+                reply = b"+PONG" if name == b"PING" else b"-ERR this port serves only replicas (PSYNC)"
+            await link.send(reply + b"\r\n")
+
+    async def _replicate(self, link: _Link, id: str, offset: int) -> None:
+        known = self._histories.get(id)
+        if known is not None:
+            if known.link is not None:
+                known.link.cancel()
+            async with known.turn:
+                if id in self._histories and known.acknowledge(offset):
+                    report("info", f"replica {link.name}: partial resynchronization")
+                    await link.send(b"+CONTINUE %b\r\n" % id.encode())
+                    return await self._stream(link, known)
+                self._forget(known)
+        if len(self._histories) >= HISTORIES_MAX:
+            if not self._unused():
+                return await link.send(b"-ERR this process serves %d replicas already\r\n" % HISTORIES_MAX)
+            self._forget(min(self._unused(), key=lambda each: each.used_at))
+        history = _History(self._new_feed())
+        self._histories[history.id] = history
+        async with history.turn:
+            try:
+                await self._send_snapshot(link, history)
+            except BaseException:
+                self._forget(history)
+                raise
+            await self._stream(link, history)
+
+    async def sweep(self) -> None:
+        """Drops the histories whose holds have ended."""
+        while True:
+            await trio.sleep(SILENCE_SECONDS)
+            for history in self._unused():
+                if trio.current_time() - history.used_at > TEMPORARY_US / 1e6:
+                    self._forget(history)
+
+    def _unused(self) -> list[_History]:
+        return [each for each in self._histories.values() if not each.turn.locked()]
+
+    def _forget(self, history: _History) -> None:
+        if self._histories.pop(history.id, None) is not None:
+            history.feed.close()
+
+    async def _send_snapshot(self, link: _Link, history: _History) -> None:
+        def write(file: IO[bytes]) -> None:
+            history.feed.start(None)
+            self._forms.write_file(file, history.feed.snapshot())
+
+        report("info", f"replica {link.name}: full resynchronization")
+        await link.send(b"+FULLRESYNC %b 0\r\n" % history.id.encode())
+        with TemporaryFile() as file:
+            await _with_keepalives(link, history.feed, partial(write, file))
+            await link.send(b"$%d\r\n" % file.tell())
+            file.seek(0)
+            while piece := file.read(PIECE_BYTES):
+                await link.send(piece)
+                await trio.to_thread.run_sync(history.feed.renew)
+
+    async def _stream(self, link: _Link, history: _History) -> None:
+        """Until the link breaks or another one takes over."""
+        try:
+            async with trio.open_nursery() as nursery:
+                history.link = nursery.cancel_scope
+                nursery.start_soon(self._send_changes, link, history)
+                while True:
+                    words = await link.request()
+                    if len(words) >= 3 and words[1].upper() == b"ACK":
+                        history.acknowledge(_offset(words[2]))
+        except* (Failed, Refused):
+            self._forget(history)
+            raise
+        finally:
+            history.used_at = trio.current_time()
+
+    async def _send_changes(self, link: _Link, history: _History) -> None:
+        def poll() -> bytes:
+            with suppress(Unreachable):
+                return self._forms.encoded(history.feed.poll())
+            return b""
+
+        await link.send(bytes(history.backlog))
+        while True:
+            if len(history.backlog) > UNACKNOWLEDGED_BYTES_MAX:
+                await trio.to_thread.run_sync(history.feed.renew)
+                await trio.sleep(KEEPALIVE_SECONDS / 10)
+                continue
+            data = await trio.to_thread.run_sync(poll)  # a cancellation waits for it, so the backlog misses nothing
+            history.backlog += data
+            await link.send(data)
+
+
+async def _with_keepalives(link: _Link, feed: Feed, work: Callable[[], None]) -> None:
+    """Runs work on a feed in a thread. Line breaks tell the replica that its file is being made."""
+    done = trio.Event()
+
+    async def keep_alive() -> None:
+        try:
+            while True:
+                with trio.move_on_after(KEEPALIVE_SECONDS):
+                    return await done.wait()
+                await link.send(b"\n")
+        except BaseException:
+            feed.stop.set()
+            raise
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keep_alive)
+        await trio.to_thread.run_sync(work)
+        done.set()
+
+
+def _offset(word: bytes) -> int:
+    return int(word) if word.isdigit() and len(word) < 20 else -1
+
+
+def _text(group: BaseException) -> str:
+    return _text(group.exceptions[0]) if isinstance(group, BaseExceptionGroup) else str(group)
+
+
+def _tls(options: argparse.Namespace) -> ssl.SSLContext | None:
+    """Raises: Failed."""
+    files = [options.replica_cert, options.replica_key, options.replica_cacert]
+    if not any(files):
+        return None
+    if not options.replica_cert:
+        raise Failed("TLS for replicas needs --replica-cert")
+    try:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(options.replica_cert, options.replica_key)
+        if options.replica_cacert:
+            context.load_verify_locations(options.replica_cacert)
+            context.verify_mode = ssl.CERT_REQUIRED
+    except OSError as error:
+        raise Failed(f"{', '.join(filter(None, files))}: {error.strerror or error}") from None
+    return context
+
+
+def serve(address: Address, options: argparse.Namespace) -> None:
+    """Returns at SIGINT or SIGTERM. Raises: Failed, Refused."""
+    feed = Feed(address, Subscription(), options.timeout, report)
+    try:
+        feed.check_cluster()
+    finally:
+        feed.close()
+    trio.run(_serve, address, options)
+
+
+async def _serve(address: Address, options: argparse.Namespace) -> None:
+    place, scope = address_text(options.bind, options.listen_port), trio.CancelScope()
+    master = _Master(address, options, scope)
+    try:
+        listeners = await trio.open_tcp_listeners(options.listen_port, host=options.bind)
+    except OSError as error:
+        raise Failed(f"cannot listen on {place}: {error.strerror or error}") from None
+    is_local = all(ipaddress.ip_address(each.socket.getsockname()[0]).is_loopback for each in listeners)
+    if not (is_local or options.replica_password or options.replica_cacert):
+        raise Failed(f"anybody who reaches {place} would get all data; set --replica-password or --replica-cacert")
+    with scope, trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(master.sweep)
+            nursery.start_soon(trio.serve_listeners, master.serve, listeners)
+            report("info", f"serving replicas on {place}")
+            await anext(signals)
+            master.stop()
+    if master.failure is not None:
+        raise master.failure

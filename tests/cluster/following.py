@@ -1,0 +1,66 @@
+"""What the tests of the change feed share."""
+
+import subprocess
+import sys
+from contextlib import contextmanager
+from itertools import count
+
+import redis
+
+from makoredis.admin.held_deadlines import field_deadlines
+from makoredis.admin.verify import _content
+from makoredis.data.rdb.payload import restore
+from tests.cluster.processes import ROOT
+
+_MARKS = count()
+
+
+@contextmanager
+def makoctl(log_path, *words, stdout=None):
+    with log_path.open("ab") as log:
+        command = [sys.executable, "-m", "makoredis.admin.makoctl", *map(str, words)]
+        process = subprocess.Popen(command, cwd=ROOT, stdout=stdout or log, stderr=log)
+    try:
+        yield process
+    except BaseException as error:
+        error.add_note(f"--- makoctl\n{log_path.read_text()}")
+        raise
+    finally:
+        process.kill()
+        process.communicate()
+
+
+def mark(client):
+    """Writes a value that is new."""
+    value = b"%d" % next(_MARKS)
+    client.set("mark", value)
+    return value
+
+
+def until_now(feed, client):
+    """The changes that have commands, up to a mark that is written now."""
+    last, found = ("SET", b"mark", mark(client)), []
+    for change in feed:
+        found += [change] * bool(change.commands)
+        if last in change.commands:
+            return found
+
+
+def replay(changes, port):
+    with redis.Redis(port=port, single_connection_client=True) as client:
+        client.response_callbacks.clear()
+        for change in changes:
+            for command in change.commands:
+                client.execute_command(*command)
+
+
+def everything(port):
+    """All keys by content, whatever their encoding, with their deadlines; and the number of function libraries."""
+    found = {}
+    with redis.Redis(port=port, single_connection_client=True) as client:
+        for db in (0, 1, 2):
+            client.select(db)
+            for key in client.keys("*"):
+                value = restore(client.dump(key))
+                found[db, key] = (_content(value), field_deadlines(value), client.pexpiretime(key))
+        return found, len(client.function_list())

@@ -1,0 +1,209 @@
+"""A real redis-server as the replica of a cluster. Put another version on the PATH to check that one."""
+
+import re
+import shlex
+import signal
+import socket
+from contextlib import contextmanager, suppress
+from random import Random
+
+import pytest
+import redis
+
+from tests.certificates import Authority
+from tests.cluster.archiving import ctl
+from tests.cluster.following import everything, makoctl, mark
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.proxy import Proxy
+from tests.cluster.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
+from tests.cluster.test_backup import LIBRARY
+from tests.compat.test_rdb_tool import real_server
+from tests.compat.test_replay_every_write import Maker, run_some, write_commands
+from tools.ports import free_ports
+
+pytestmark = pytest.mark.redis
+LONG = pytest.mark.long
+INDIRECT = r"LINSERT|LREM|LTRIM|PF|XTRIM|XCLAIM|XSETID|XGROUP\|CREATE$|ZUNIONSTORE|ZPOPMIN|RENAME$"
+"""Commands whose effects look least like them."""
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("source"), 1, shards=3, disk_ballast_bytes=0).start() as cluster:
+        yield cluster[1]
+
+
+@pytest.fixture
+def node(shared):
+    with shared.client() as client:
+        client.flushall()
+        client.function_flush()
+    return shared
+
+
+@contextmanager
+def serving(folder, node, *options):
+    (port,), log = free_ports(1), folder / "serve.log"
+    log.unlink(missing_ok=True)
+    with makoctl(log, "--port", node.port, "serve-replicas", "--port", port, *options) as process:
+        wait_for(lambda: log.read_text(), "it has started")
+        process.port, process.output = port, log.read_text
+        yield process
+
+
+def port_of(client):
+    return client.get_connection_kwargs()["port"]
+
+
+def catch_up(replica, client):
+    value = mark(client)
+    wait_for(lambda: replica.get("mark") == value, "the replica has caught up")
+
+
+def check_equal(replica, node, context=None):
+    with node.client() as client:
+        catch_up(replica, client)
+    assert everything(port_of(replica)) == everything(node.port), context
+    assert replica.info("stats")["unexpected_error_replies"] == 0, context
+
+
+def run_random_commands(replica, node, seed, between=lambda: None, only=""):
+    """Every write command that Redis documents, with random arguments."""
+    with redis.Redis(port=port_of(replica), protocol=3) as documented:
+        documented.response_callbacks.clear()
+        commands = [each for each in write_commands(documented) if re.match(only, each[0])]
+    for command in commands:
+        between()
+        with node.client(protocol=3) as client:
+            client.response_callbacks.clear()
+            done = run_some(client, Maker(Random(f"{command[0]} {seed}"), [command]))
+        check_equal(replica, node, done)
+
+
+@pytest.fixture
+def without_field_deadlines(monkeypatch):
+    from tests.compat import test_replay_every_write as module
+
+    monkeypatch.setattr(module, "START", [line for line in module.START if not line.startswith("HPEXPIRE")])
+
+
+@pytest.mark.usefixtures("without_field_deadlines")
+@pytest.mark.parametrize(("seed", "only"), [(0, INDIRECT), *(pytest.param(n, "", marks=LONG) for n in (1, 2))])
+def test_every_write_command(tmp_path, node, seed, only):
+    with serving(tmp_path, node) as master, real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+        check_equal(replica, node)
+        run_random_commands(replica, node, seed, only=only)
+        assert master.output().count("full resynchronization") == 1
+
+
+@LONG
+@pytest.mark.usefixtures("without_field_deadlines")
+def test_every_write_command_under_kills_resharding_and_broken_links(tmp_path):
+    rng = Random(1)
+    with Cluster(tmp_path, **SETTINGS).start() as cluster, serving(tmp_path, cluster[2]) as master:
+        steps = iter([("add-shard",), ("reshard", 0, 9000, 4), ("remove-shard", 2)])
+
+        def disturb():
+            chance = rng.random()
+            if chance < 0.05:
+                (node := rng.choice(cluster.nodes[1:])).kill()
+                cluster.start(node)
+            elif chance < 0.1 and (words := next(steps, None)):
+                ctl("-p", cluster[1].port, *words)
+            elif chance < 0.2:
+                replica.client_kill_filter(_type="master")
+
+        with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+            check_equal(replica, cluster[1])
+            run_random_commands(replica, cluster[1], 3, disturb)
+        assert master.output().count("full resynchronization") == 1
+
+
+@LONG
+def test_every_read_has_the_right_total_while_links_break(tmp_path):
+    keys = [f"account:{number}" for number in range(ACCOUNTS)]
+    with Cluster(tmp_path, **SETTINGS).start() as cluster, serving(tmp_path, cluster[1]) as master:
+        proxy = Proxy(master.port)
+
+        def read_until(condition):
+            def is_done():
+                with suppress(redis.BusyLoadingError):
+                    assert sum(map(int, replica.mget(keys))) == ACCOUNTS * BALANCE
+                return condition()
+
+            wait_for(is_done, "the replica goes on")
+
+        with real_server(tmp_path) as replica:
+            with Bank(cluster, 1) as bank:
+                bank.go_on()
+                replica.replicaof("127.0.0.1", proxy.port)
+                wait_for(lambda: replica.info("replication")["master_link_status"] == "up", "the link is up")
+                for fault in (proxy.reset, cluster[1].kill, proxy.reset):
+                    fault()
+                    size = replica.dbsize()
+                    read_until(lambda size=size: replica.dbsize() > size + 100)
+            check_equal(replica, cluster[2])
+        proxy.close()
+        assert [master.output().count(f"{kind} resynchronization") for kind in ("full", "partial")] == [1, 2]
+
+
+def test_the_way_back_of_the_manual(tmp_path, node):
+    block = (ROOT / "docs/moving-from-redis.md").read_text().partition("## Go back to a running Redis")[2]
+    (_, *serve), *steps = [shlex.split(line, comments=True) for line in re.findall(r"(?m)^\$ (.*)", block)[:5]]
+    with node.client() as client, real_server(tmp_path) as replica:
+        client.mset({f"key:{number}": number for number in range(3000)})
+        client.function_load(LIBRARY)
+        ports = {"6380": node.port, "6379": port_of(replica), "6390": free_ports(1)[0]}
+        with makoctl(tmp_path / "log", *(ports.get(word, word) for word in serve)) as process:
+            for _, _, port, *words in steps:
+                with redis.Redis(port=ports[port]) as server:
+                    words = [ports.get(word, word) for word in words]
+                    wait_for(lambda server=server, words=words: server.execute_command(*words), "the step is done")
+            assert replica.info("replication")["role"] == "master"
+            assert everything(port_of(replica)) == everything(node.port)
+            assert replica.fcall("twice", 0, 21) == 42
+            process.send_signal(signal.SIGTERM)
+            assert process.wait(WAIT_SECONDS) == 0
+
+
+def test_passwords_tls_and_a_broken_link(tmp_path, node):
+    authority = Authority(tmp_path / "authority")
+    (certificate, key), own = authority.issue("master"), authority.parameters("replica")
+    tls = ("--replica-cert", certificate, "--replica-key", key, "--replica-cacert", authority.certificate)
+    with serving(tmp_path, node, "--replica-password", "secret") as master:
+        raw = socket.create_connection(("127.0.0.1", master.port), WAIT_SECONDS)
+        with raw, raw.makefile("rb") as replies:
+            raw.sendall(b"PSYNC ? -1\r\nAUTH wrong\r\nPSYNC ? -1\r\nAUTH secret\r\nGET a\r\n*x\r\n")
+            assert [line.split()[0] for line in replies] == [b"-NOAUTH", b"-WRONGPASS", b"-NOAUTH", b"+OK", b"-ERR"]
+    with serving(tmp_path, node, "--replica-password", "secret", *tls) as master:
+        options = {"masterauth": "secret", "tls-replication": "yes", **own}
+        with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}", **options) as replica:
+            check_equal(replica, node)
+            replica.client_kill_filter(_type="master")
+            check_equal(replica, node)
+        assert [master.output().count(f"{kind} resynchronization") for kind in ("full", "partial")] == [1, 1]
+
+
+@pytest.mark.parametrize("is_early", [pytest.param(True, marks=LONG), False])
+def test_what_the_replica_cannot_take_is_never_skipped_in_silence(tmp_path, node, is_early):
+    def write():
+        client.execute_command("JSON.SET", "document", "$", "1")
+        client.execute_command("HSETEX", "fields", "EX", 9999, "FIELDS", 1, "a", 1)
+
+    for options in ((), ("--skip-unsupported",)):
+        with node.client() as client, serving(tmp_path, node, *options) as master:
+            client.flushall()
+            if is_early:
+                write()
+            with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+                if not is_early:
+                    catch_up(replica, client)
+                    write()
+                if options:
+                    catch_up(replica, client)
+                    assert sorted(replica.keys()) == [b"fields", b"mark"]
+                    assert replica.info("stats")["unexpected_error_replies"] == 0
+                    assert master.output().count("; left out") == 2
+                else:
+                    assert master.wait(WAIT_SECONDS) == 1
+                    assert re.search(r"b'(document|fields)': Redis 7.0 cannot take .*--skip-uns", master.output())

@@ -1,0 +1,54 @@
+"""The order of the change feed, and its positions."""
+
+from typing import get_args
+
+from makoredis.admin.archive.format import Cursor, Position
+from makoredis.admin.feed import core_types, module_types
+from makoredis.admin.feed.timeline import Timeline
+from makoredis.admin.feed.translation import commands_of
+from makoredis.data.effects import AssignSlots, Delete, Effect, FlushDatabase, SetString
+from makoredis.txn.entries import ClosedEpochs, CrossShard, EntryPayload, TransactionRecord
+
+
+def cursor(*indexes):
+    return Cursor({shard: Position(index) for shard, index in enumerate(indexes, 1) if index is not None}, 2, 1, 0)
+
+
+def write(timeline, shard, ts, *effects, depends=()):
+    effects = [SetString(0, each, b"") if isinstance(each, bytes) else each for each in effects]
+    record = TransactionRecord(ts, effects, cross=CrossShard((1, ts), list(depends)) if depends else None)
+    timeline.take(shard, EntryPayload(1, 0, [record]), 10)
+
+
+def keys(items):
+    return [(ts, [command[1] for command in commands_of(effects, None)]) for ts, effects in items]
+
+
+def test_items_are_in_order_whole_and_final():
+    timeline = Timeline(5, cursor(0, 0))
+    write(timeline, 1, 5, b"delivered")
+    write(timeline, 1, 30, b"later")
+    write(timeline, 1, 12, b"one", depends=[(2, 1, 12)])
+    write(timeline, 1, 14, b"void", depends=[(2, 1, 14)])
+    write(timeline, 1, 16, AssignSlots(0, 9, 2), Delete(0, b"moved"))
+    write(timeline, 2, 12, b"two", depends=[(1, 1, 12)])
+    write(timeline, 2, 8, b"first")
+    timeline.learn([ClosedEpochs(2, 0, 1, 13)])
+    assert keys(timeline.advance(cursor(5, 2), 20)) == [(8, [b"first"]), (12, [b"one", b"two"]), (14, []), (16, [])]
+    assert timeline.resume_point() == cursor(0, 2), "the first log has a transaction that is not delivered"
+    assert timeline.advance(cursor(None, 3), 29) == []
+    assert timeline.resume_point() == cursor(0, 3), "also when its shard is removed"
+    assert keys(timeline.advance(cursor(None, 4), 30)) == [(30, [b"later"])]
+    assert timeline.resume_point() == cursor(None, 4) and timeline.waiting_bytes == 0
+
+
+def test_a_write_of_a_shard_that_logged_no_flush_follows_it():
+    first, second = [SetString(0, b"kept", b"")], [SetString(0, b"gone", b""), FlushDatabase(0)]
+    assert commands_of({1: first, 2: second}, None) == [("SET", b"gone", b""), ("FLUSHDB",), ("SET", b"kept", b"")]
+
+
+def test_every_effect_has_a_translation_or_is_published():
+    others = {each.__name__ for each in get_args(Effect) if each not in core_types.EFFECTS | module_types.EFFECTS}
+    published = "SpliceString ListInsert ListRemove StreamTrim VectorSetPut BloomAdd FilterWrite CuckooAdd CuckooRemove"
+    published += " TimeSeriesRemove TimeSeriesTie TopKPut"
+    assert others == {*published.split(), "PutSlotTable", "AssignSlots", "SwapDatabases"}
