@@ -459,13 +459,17 @@ class Reactor:
             session.backlog_bytes = 0
             self._run(session, requests)
         if session.unparsed and session.blocked is None and not (session.backlog or session.close_after_reply):
-            data = session.unparsed.popleft()
-            session.unparsed_bytes -= len(data)
-            self._parse(session, data)
-            if session.unparsed and session.blocked is None:
-                self.clients.defer(partial(self.clients.resume, session))
+            self._parse_more(session)
         if session.has_ended and not session.close_after_reply:
             self._input_ended(session)
+
+    def _parse_more(self, session: Session) -> None:
+        """Takes one piece of what was received while a session was held up. Other clients run between the pieces."""
+        data = session.unparsed.popleft()
+        session.unparsed_bytes -= len(data)
+        self._parse(session, data)
+        if session.unparsed and session.blocked is None:
+            self.clients.defer(partial(self.clients.resume, session))
 
     # -- writing
 
