@@ -487,7 +487,8 @@ class Node(Host):
             for core in self.cores().values():
                 if core.needs_reelection() and self.connectivity.can_elect(core.status().configuration):
                     core.reelect()
-            for level, text in self.reports.look(self.membership.statuses, self.transport.connected(), self.now()):
+            connected, empty = self.transport.connected(), self.identity.empty_nodes()
+            for level, text in self.reports.look(self.membership.statuses, connected, self.now(), empty):
                 console.log(level, text)
         self.full_disk.look(self.now())
         if self.full_disk.refusal is not None and self.is_replicated:

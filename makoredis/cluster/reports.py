@@ -37,16 +37,21 @@ class GroupReports:
         """Whether that was reported, or the node has been a member since it was started."""
 
     def look(
-        self, statuses: Mapping[ShardId, Status], connected: Collection[NodeId], now: float
+        self,
+        statuses: Mapping[ShardId, Status],
+        connected: Collection[NodeId],
+        now: float,
+        empty: Collection[NodeId] = (),
     ) -> list[tuple[str, str]]:
         """Level and text of what there is to be said.
 
         Args:
             statuses: of every group.
             now: monotonic seconds.
+            empty: those of this node and the connected ones that the cluster has not admitted.
         """
         reports = [
-            report for shard, status in statuses.items() for report in self._leader(shard, status, connected, now)
+            report for shard, each in statuses.items() for report in self._leader(shard, each, connected, now, empty)
         ]
         if not all(status.node in status.configuration.voters for status in statuses.values()):
             self._votes = False
@@ -72,7 +77,7 @@ class GroupReports:
                 yield "warning", f"this node is not a member of the cluster ({_list(sorted(members))}); see makoctl add"
 
     def _leader(
-        self, shard: ShardId, status: Status, connected: Collection[NodeId], now: float
+        self, shard: ShardId, status: Status, connected: Collection[NodeId], now: float, empty: Collection[NodeId]
     ) -> Iterable[tuple[str, str]]:
         led_at = self._led_at.setdefault(shard, now)
         if status.leader is not None or not status.configuration.votes(status.node):
@@ -89,7 +94,15 @@ class GroupReports:
                 f"{group_name(shard)} has had no leader for {now - led_at:.0f} s; it needs a majority of nodes "
                 f"{_list(voters)}, and this node reaches {_list(reached)}"
             )
-            if len(reached) > len(voters) // 2:
+            voting = [node for node in reached if node not in empty]
+            if voting and len(voting) <= len(voters) // 2 < len(reached):
+                barred = [node for node in reached if node in empty]
+                lost = [node for node in voters if node not in reached] or barred
+                text += (
+                    f"; without data, {_list(barred)} cannot vote yet; bring back {_list(lost)}, or else run "
+                    f"`makoctl recover --lost {','.join(map(str, lost))}`"
+                )
+            elif len(voting) > len(voters) // 2:
                 text += "; this node may have been removed: run `makoctl status` on another node"
             yield "warning", text
 

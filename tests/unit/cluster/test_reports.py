@@ -126,3 +126,10 @@ def test_a_node_that_starts_outside_of_the_cluster_says_so_after_a_while() -> No
     assert look_at(LEADERLESS_SECONDS + 1, *VOTERS[1:]) == []
     reports = GroupReports()
     assert look_at(0.0) == look_at(LEADERLESS_SECONDS) == [], "it has never heard of a cluster, and waits to be added"
+
+
+def test_an_empty_node_does_not_count_toward_the_majority() -> None:
+    reports, statuses = GroupReports(), {ShardId(0): replace(STATUS, leader=None)}
+    reports.look(statuses, [NodeId(3)], 0.0)
+    ((_, text),) = reports.look(statuses, [NodeId(3)], LEADERLESS_SECONDS, [NodeId(3)])
+    assert text.endswith("1, 3; without data, 3 cannot vote yet; bring back 2, or else run `makoctl recover --lost 2`")
