@@ -9,7 +9,8 @@ from tests.busy_script import busy_loop
 from tests.cluster.processes import Cluster
 
 
-@pytest.mark.parametrize("keys", [[b"k"], pytest.param([b"a", b"b", b"c"], marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("keys", [[b"k"], [b"a", b"b", b"c"]])
 def test_a_client_that_has_shut_down_its_side_is_answered(tmp_path, keys):
     with Cluster(tmp_path, shards=len(keys), election_ms=1000, disk_ballast_bytes=0).start() as cluster:
         cluster.wait_spread()

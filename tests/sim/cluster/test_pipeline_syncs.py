@@ -41,7 +41,9 @@ def entries_for(world: World, client: Client, lines: list) -> int:
 
 
 @pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize(("shards", "is_leader"), [(1, True), (1, False), (3, True)])
+@pytest.mark.parametrize(
+    ("shards", "is_leader"), [pytest.param(1, True, marks=pytest.mark.long), (1, False), (3, True)]
+)
 def test_in_every_mode(shards: int, is_leader: bool, mode: str) -> None:
     world = World(shards=shards)
     process = world.member(leads=is_leader)
