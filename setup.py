@@ -67,7 +67,7 @@ HOT = {
 `*` is a wildcard, which skips `__init__` and `*messages` (msgspec cannot decode compiled records). `-name` excludes.
 """
 FULLY_OPTIMISED = "resp makoredis/base makoredis/server/execute makoredis/server/request"
-"""The groups that earn -O2, with the most instructions per line of C. The others get -O1, in 0.55 of the time."""
+"""The groups that earn -O2, with the most instructions per line of C. The others get -O1, in about half the time."""
 GENERATED = Path("build/c")
 CACHE = Path("build/objects")
 WARNINGS = ("-Wno-all", "-Wno-unknown-attributes", "-Werror=implicit-function-declaration")
