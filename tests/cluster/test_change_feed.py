@@ -7,6 +7,7 @@ import subprocess
 import time
 from base64 import b64decode
 from collections import Counter
+from contextlib import closing
 from datetime import UTC, datetime
 from math import inf
 from random import Random
@@ -14,8 +15,11 @@ from random import Random
 import pytest
 
 import makoredis
+from makoredis.admin.archive.nodes import describe
 from makoredis.admin.feed import feed as feed_module
+from makoredis.admin.feed.position import parse_position
 from makoredis.admin.makoctl import table
+from makoredis.admin.wire import Address, Wire
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, replay, until_now
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
@@ -243,6 +247,9 @@ def test_the_log_is_kept_within_the_bound_and_a_temporary_hold_ends(tmp_path, mo
             assert sum(len(each.commands) for each in until_now(feed, client)) == 61
         write(300)
         wait_for(lambda: "no longer kept for the consumer slow" in node.output(), "the hold lapses")
+        index = parse_position(feed.position)[1].cursor.positions[1].index
+        with closing(Wire(Address(node.host, node.port, "default", ""))) as wire:
+            wait_for(lambda: describe(wire, "").logs[1].base_index > index, "the log is deleted")
         with pytest.raises(makoredis.PositionLost, match=r"too old.*snapshot"):
             until_now(db.changes(after=feed.position, **named), client)
         client.execute_command("MAKO", "ARCHIVE", "FORGET", "slow")
