@@ -1,7 +1,8 @@
 """The deployment that the differential tests talk to, from the environment.
 
 DIFFERENTIAL_SHARDS and DIFFERENTIAL_NODES give its size, and DIFFERENTIAL_REPLICATION_FACTOR places each shard on only
-so many nodes. Clients go to a follower: the one that holds the fewest shards.
+so many nodes. Clients go to a follower: the one that holds the fewest shards. With DIFFERENTIAL_COLD_VALUES=1 the
+nodes drop every value from memory as soon as they may.
 """
 
 import os
@@ -14,11 +15,14 @@ from tests.cluster.processes import Cluster
 SHARDS = int(os.environ.get("DIFFERENTIAL_SHARDS", "1"))
 NODES = int(os.environ.get("DIFFERENTIAL_NODES", "1"))
 FACTOR = int(os.environ.get("DIFFERENTIAL_REPLICATION_FACTOR", "0"))
+PARAMETERS = {"cold-values": "always"} if os.environ.get("DIFFERENTIAL_COLD_VALUES") else {}
 
 
 @contextmanager
 def follower_port(folder: Path, **settings: object) -> Iterator[int]:
     """Starts the cluster, and ends it."""
+    if PARAMETERS:
+        settings["parameters"] = PARAMETERS
     with Cluster(folder, NODES, shards=SHARDS, replication_factor=FACTOR, **settings) as cluster:
         followers = cluster.start().wait_spread().followers()[::-1]
         held = {node.port: node.info("mako")["shards_held"] for node in followers}

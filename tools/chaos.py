@@ -21,6 +21,7 @@ import tempfile
 import time
 from pathlib import Path
 from random import Random
+from typing import cast
 
 from tests.certificates import Authority
 from tests.cluster import bank, disasters, placement_chaos, shards_chaos
@@ -192,6 +193,7 @@ def main() -> int:
     parser.add_argument("--quiesce-ms", type=int, default=0, help="clients rest for so long, now and then")
     parser.add_argument("--tls", action="store_true", help="nodes speak TLS to each other")
     parser.add_argument("--delay-ms", type=int, default=0, help="on each way between nodes, as if they were far apart")
+    parser.add_argument("--cold-values", action="store_true", help="nodes drop every value as soon as they may")
     parser.add_argument("--consensus", choices=("raft", "paxos"), default="raft")
     parser.add_argument("--fast-path", choices=("never", "always", "adaptive"), default="never")
     options = parser.parse_args()
@@ -200,6 +202,8 @@ def main() -> int:
         settings |= {"consensus": options.consensus, "fast_path": options.fast_path}
         if options.tls:
             settings["parameters"] = {**Authority(Path(folder, "authority")).parameters(), "tls-cluster": "yes"}
+        if options.cold_values:
+            settings["parameters"] = {**cast(dict[str, str], settings.get("parameters", {})), "cold-values": "always"}
         return _do(options, settings)
 
 

@@ -8,6 +8,7 @@ from makoredis.data import events, sizes
 from makoredis.data.access import Access
 from makoredis.data.effects import Delete, MoveValue, PutValue
 from makoredis.data.encoding import encode_moved, weight
+from makoredis.data.keyspace import kind_of
 from makoredis.data.values import TYPE_NAMES, TimeSeries, Value
 from resp.replies import OK, Reply, Simple
 
@@ -22,7 +23,7 @@ _TYPE_REPLIES = {kind: Simple(name) for kind, name in TYPE_NAMES.items()}
 def del_(access: Access, *keys: bytes) -> int:
     count = 0
     for key in keys:
-        if access.peek(key) is not None:
+        if access.find(key) is not None:
             access.apply(Delete(access.database.id, key))
             access.database.forget_use(key)
             access.notify(events.GENERIC, b"del", key)
@@ -37,18 +38,18 @@ def unlink(access: Access, *keys: bytes) -> int:
 
 @command("EXISTS", "Determines whether one or more keys exist.")
 def exists(access: Access, *keys: bytes) -> int:
-    return sum(access.peek(key) is not None for key in keys)
+    return sum(access.find(key) is not None for key in keys)
 
 
 @command("TOUCH", "Returns the number of existing keys out of those specified after updating their last access time.")
 def touch(access: Access, *keys: bytes) -> int:
-    return sum(access.get(key) is not None for key in keys)
+    return sum(access.find(key, is_use=True) is not None for key in keys)
 
 
 @command("TYPE", "Determines the type of value stored at a key.")
 def type_(access: Access, key: bytes) -> Reply:
-    value = access.peek(key)
-    return NO_TYPE if value is None else _TYPE_REPLIES[type(value)]
+    value = access.find(key)
+    return NO_TYPE if value is None else _TYPE_REPLIES[kind_of(value)]
 
 
 @command("RENAME", "Renames a key and overwrites the destination.")

@@ -12,6 +12,7 @@ from makoredis.commands.objects import encoding_of
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
+from makoredis.data.keyspace import Cold, Content
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.document import Document
@@ -66,9 +67,11 @@ def memory_usage(access: Access, key: bytes, *options: bytes) -> int | None:
     return string_bytes(len(key)) + _DICT_ENTRY + size
 
 
-def rough_bytes(key: bytes, value: Value, config: DataConfig) -> int:
+def rough_bytes(key: bytes, value: Content, config: DataConfig) -> int:
     """About the same figure, in a time that does not grow with a string, a document or a stream."""
-    if isinstance(value, bytes | bytearray):
+    if isinstance(value, Cold):
+        size = _OBJECT + value.size
+    elif isinstance(value, bytes | bytearray):
         size = _OBJECT + len(value)
     elif isinstance(value, Document):
         size = _OBJECT + 2 * value.text_bytes

@@ -78,7 +78,7 @@ def object_refcount(access: Access, key: bytes) -> int | None:
 
 @command("OBJECT|IDLETIME", "Returns the time since the last access to an object.")
 def object_idletime(access: Access, key: bytes) -> int | None:
-    if access.peek(key) is None:
+    if access.find(key) is None:
         return None
     if access.space.config.counts_uses:
         raise _IDLE_TIME_NOT_TRACKED
@@ -87,7 +87,7 @@ def object_idletime(access: Access, key: bytes) -> int | None:
 
 @command("OBJECT|FREQ", "Returns the logarithmic access frequency counter of an object.")
 def object_freq(access: Access, key: bytes) -> int | None:
-    if access.peek(key) is None:
+    if access.find(key) is None:
         return None
     if not access.space.config.counts_uses:
         raise FREQUENCY_NOT_TRACKED

@@ -14,7 +14,7 @@ from makoredis.commands.glob import matcher, slot_of_pattern
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import ScanOptions, parse_cursor, parse_scan_options
 from makoredis.data.access import Access
-from makoredis.data.keyspace import Slot
+from makoredis.data.keyspace import Slot, kind_of
 from makoredis.data.sampling import random_place
 from makoredis.data.values import TYPE_NAMES
 from makoredis.data.values.scan_dict import ScanDict
@@ -44,7 +44,8 @@ def scan(access: Access, cursor: bytes, *options: bytes) -> list[Any]:
 
 
 def _type_name(access: Access, key: bytes) -> bytes:
-    return TYPE_NAMES.get(type(access.database.get(key)), b"").lower()
+    content = access.database.stored(key)
+    return b"" if content is None else TYPE_NAMES[kind_of(content)].lower()
 
 
 def _scan_slots(access: Access, cursor: int, options: ScanOptions) -> tuple[int, list[bytes]]:

@@ -61,7 +61,7 @@ def _put(access: Access, key: bytes, value: bytes, deadline_ms: int = 0) -> None
     """Sets a string whatever was there before, as SET does."""
     database = access.database
     if database.expires:
-        access.peek(key)
+        access.find(key)
     database.note_use_now(key, access.now_ms)
     effect = SetString(database.id, key, value, deadline_ms)
     if access.notes_new:
@@ -88,7 +88,7 @@ def _set_with_options(access: Access, key: bytes, value: bytes, options: tuple[b
         if condition in COMPARISONS:
             may_set = is_met(condition, operand, access.string(key))
         else:
-            may_set = (access.get(key) is None) is (condition == b"NX")
+            may_set = (access.find(key, is_use=True) is None) is (condition == b"NX")
         if not may_set:
             return None if old is None else bytes(old)
     _put(access, key, value, deadline_ms)
@@ -150,7 +150,7 @@ def _set_expiring(access: Access, key: bytes, value: bytes, keyword: bytes, expi
 
 @command("SETNX", "Set the string value of a key only when the key doesn't exist.")
 def setnx(access: Access, key: bytes, value: bytes) -> int:
-    if access.get(key) is not None:
+    if access.find(key, is_use=True) is not None:
         return 0
     _put(access, key, value)
     return 1
@@ -236,7 +236,7 @@ def mset(access: Access, *pairs: bytes) -> Reply:
 def msetnx(access: Access, *pairs: bytes) -> int:
     if len(pairs) % 2:
         raise wrong_arity("MSETNX")
-    if any(access.get(key) is not None for key in pairs[::2]):
+    if any(access.find(key, is_use=True) is not None for key in pairs[::2]):
         return 0
     _put_all(access, pairs[::2], pairs[1::2])
     return 1
@@ -252,7 +252,7 @@ def msetex(access: Access, key_count: bytes, *rest: bytes) -> int:
         raise SYNTAX_ERROR
     deadline_ms = _new_deadline(access, keyword, expiry, "msetex")
     keys = rest[:end:2]
-    if condition and any((access.get(key) is None) is not (condition == b"NX") for key in keys):
+    if condition and any((access.find(key, is_use=True) is None) is not (condition == b"NX") for key in keys):
         return 0
     for key, value in zip(keys, rest[1:end:2]):
         _put(access, key, value, deadline_ms)

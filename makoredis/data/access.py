@@ -15,7 +15,7 @@ from makoredis.data import events
 from makoredis.data.effects import Delete, Effect, ExchangeDatabases, HashDelete, Undo
 from makoredis.data.effects.base import Forget
 from makoredis.data.key_order import BUILD_STEP_KEYS, KeyOrder, KeyRange, Row
-from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
 
 _NEVER: Final = 1 << 61
@@ -121,6 +121,22 @@ class Access:
         if value is None and self.notes_misses:
             self.notify(events.KEY_MISS, b"keymiss", key)
         return value
+
+    def find(self, key: bytes, *, is_use: bool = False) -> Content | None:
+        """The same as `peek`, or as `get`, but a value that is on disk stays there."""
+        database = self.database
+        if database.cold_count:
+            content = database.stored(key)
+            if isinstance(content, Cold):
+                if not database.is_expired(key, self.now_ms):
+                    if is_use:
+                        database.note_use_now(key, self.now_ms)
+                    return content
+                self.expire(key)
+                if self.notes_misses:
+                    self.notify(events.KEY_MISS, b"keymiss", key)
+                return None
+        return self.get(key) if is_use else self.peek(key)
 
     def _live(self, key: bytes, value: Value) -> Value | None:
         """A value as it is now, after what has expired."""
@@ -228,7 +244,7 @@ class Access:
         for key in order.keys(wanted):
             if len(rows) == wanted.limit:
                 break
-            value = view.peek(key)
+            value = view.peek(key) if wanted.has_values else view.find(key)
             if value is not None:
                 rows.append(row_of(key, value, wanted))
         return rows
@@ -243,7 +259,7 @@ class Access:
 
     def is_live(self, key: bytes) -> bool:
         """Whether a key that was met on such a walk is not past its deadline."""
-        return self.peek(key) is not None
+        return self.find(key) is not None
 
     # -- changing
 
@@ -265,7 +281,7 @@ class Access:
 
     def delete(self, key: bytes) -> bool:
         """Deletes a key; False if it did not exist."""
-        if self.get(key) is None:
+        if self.find(key, is_use=True) is None:
             return False
         self.apply(Delete(self.database.id, key))
         return True
@@ -325,7 +341,7 @@ class Access:
         self.notices.append((0, b"", b"", 0))
 
 
-def row_of(key: bytes, value: Value, wanted: KeyRange) -> Row:
+def row_of(key: bytes, value: Content, wanted: KeyRange) -> Row:
     """What a range shows of a key."""
     return key, bytes(value) if wanted.has_values and isinstance(value, (bytes, bytearray)) else None
 

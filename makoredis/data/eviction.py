@@ -19,7 +19,7 @@ from itertools import islice
 from random import Random
 
 from makoredis.base.record import record
-from makoredis.data.keyspace import Database, Keyspace
+from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.data.once import is_record
 from makoredis.data.uses import USE_COUNT_MAX
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Value
@@ -89,7 +89,7 @@ class Chooser:
             return None
         if policy.order in (Order.CHANCE, Order.DEADLINE):
             first = self._by_chance(policy, databases) if policy.order is Order.CHANCE else _by_deadline(databases)
-            if first is None or not is_record(self.space.by_id[first[0]].get(first[1])):
+            if first is None or not _is_record(self.space.by_id[first[0]].stored(first[1])):
                 return first
         if self._pool_policy is not policy:
             self._pool_policy = policy
@@ -127,9 +127,9 @@ class Chooser:
         while pool:
             first, second, id, key = pool.pop()
             database = self.space.by_id[id]
-            value = database.get(key)
+            value = database.stored(key)
             exists = key in database.expires if policy.only_volatile else value is not None
-            if exists and not is_record(value) and _rank(policy, database, key, now_ms) >= (first, second):
+            if exists and not _is_record(value) and _rank(policy, database, key, now_ms) >= (first, second):
                 return id, key
         return None
 
@@ -145,7 +145,11 @@ def has_evictable(policy: Policy, database: Database, rng: Random) -> bool:
 
 def _evictable_sample(policy: Policy, database: Database, rng: Random, count: int) -> list[bytes]:
     sample = database.sample_volatile if policy.only_volatile else database.sample
-    return [key for key in sample(rng, count) if not is_record(database.get(key))]
+    return [key for key in sample(rng, count) if not _is_record(database.stored(key))]
+
+
+def _is_record(content: Content | None) -> bool:
+    return not isinstance(content, Cold) and is_record(content)
 
 
 def _rank(policy: Policy, database: Database, key: bytes, now_ms: int) -> tuple[int, int]:
@@ -166,9 +170,9 @@ def _by_deadline(databases: list[Database]) -> tuple[int, bytes] | None:
     return id, key
 
 
-def footprint(key: bytes, value: Value) -> int:
+def footprint(key: bytes, value: Content) -> int:
     """About how many bytes are free once a key is deleted, judged by a few elements of a collection."""
-    return _object_bytes(key) + _value_bytes(value)
+    return _object_bytes(key) + (0 if isinstance(value, Cold) else _value_bytes(value))
 
 
 def _object_bytes(text: bytes | bytearray) -> int:

@@ -7,6 +7,7 @@ Invariants:
 * A hash with deadlines of fields is in `hash_deadlines`, not later than with its earliest one; what else is in there
   does no harm.
 * Only effects change a database (`makoredis.data.effects`); `put` and `remove` are theirs.
+* A slot may have a `Cold` marker in place of a value. `get` is the way to the value, and `stored` shows either.
 
 A database is addressed in two ways: clients say its *number* (SELECT 3), effects and the disk say its *id*. SWAPDB only
 exchanges which id two numbers stand for, so it costs the same for any size.
@@ -19,7 +20,7 @@ from collections.abc import Callable, Iterator
 from heapq import heapify, heappop, heappush
 from itertools import chain, islice
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, Protocol
 from weakref import WeakSet
 
 from makoredis.base.ids import SLOT_COUNT
@@ -50,15 +51,42 @@ TOUCHED_MIN: Final = 128
 TOUCHED_SHARE: Final = 4
 """While keys are evicted by their last use, a generation holds one in so many keys if that is more: the last quarter to
 half of all keys in use are told from the others."""
+TOUCHED_COLD_MIN: Final = 4096
 _HEAP_FILL_MIN: Final = 4
 """A heap of deadlines with fewer than one in so many that count is rebuilt before it is sampled."""
 _VOLATILE_TRIES: Final = 8
 """Deadlines that are looked at for each key of a sample, as some of them are outdated."""
 
-Slot = dict[bytes, Value] | ScanDict[Value]
+
+class Cold:
+    """Stands for a value that is on disk only. Many keys share one (`makoredis.data.cold`)."""
+
+    __slots__ = ("form", "kind", "size")
+
+    def __init__(self, kind: type, form: int, size: int) -> None:
+        self.kind = kind
+        self.form = form
+        self.size = size
+        """About how many bytes its row has."""
 
 
-_NO_KEYS: Final[dict[bytes, Value]] = {}
+class ColdSource(Protocol):
+    """Where the values of a database's markers are."""
+
+    def load(self, key: bytes, marker: Cold) -> Value:
+        """Raises: Unreadable."""
+
+
+Content = Value | Cold
+Slot = dict[bytes, Content] | ScanDict[Content]
+
+
+def kind_of(content: Content) -> type:
+    """The type of a value, in memory or not."""
+    return content.kind if isinstance(content, Cold) else type(content)
+
+
+_NO_KEYS: Final[dict[bytes, Content]] = {}
 """The place of every empty slot. It stays empty."""
 _BLANK: Final[list[Slot]] = [_NO_KEYS] * SLOT_COUNT
 _HEAP_SLACK: Final = 64
@@ -79,6 +107,10 @@ _DATABASE_SLOTS: Final = (
     "_touched_before_since_ms",
     "_touched_since_ms",
     "block_sizes",
+    "cold",
+    "cold_bytes",
+    "cold_count",
+    "cold_size_max",
     "disposal",
     "expires",
     "hash_deadlines",
@@ -92,14 +124,14 @@ _DATABASE_SLOTS: Final = (
 )
 
 
-def value_in(slot: Slot, key: bytes) -> Value | None:
+def value_in(slot: Slot, key: bytes) -> Content | None:
     """`slot.get`. Compiled, each branch is a direct call; on the union it would look the method up by its name."""
     if isinstance(slot, dict):
         return slot.get(key)
     return slot.get(key)
 
 
-def _put_in(slot: Slot, key: bytes, value: Value) -> None:
+def _put_in(slot: Slot, key: bytes, value: Content) -> None:
     """The same for storing."""
     if isinstance(slot, dict):
         slot[key] = value
@@ -124,6 +156,9 @@ class Database:
         """Of `keys_as_of_now`."""
         self.disposal: Disposal | None = None
         """Takes the large values that leave; None: they are freed at once."""
+        self.cold: ColdSource | None = None
+        self.cold_count = self.cold_bytes = self.cold_size_max = 0
+        """Of the markers in the slots; the last of all that have ever been there."""
         self._size = 0
         self.block_sizes = [0] * (SLOT_COUNT // BLOCK_SLOTS)
         self.touched: dict[bytes, int] = {}
@@ -165,8 +200,24 @@ class Database:
         self._size = size
 
     def get(self, key: bytes) -> Value | None:
-        """The value of a key, whether past its deadline or not."""
-        return value_in(self.slots[slot_of(key)], key)
+        """The value of a key, whether past its deadline or not. One that is on disk comes back into memory.
+
+        Raises: Unreadable.
+        """
+        content = value_in(self.slots[slot_of(key)], key)
+        if isinstance(content, Cold):
+            return self._load(key, content)
+        return content
+
+    def _load(self, key: bytes, marker: Cold) -> Value:
+        assert self.cold is not None
+        value = self.cold.load(key, marker)
+        self.put(key, value)
+        return value
+
+    def stored(self, key: bytes) -> Content | None:
+        """The same without reading the disk."""
+        return value_in(self.slots[slot_of(key)], key) if self.cold_count else self.get(key)
 
     def is_expired(self, key: bytes, now_ms: int) -> bool:
         """Whether a key's deadline has passed."""
@@ -178,8 +229,21 @@ class Database:
             self.slots = _BLANK.copy()
             self._is_blank = False
 
-    def put(self, key: bytes, value: Value) -> Value | None:
-        """Stores a value, leaving the deadline as it is. Returns the value that was there."""
+    def put(self, key: bytes, value: Value) -> Content | None:
+        """Stores a value, leaving the deadline as it is. Returns what was there."""
+        old = self._store(key, value)
+        if type(value) is Hash and value.deadlines is not None:
+            self.schedule_fields(key, value.deadlines.next() or 0)
+        return old
+
+    def put_cold(self, key: bytes, marker: Cold) -> Content | None:
+        """The same for a marker. The key's row must have the value."""
+        self.cold_count += 1
+        self.cold_bytes += marker.size
+        self.cold_size_max = max(self.cold_size_max, marker.size)
+        return self._store(key, marker)
+
+    def _store(self, key: bytes, value: Content) -> Content | None:
         number = slot_of(key)
         if self._is_blank:
             self.make_room()
@@ -198,11 +262,9 @@ class Database:
                 self.order.add(key)
         else:
             self._dispose(old)
-        if type(value) is Hash and value.deadlines is not None:
-            self.schedule_fields(key, value.deadlines.next() or 0)
         return old
 
-    def remove(self, key: bytes) -> tuple[Value, int] | None:
+    def remove(self, key: bytes) -> tuple[Content, int] | None:
         """Removes a key and its deadline. Returns both (deadline 0 = none), None if there was no such key."""
         if self._is_blank:
             return None
@@ -224,8 +286,11 @@ class Database:
             self.listing.note_removed(number, key)
         return value, self.expires.pop(key)
 
-    def _dispose(self, value: Value) -> None:
-        if self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
+    def _dispose(self, value: Content) -> None:
+        if isinstance(value, Cold):
+            self.cold_count -= 1
+            self.cold_bytes -= value.size
+        elif self.disposal is not None and not isinstance(value, (bytes, bytearray)) and len(value) >= LENGTH_MIN:
             self.disposal.add(value)
 
     def set_deadline(self, key: bytes, deadline_ms: int) -> int:
@@ -315,7 +380,7 @@ class Database:
         those fields; until then the keys are handed out again."""
         due: list[bytes] = []
         for key in self.hash_deadlines.due(now_ms, count_max):
-            value = self.get(key)
+            value = self.stored(key)
             deadline = value.deadlines.next() if isinstance(value, Hash) and value.deadlines is not None else None
             if deadline is not None and deadline <= now_ms:
                 due.append(key)
@@ -328,6 +393,8 @@ class Database:
         touched = self.touched
         self._forget_absent_uses(now_ms)
         generation_max = max(TOUCHED_MAX, self._size // TOUCHED_SHARE if self.ranks_uses else 0)
+        if self.cold_count:  # the uses decide which values stay in memory, and take some of it
+            generation_max = max(TOUCHED_COLD_MIN, (self._size - self.cold_count) // 2)
         if len(touched) > generation_max:
             self._touched_before = touched
             self.touched = touched.renewed() if isinstance(touched, UseCounts) else {}
@@ -339,7 +406,7 @@ class Database:
         be about to be written."""
         for touched in (self.touched, self._touched_before):
             if len(touched) > 2 * self._size:
-                for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.get(key) is None]:
+                for key in [key for key, used_ms in touched.items() if used_ms < now_ms and self.stored(key) is None]:
                     self.forget_use(key)
                 shrink(touched)
                 if isinstance(touched, UseCounts):
@@ -351,7 +418,7 @@ class Database:
         self.expires.shrink()
         if self._heap_length() > 2 * len(self.expires) + _HEAP_SLACK:
             self._rebuild_deadlines()
-        for name in [name for name in self.hash_deadlines.by_name if self.get(name) is None]:
+        for name in [name for name in self.hash_deadlines.by_name if self.stored(name) is None]:
             self.hash_deadlines.put(name, 0)
         if self._size:
             for slot in self.slots:

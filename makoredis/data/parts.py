@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from makoredis.base.record import changed
 from makoredis.data.effects import decode_effects
 from makoredis.data.encoding_stream import decode_node, decode_pending, encode_node, encode_outline, encode_pending
 from makoredis.data.encoding_stream import decode_stream as decode_outline
@@ -157,6 +158,22 @@ _EMPTY: dict[bytes, Callable[[bytes], Value]] = {
 def load_first(part: bytes) -> Value:
     """The collection that the following parts fill."""
     return _EMPTY[part[:1]](part[1:])
+
+
+def load_all(key: bytes, sequence: Iterator[bytes]) -> Value:
+    """The collection of all its parts."""
+    space = Keyspace(1)
+    database = space.by_id[0]
+    database.put(key, load_first(next(sequence)))
+    for part in sequence:
+        if part[:1] != EFFECTS:
+            load_next(space, 0, key, part)
+            continue
+        for effect in decode_effects(part[1:]):
+            changed(effect, db=0).apply(space)
+    value = database.get(key)
+    assert value is not None
+    return value
 
 
 def load_next(space: Keyspace, db: int, key: bytes, part: bytes) -> int:

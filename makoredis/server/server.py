@@ -61,6 +61,7 @@ from makoredis.server.lookup.routes import Routes
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
 from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.prefetch import Prefetch
 from makoredis.server.memory.reclaimer import Reclaimer
 from makoredis.server.net.hooks import make_hooks
 from makoredis.server.net.listeners import Listeners
@@ -149,6 +150,7 @@ class Server(Stages):
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
         self._timer_turns = 0
+        self._has_cold = False
         self._build_shared(config, node)
         self._build_request_path(config, node)
         self._build_background(config, node)
@@ -220,6 +222,7 @@ class Server(Stages):
         self.indexing = Indexing(node, self.clock, self.stats)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
         self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, clients)
+        self.prefetch = Prefetch(node, conditions, self.leader, self.reactor)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
         self.archives = Archives(node, self.reclaimer.request)
@@ -287,6 +290,8 @@ class Server(Stages):
         self.accounts.configure()
         self.requests.configure()
         self.eviction.configure()
+        self._has_cold = self._has_cold or self.eviction.cold.is_on  # values stay on disk when it is switched off
+        self.prefetch.configure(is_used=self._has_cold, is_eager=self.eviction.cold.is_eager)
         self.pubsub.interests.changed.add(OWN_EVENTS)
         self.agenda.announce(FEED)
         rng = self.node.rng if self.config.data.counts_uses else None
@@ -354,6 +359,10 @@ class Server(Stages):
         self.node.shards.set_time(self.clock.wall_us, now)
         if self.eviction.limit and self.eviction.run() and self.node.durability is Durability.MEMORY:
             self._announce_evictions()
+        if self._has_cold:
+            self.pause.end_if_over()
+            if self.eviction.cold.is_eager:
+                self.eviction.cold.drop_all()
 
     def _announce_evictions(self) -> None:
         """Listeners hear of them ahead of this turn's replies, as in Redis. With a log it would cost another write."""
@@ -367,6 +376,8 @@ class Server(Stages):
             self.node.long_values.end_turn(self.node.inbox.take)
         if agenda.stages & FEED:
             self.feed.ask()
+        if self._has_cold:
+            self.prefetch.release()
         self.router.end_turn()
         while self.waiting.has_work():
             self.waiting.serve()
@@ -434,6 +445,7 @@ class Server(Stages):
         self.router.tick()
         self.expiry.run()
         self.eviction.tick()
+        self.prefetch.tick()
         self.backups.tick()
         self.archives.tick()
         self.polls.tick()
@@ -535,6 +547,10 @@ class Server(Stages):
         self.node.disconnect()
         self.listeners.close_unix()
         self.reactor.close_all()
+        self.prefetch.close()
+        if self._has_cold:  # a last dump reads the store
+            self.saves.close(may_save=self.saves_at_stop)
         self.node.close(saves=self.saves_at_stop)
-        self.saves.close(may_save=self.saves_at_stop)
+        if not self._has_cold:
+            self.saves.close(may_save=self.saves_at_stop)
         self.reactor.epoll.close()  # the node's connections to its peers are in it until then

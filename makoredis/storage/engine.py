@@ -26,7 +26,7 @@ import re
 import threading
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, wait
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
@@ -72,14 +72,18 @@ class Batch(Protocol):
     """Changes made ready for one engine, to be written all or none. Opaque to everyone else."""
 
 
-class Reader(Protocol):
-    """What can be read from an engine, or from a snapshot of one."""
+class Getter(Protocol):
+    """Reads single rows."""
 
     place: str
     """Where it is, for messages."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value at a key, checksum verified; None if there is none."""
+
+
+class Reader(Getter, Protocol):
+    """What can be read from an engine, or from a snapshot of one."""
 
     def scan(self, start: bytes, stop: bytes) -> Iterator[tuple[bytes, bytes]]:
         """All rows with start ≤ key < stop in order, checksums verified."""
@@ -98,6 +102,9 @@ class Engine(Reader, Protocol):
     Different threads may read, write, sync and compact at once, but only one writes at a time.
     Every method raises StorageError (a `Damaged` or `DiskFull` where it is one).
     """
+
+    def kept_open(self) -> AbstractContextManager[bool]:
+        """Has another thread's `close` wait. Gives False if that has been called already."""
 
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         """The keys of a range that may change meanwhile, so many at a time. An empty batch: it is still searching."""
@@ -312,7 +319,7 @@ class LevelDbEngine:
     def _search(self, start: bytes, stop: bytes, count: int, found: Future[list[bytes]]) -> None:
         """Finds the first keys of a range, in a thread of its own."""
         try:
-            with self._kept_open() as is_open:
+            with self.kept_open() as is_open:
                 if not is_open:
                     raise StorageError(f"{self.place}: it was closed, probably after an earlier failure")
                 rows = self.scan(start, stop)
@@ -374,11 +381,11 @@ class LevelDbEngine:
         return view
 
     def approximate_size(self, start: bytes, stop: bytes) -> int:
-        with self._kept_open() as is_open:
+        with self.kept_open() as is_open:
             return self._db.approximate_size(start, stop) if is_open else 0
 
     def memory_bytes(self) -> int:
-        with self._kept_open() as is_open:
+        with self.kept_open() as is_open:
             if not is_open:
                 return 0
             own = max(int(self._db.get_property(b"leveldb.approximate-memory-usage") or 0) - EMPTY_BYTES, 0)
@@ -414,13 +421,12 @@ class LevelDbEngine:
 
     def _compact_range(self, start: bytes, stop: bytes) -> None:
         """Flushes the write buffer first. A failure shows at the next write."""
-        with self._kept_open() as is_open:
+        with self.kept_open() as is_open:
             if is_open:
                 self._db.compact_range(start=start, stop=stop)
 
     @contextmanager
-    def _kept_open(self) -> Iterator[bool]:
-        """Has `close` wait. Yields False if it has been called already."""
+    def kept_open(self) -> Iterator[bool]:
         with self._calls:
             self._call_count += 1
             is_open = not self._is_closing

@@ -30,7 +30,7 @@ from zlib import crc32
 from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
-from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Ops, Reader
+from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
 
@@ -107,6 +107,27 @@ def load_checkpoint(reader: Reader, shard: ShardId) -> Checkpoint:
         return Checkpoint()
     checkpoint: Checkpoint = _decode_checkpoint(unseal(key, value, reader.place))
     return checkpoint
+
+
+def read_row(reader: Getter, shard: ShardId, generation: int, key_id: KeyId) -> tuple[int, bytes | Iterator[bytes]]:
+    """The tag of a key that exists, and its value; of a long one the pieces, and with `FIRST_PART` the parts.
+
+    Raises: Damaged, as the pieces do.
+    """
+    db, slot, user_key = key_id
+    key = _KEY.pack(b"s", shard, generation, db, slot) + user_key
+    value = reader.get(key)
+    if value is None or len(value) < _ROW.size:
+        raise Damaged(f"{reader.place}, {describe_key(key)}", "it is missing or cut off")
+    checksum, index, _, type_tag, piece_count = _ROW.unpack_from(value)
+    body = value[_ROW.size :]
+    if crc32(body, crc32(value[_CHECKSUM_BYTES : _ROW.size], crc32(key))) != checksum:
+        raise Damaged(f"{reader.place}, {describe_key(key)}", "checksum mismatch")
+    if type_tag == TOMBSTONE:
+        raise Damaged(f"{reader.place}, {describe_key(key)}", "it says that the key is deleted")
+    if type_tag == FIRST_PART:
+        (index,) = _INDEX.unpack(body)
+    return type_tag, _pieces(reader, key, index, piece_count) if piece_count else body
 
 
 class StateTable:
@@ -280,6 +301,10 @@ class CheckpointWriter:
         self._undo_counts = [0]
         """By number of complete batches, how many of those changes they have."""
         self._pieces: list[_Pieces] = []
+
+    @property
+    def generation(self) -> int:
+        return self._generation
 
     def put(self, row: Row) -> None:
         """Writes a row over the one that is there; a `NEXT_PART` extends it."""
@@ -502,7 +527,7 @@ def _piece_key(row_key: bytes, index: int, number: int) -> bytes:
     return b"p" + row_key[1:] + _PIECE.pack(index, number)
 
 
-def _pieces(reader: Reader, row_key: bytes, index: int, count: int) -> Iterator[bytes]:
+def _pieces(reader: Getter, row_key: bytes, index: int, count: int) -> Iterator[bytes]:
     """Raises: Damaged."""
     for number in range(count):
         key = _piece_key(row_key, index, number)

@@ -2,7 +2,8 @@
 
 DIFFERENTIAL_EXAMPLES=2000 in the environment makes the random ones longer. DIFFERENTIAL_SHARDS=3 has all of them talk
 to a server with so many shards, through the network; DIFFERENTIAL_NODES=3 to a follower of so many nodes,
-which lacks shards with DIFFERENTIAL_REPLICATION_FACTOR=2.
+which lacks shards with DIFFERENTIAL_REPLICATION_FACTOR=2. DIFFERENTIAL_COLD_VALUES=1 has the server drop all values
+from memory before each request.
 """
 
 import os
@@ -11,7 +12,7 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,7 +23,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.compat.differences import reason_against
 from tests.compat.harness import Differential, InProcessSide, NetworkSide
-from tests.differential_cluster import NODES, SHARDS, follower_port
+from tests.differential_cluster import NODES, PARAMETERS, SHARDS, follower_port
 from tests.server_process import ServerProcess
 from tools.ports import free_ports
 from tools.server_command import server_command
@@ -46,7 +47,7 @@ shards: {shards}
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    reason = reason_against(f"{item.path.name}::{item.name}", NODES, SHARDS)
+    reason = reason_against(f"{item.path.name}::{item.name}", NODES, SHARDS, is_cold=bool(PARAMETERS))
     if reason is not None:
         pytest.skip(reason)
 
@@ -113,6 +114,8 @@ def _makoredis(folder: Path) -> Iterator[RunningServer]:
         port, peer_port = free_ports(2)
         file.write_text(_CLUSTER.format(port=port, peer_port=peer_port, folder=folder / "n1", shards=SHARDS))
         options = ["--config", str(file), "--node", "n1"]
+    if PARAMETERS:  # only a value in a checkpoint can be dropped
+        options += ["--durability", "interval", "--cold-values", "always"]
     process = subprocess.Popen([*server_command(), *options], stdout=subprocess.PIPE)
     try:
         assert process.stdout is not None
@@ -132,10 +135,30 @@ def makoredis_process(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Runn
         yield server
 
 
+class ColdSide(NetworkSide):
+    """Lets the checkpoint of each request end before the next one."""
+
+    def __init__(self, connect: Callable[[], socket.socket]) -> None:
+        super().__init__(connect)
+        self._other = NetworkSide(connect)
+
+    def execute(self, argv: list[bytes]) -> bytes:
+        reply = super().execute(argv)
+        for _ in range(100):
+            if b"rdb_bgsave_in_progress:0" in self._other.execute([b"INFO", b"persistence"]):
+                break
+        return reply
+
+    def close(self) -> None:
+        super().close()
+        self._other.close()
+
+
 @pytest.fixture
 def network_differential(redis_server: Path, makoredis_process: RunningServer) -> Iterator[Differential]:
     """The makoredis process against the real server: slower than `differential`, but the whole way."""
-    ours, theirs = NetworkSide(makoredis_process.connect), NetworkSide(lambda: connect(redis_server))
+    ours = (ColdSide if PARAMETERS else NetworkSide)(makoredis_process.connect)
+    theirs = NetworkSide(lambda: connect(redis_server))
     yield Differential(ours, theirs)
     ours.close()
     theirs.close()
@@ -144,7 +167,7 @@ def network_differential(redis_server: Path, makoredis_process: RunningServer) -
 @pytest.fixture
 def differential(request: pytest.FixtureRequest, redis_server: Path) -> Iterator[Differential]:
     """Our commands in process against the real server."""
-    if SHARDS > 1 or NODES > 1:
+    if SHARDS > 1 or NODES > 1 or PARAMETERS:
         yield request.getfixturevalue("network_differential")
         return
     theirs = NetworkSide(lambda: connect(redis_server))

@@ -42,9 +42,9 @@ SHARDS = {
 }
 
 
-def reason_against(test: str, nodes: int, shards: int) -> str | None:
+def reason_against(test: str, nodes: int, shards: int, *, is_cold: bool = False) -> str | None:
     """Why a test, by its file's name and its own, is left out with such a server; None: it is not."""
     reasons = (NODES if nodes > 1 else {}) | (SHARDS if shards > 1 else {})
-    if reasons:
+    if reasons or is_cold:
         reasons |= IN_PROCESS
     return next((reason for reason, starts in reasons.items() if test.startswith(starts)), None)

@@ -33,6 +33,12 @@ FIELDS = {
         "used_memory_rss": "redis_memory_used_rss_bytes",
         "maxmemory": "redis_memory_max_bytes",
         "mem_fragmentation_ratio": "redis_mem_fragmentation_ratio",
+        "values_in_memory": "makoredis_values_in_memory",
+        "values_on_disk": "makoredis_values_on_disk",
+        "values_on_disk_bytes": "makoredis_values_on_disk_bytes",
+        "cold_reads": "makoredis_cold_reads_total",
+        "cold_read_seconds": "makoredis_cold_read_seconds_total",
+        "cold_writes_waiting": "makoredis_cold_writes_waiting",
     },
     "persistence": {
         "rdb_changes_since_last_save": "redis_rdb_changes_since_last_save",

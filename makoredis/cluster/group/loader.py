@@ -24,6 +24,7 @@ from makoredis.cluster.membership.members import (
 from makoredis.cluster.settings import NodeSettings
 from makoredis.cluster.shards import Shards
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.cold_rows import attach
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import Progress, leftovers, load_replica
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
@@ -131,6 +132,8 @@ class GroupLoader:
         sibling = next(iter(snapshot.local.values()), None)
         if sibling is not None:
             space.note_uses_like(sibling.space)
+        if shard != METADATA:
+            attach(space, self.store, shard, self.keepers.cold_reads, table.checkpoint.generation)
         snapshot.local[shard] = load_replica(engine, table, space, snapshot.knowledge, progress)
         if members is None:
             for ops in leftovers(engine, table):  # of interrupted checkpoints

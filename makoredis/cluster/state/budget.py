@@ -10,6 +10,8 @@ HISTORY_SHARE = 4
 """The logs, and the write times for WATCH, each get one part in so many of `maxmemory`."""
 BUFFER_SHARE = 8
 """So do the storage engine's write buffer and the rows that checkpoints have captured."""
+COLD_SHARE = 4
+"""With values on disk, those shares are of one part in so many."""
 GROUP_BYTES_MIN = 512 << 10
 ALONE_LOG_BYTES = 32 << 10
 """The log in memory of a group with one member. Its size is only estimated, and the error counts as data."""
@@ -31,14 +33,18 @@ class Budget:
     """When its changed keys take more a group forgets which they are, and its next checkpoint is a full one."""
 
 
-def budget_for(memory_limit: int, data_bytes: int, group_count: int) -> Budget:
+def budget_for(memory_limit: int, data_bytes: int, group_count: int, *, has_cold: bool = False) -> Budget:
     """The budget of a node.
 
     Args:
         memory_limit: `maxmemory`; 0 for none.
         group_count: the groups that hold keys.
+        has_cold: values may be on disk only. Then history counts against the limit, and a full checkpoint is too dear
+            to save memory by: the log's limit bounds the changed keys.
     """
     changed_bytes = max(GROUP_BYTES_MIN, data_bytes // HISTORY_SHARE)
+    if has_cold:
+        changed_bytes, memory_limit = UNLIMITED, memory_limit // COLD_SHARE
     if not memory_limit:
         return Budget(changed_bytes=changed_bytes)
     group_bytes = max(GROUP_BYTES_MIN, memory_limit // HISTORY_SHARE // max(group_count, 1))

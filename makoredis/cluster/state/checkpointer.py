@@ -13,6 +13,9 @@ takes something back, or a leadership begins or ends, or databases exchange thei
   how new a row may be, and why it is not void (`finish`). After a crash in the middle that checkpoint still counts:
   replay goes on where it says and skips what the newer rows have. The same holds when it is given up, so the next one
   only has to write its keys too.
+
+A value that a checkpoint holds may be dropped from memory (`droppable`). Its marker leads to its row, and an undo may
+hold that marker. So where values are dropped, a row is replaced only when no undo of what it shows is left.
 """
 
 import time
@@ -28,13 +31,14 @@ from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
 from makoredis.cluster.state.cleaner import QUEUE_BYTES_MAX, Cleaner
+from makoredis.cluster.state.cold_rows import ColdReads, ColdRows
 from makoredis.cluster.state.log_retention import KeptLog, LogRetention
 from makoredis.cluster.state.pace import Pace
 from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.data.disposal import Disposal
 from makoredis.data.effects import Effect, MoveValue
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.storage.engine import Ops, ops_size
@@ -163,6 +167,16 @@ class ShardCheckpointer:
         self.has_more = False
         """Whether the last tick has left work that waits for nothing but time or the disk."""
         self.writes_max = UNLIMITED
+        self.cold_reads = ColdReads()
+        self.has_markers = False
+        """Whether values may have been dropped since the start."""
+        self.saved_index: int = table.checkpoint.index
+        """Of the last checkpoint that is on the disk."""
+        self._saved_rows_ts = 0
+        self._saving: dict[int, dict[bytes, None]] | None = {}
+        """The keys that the checkpoint under way writes; None: all."""
+        self._sources: list[tuple[ColdRows, int]] = []
+        """The databases' contents when the full checkpoint under way began, each with its id then."""
         self._writes = 0
         """Batches of rows that the disk has yet to write."""
         self.budget = Budget()
@@ -194,6 +208,27 @@ class ShardCheckpointer:
         """Transactions that no checkpoint holds yet."""
         return self.replica.snapshot.local[self.replica.shard].version - self._versions[0]
 
+    def has_changes(self) -> bool:
+        """Whether a key is not as its row says."""
+        changed = self.state().written.changed()
+        return self.is_running or changed is None or any(changed.values())
+
+    def droppable(self, database: Database, keys: list[bytes]) -> list[bytes]:
+        """Those of some keys whose rows have their values, and of which no undo exists."""
+        local = self.replica.snapshot.local[self.replica.shard]
+        rows, changed, db = database.cold, local.written.changed(), database.id
+        if changed is None or not isinstance(rows, ColdRows) or local.space.by_id[db] is not database:
+            return []
+        self.has_markers = True
+        if self._saving is None:
+            keys = [key for key in keys if key in (rows.loaded or ())]
+        # A transaction that no row shows has its keys among the changed ones.
+        items = local.pending.items if isinstance(local, Participant) else []
+        shown = (item for item in items if item.record.ts <= self._saved_rows_ts)
+        busy = rows.reading.union(effect.key for item in shown for effect in item.record.effects)
+        unsaved, saving = changed.get(db, ()), (self._saving or {}).get(db, ())
+        return [key for key in keys if key not in unsaved and key not in saving and key not in busy]
+
     def set_budget(self, budget: Budget) -> None:
         """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
         self.budget = budget
@@ -221,6 +256,7 @@ class ShardCheckpointer:
     def tick(self, log_bytes_max: int, share: float = 1.0) -> None:
         """Goes on with the checkpoint under way, or begins one if it is due, for a share of a tick's time for that."""
         local = self.replica.snapshot.local[self.replica.shard]
+        self.has_markers |= local.space.config.cold_values
         self._free_values(local.space, share)
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
@@ -295,14 +331,30 @@ class ShardCheckpointer:
         if changed is None or before is None or not keeps_stragglers(before, local.stragglers()):
             local.written.journals.clear()
             _forget_past_moves(local)
+            self._begin_full(local.space)
             return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None, {})
+        self._saving = taken
         names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
         return _Capture(local, metadata, self.table.writer(purges=False), names, before, taken)
+
+    def _begin_full(self, space: Keyspace) -> None:
+        self._saving, self._sources = None, []
+        for database in space.by_id:
+            rows = database.cold
+            if not isinstance(rows, ColdRows):  # it was emptied
+                rows = ColdRows(self.store, self.replica.shard, self.cold_reads, 0, database.id)
+            database.cold, rows.loaded = rows, set()
+            self._sources.append((rows, database.id))
+
+    def _end_saving(self) -> None:
+        for rows, _ in self._sources:
+            rows.places, rows.loaded = rows.places[-1:], None
+        self._saving, self._sources = {}, []
 
     def _proceed(self, capture: _Capture, share: float) -> None:
         if capture.batches and self._is_final(capture):
             self._hand_over(capture)  # before more rows make it wait for the watermark again
-        if not capture.is_done and not self._is_held(capture):
+        if not capture.is_done and not self._is_held(capture) and self.store.is_open:
             capture.capture(self.pace.start(share), self._batches_max())
         is_final = self._is_final(capture)
         if capture.before is None or is_final:
@@ -311,7 +363,9 @@ class ShardCheckpointer:
             return
         saved = finish(capture.saved, capture.rows_ts, self.replica.snapshot.knowledge)
         ops = capture.writer.finish(capture.metadata, wire_encode(saved))
-        self._capture = None
+        self._capture, self._saved_rows_ts = None, capture.rows_ts
+        for rows, db in self._sources:
+            rows.places = [*rows.places, (capture.writer.generation, db)]
         index, is_full = capture.metadata.index, capture.before is None
         self.replica.disk.submit(ops, Written(lambda: self._done(index, is_full=is_full)))
 
@@ -324,6 +378,8 @@ class ShardCheckpointer:
     def _is_final(self, capture: _Capture) -> bool:
         """Whether nothing in its rows can turn out to be void."""
         local = capture.local
+        if self.has_markers and local.ts < capture.rows_ts:
+            return False
         return is_settled(capture.rows_ts, local.ts, local.complete_to, self.replica.snapshot.knowledge)
 
     def _hand_over(self, capture: _Capture) -> None:
@@ -347,6 +403,7 @@ class ShardCheckpointer:
         capture.close()
         self._capture = None
         self.is_running = False
+        self._end_saving()
         if capture.before is None:
             self._forget_changes()
             self.cleaner.restart()
@@ -357,7 +414,8 @@ class ShardCheckpointer:
 
     def _done(self, index: Index, *, is_full: bool) -> None:
         """The checkpoint counts: the log before it may go."""
-        self.is_running = False
+        self.is_running, self.saved_index = False, index
+        self._end_saving()
         self.count += 1
         self.last_success_at, self.last_duration_seconds = time.time(), time.monotonic() - self._started
         self._versions = (self._versions[1], self._versions[1])
@@ -411,7 +469,7 @@ class ShardCheckpointer:
         """The state is another one now; or what was received was no good."""
         self.cleaner.restart()
         version = self.replica.snapshot.local[self.replica.shard].version
-        self._versions = (version, version)
+        self._versions, self.saved_index = (version, version), self.table.checkpoint.index
 
 
 @contextmanager
@@ -452,7 +510,7 @@ def _all_keys(local: Replica | Participant) -> Iterator[tuple[int, bytes]]:
     replay would apply to nothing what was meant for the value of before."""
     listed = [zip(repeat(database.id), database.keys_as_of_now()) for database in local.space.by_id]
     ahead = {(effect.db, effect.key): None for effect in _executed_ahead(local) if effect.key is not None}
-    gone = [(db, key) for db, key in ahead if db != SLOT_TABLE_DB and local.space.by_id[db].get(key) is None]
+    gone = [(db, key) for db, key in ahead if db != SLOT_TABLE_DB and local.space.by_id[db].stored(key) is None]
     return chain(gone, *listed)
 
 

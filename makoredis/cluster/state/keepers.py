@@ -1,11 +1,14 @@
 """What keeps the logs of a node's groups short: the checkpoints and snapshots of all of them."""
 
+from math import inf
+
 from makoredis.base.ids import ShardId
 from makoredis.cluster.state.budget import ALONE_LOG_BYTES, UNLIMITED, Budget, budget_for
 from makoredis.cluster.state.checkpointer import CAPTURE_SECONDS_PER_TICK, ShardCheckpointer
+from makoredis.cluster.state.cold_rows import ColdReads
 from makoredis.cluster.state.log_files import LogFiles
 from makoredis.cluster.state.log_retention import LogRetention
-from makoredis.cluster.state.rota import Rota
+from makoredis.cluster.state.rota import BACKLOG_MAX, Rota
 from makoredis.cluster.state.snapshots import Snapshots
 from makoredis.storage.disk import DiskState
 
@@ -26,12 +29,17 @@ class Keepers:
         self._finished_at = 0.0
         self._budget = Budget()
         self.rota = Rota()
+        self.cold_reads = ColdReads()
+        self.is_short_of_memory = False
+        """Whether writers wait for checkpoints."""
         self._log_bytes_max = UNLIMITED
         self._may_begin = True
 
     def add(self, checkpointer: ShardCheckpointer) -> None:
         """Those of one group."""
         checkpointer.note_kept_log()
+        checkpointer.cold_reads = self.cold_reads
+        checkpointer.has_markers = checkpointer.state().space.config.cold_values
         self.of[checkpointer.replica.shard] = Snapshots(checkpointer)
 
     def remove(self, shard: ShardId) -> None:
@@ -57,7 +65,7 @@ class Keepers:
         return [each for each in found if self._may_begin or each.is_running]
 
     def _backlog(self, checkpointer: ShardCheckpointer) -> float:
-        return checkpointer.replica.log_size.bytes / self._log_bytes_max
+        return inf if self.is_short_of_memory else checkpointer.replica.log_size.bytes / self._log_bytes_max
 
     def _has_turn(self, checkpointer: ShardCheckpointer) -> bool:
         if not self.rota.is_busy:
@@ -74,7 +82,7 @@ class Keepers:
             seconds = self.rota.slice_seconds(working[0].replica.now(), max(map(self._backlog, working)))
             share *= seconds / CAPTURE_SECONDS_PER_TICK
         for each in checkpointers:
-            each.writes_max = BUSY_WRITES_MAX if self.rota.is_busy else UNLIMITED
+            each.writes_max = BUSY_WRITES_MAX if self.rota.is_busy and self._backlog(each) <= BACKLOG_MAX else UNLIMITED
             if self._has_turn(each):
                 each.tick(self._log_bytes_max, share)
         if working:
@@ -127,6 +135,8 @@ class Keepers:
         return self.is_installing() or bool(self._stepping())
 
     def _stepping(self) -> list[ShardCheckpointer]:
+        if self.is_short_of_memory:
+            return [each for each in self._active() if each.has_more or each.is_requested or each.is_running]
         return [each for each in self._active() if each.has_more and self._has_turn(each)]
 
     def step(self, *, is_quiet: bool) -> None:
@@ -135,6 +145,17 @@ class Keepers:
             snapshots.receiver.tick()
         if is_quiet or self.rota.is_busy:
             self._work(self._stepping())
+
+    def hurry(self) -> None:
+        """Begins and continues checkpoints now, whoever needs the time."""
+        for each in self._active():
+            if each.is_requested or each.is_running:
+                each.tick(self._log_bytes_max)
+
+    def has(self, checkpointer: ShardCheckpointer) -> bool:
+        """Whether its replica is still here."""
+        snapshots = self.of.get(checkpointer.replica.shard)
+        return snapshots is not None and snapshots.checkpointer is checkpointer
 
     def log_bytes(self) -> int:
         """How much log a start has to replay."""

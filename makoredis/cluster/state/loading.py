@@ -6,8 +6,9 @@ from typing import Final
 
 from makoredis.base.errors import Fatal
 from makoredis.data import parts, sizes
+from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, marker_of_row
 from makoredis.data.encoding import decode_apart
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.storage.engine import Engine, Ops, Reader
 from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, Row, StateTable
@@ -43,10 +44,14 @@ class ShardLoader:
             )
         self._newer: dict[tuple[int, bytes], int] = {}
         self._journals = Journals()
+        self._decoded: tuple[Database, bytes] | None = None
+        """The last key, if its value may be dropped once it has all its parts."""
 
     def put(self, row: Row) -> None:
         """Takes one row over."""
         db, _, key, ts, deadline, tag, value = row
+        if self._decoded is not None and tag != NEXT_PART:
+            self._drop_decoded()
         if ts > self.saved.ts:
             self._newer[db, key] = ts
         if db == SLOT_TABLE_DB:
@@ -55,9 +60,23 @@ class ShardLoader:
             self._put_part(row)
         elif tag != TOMBSTONE:
             database = self.space.by_id[db]
-            database.put(key, decode_apart(tag, value))
+            is_cold = self.space.config.cold_values and database.cold is not None and len(value) >= VALUE_BYTES_MIN
+            marker = marker_of_row(tag, value) if is_cold else None
+            if marker is not None:
+                database.put_cold(key, marker)
+            else:
+                database.put(key, decode_apart(tag, value))
+                self._decoded = (database, key) if is_cold else None
             if deadline is not None:
                 database.set_deadline(key, deadline)
+
+    def _drop_decoded(self) -> None:
+        if self._decoded is not None:
+            (database, key), self._decoded = self._decoded, None
+            value = database.get(key)
+            marker = None if value is None else marker_for(value, VALUE_BYTES_MIN)
+            if marker is not None:
+                database.put_cold(key, marker)
 
     def _put_part(self, row: Row) -> None:
         db, _, key, ts, deadline, tag, part = row
@@ -65,6 +84,7 @@ class ShardLoader:
         if tag == FIRST_PART:
             database.put(key, parts.load_first(part))
             self._journals.start(db, key, ts)
+            self._decoded = (database, key) if self.space.config.cold_values and database.cold is not None else None
         else:
             effect_count = parts.load_next(self.space, db, key, part)
         journal, value = self._journals.get(db, key), database.get(key)
@@ -80,6 +100,7 @@ class ShardLoader:
 
     def replica(self, knowledge: Knowledge) -> Replica:
         """What was loaded. The next checkpoint writes only what changes from here on."""
+        self._drop_decoded()
         tell_known(self.saved, knowledge)
         replica = Replica.load(self.shard, self.space, self.saved, self._newer)
         replica.written.take_changed()

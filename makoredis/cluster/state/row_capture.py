@@ -3,9 +3,10 @@
 from collections.abc import Callable, Iterable, Iterator
 
 from makoredis.base.ids import Index, Slot
+from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.data import parts, sizes
 from makoredis.data.encoding import encode_apart, weight
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Cold, Database, Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
@@ -70,7 +71,10 @@ class RowCapture:
         """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
         space = self._space
         database, slot = space.by_id[db], Slot(slot_of(key))
-        value, deadline = database.get(key), database.expires.get(key) or None
+        value, deadline = database.stored(key), database.expires.get(key) or None
+        if isinstance(value, Cold):
+            self._journals.drop(db, key)
+            return _copied(database, (db, slot, key, index, deadline))
         if value is not None and type(value) is not bytes and sizes.is_large(value):
             return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))
         if self._journals.by_db:
@@ -93,6 +97,17 @@ class RowCapture:
             if not journal.is_too_long():
                 return ((NEXT_PART, parts.EFFECTS + part) for part in effects)
         return _base(parts.freeze(value), length, self._journals.start(db, key, 0))
+
+
+def _copied(database: Database, head: tuple[int, Slot, bytes, Index, int | None]) -> Iterable[Row] | LongRow:
+    """A value that is on disk only, for a row with another deadline, or in another generation."""
+    assert isinstance(database.cold, ColdRows)
+    tag, body = database.cold.row(head[2])
+    if isinstance(body, bytes):
+        return [(*head, tag, body)]
+    if tag != FIRST_PART:
+        return (*head, tag, body)
+    return ((*head, NEXT_PART if number else FIRST_PART, part) for number, part in enumerate(body))
 
 
 def _base(frozen: Iterator[bytes], length: int, journal: Journal) -> Iterator[tuple[int, bytes]]:

@@ -26,10 +26,12 @@ from typing import BinaryIO
 from makoredis.base import console
 from makoredis.base.errors import StorageError
 from makoredis.base.ids import Index
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.reports import group_name
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.cold_rows import attach
 from makoredis.cluster.state.loading import ShardLoader
 from makoredis.cluster.state.log_files import LogPart
 from makoredis.cluster.state.log_retention import KeptLog
@@ -262,7 +264,8 @@ class SnapshotReceiver:
 
     def tick(self) -> None:
         """Goes on with an installation."""
-        if self._installation is not None and self.host.disk.queued_bytes <= INSTALL_QUEUE_BYTES_MAX:
+        queue_bytes_max = min(INSTALL_QUEUE_BYTES_MAX, self.checkpoints.budget.buffer_bytes)
+        if self._installation is not None and self.host.disk.queued_bytes <= queue_bytes_max:
             elapsed = max(0.0, self.host.now() - self._stepped_at)
             self.pace.seconds = min(INSTALL_SECONDS_PER_TICK, INSTALL_SHARE * elapsed)
             next(self._installation, None)
@@ -280,6 +283,8 @@ class SnapshotReceiver:
             is_witness = host.core.status().node in metadata.configuration.witnesses  # those get only the metadata
             blob, rows = (b"", iter(())) if is_witness else read_stream(file)
             loader, writer = host.new_loader(metadata, blob), self.table.replacement_writer()
+            if host.shard != METADATA and not is_witness:
+                attach(loader.space, self.store, host.shard, self.checkpoints.cold_reads, writer.generation)
             self.pace.start()
             for row in rows:
                 if isinstance(row, LogPart):

@@ -13,7 +13,7 @@ from makoredis.base.record import changed
 from makoredis.commands.search.documents import Unfit, reader_of, texts_reader
 from makoredis.data.access import Access
 from makoredis.data.changes import Changes
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Keyspace, kind_of
 from makoredis.data.values import Document, Hash
 from makoredis.search.definition import Definition
 
@@ -177,7 +177,7 @@ class SearchEngine:
         access.walk(None, kind)
         for slot in self.space.databases[0].slots:
             for key, value in slot.items():
-                if type(value) is kind:
+                if kind_of(value) is kind:
                     yield key
 
 

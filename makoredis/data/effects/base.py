@@ -2,8 +2,7 @@
 
 from typing import Final, Protocol
 
-from makoredis.data.keyspace import Database, Keyspace
-from makoredis.data.values import Value
+from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 
 
 class Undo(Protocol):
@@ -38,7 +37,7 @@ class Forget:
 class PutBack:
     """Inverse of removing or replacing a key: the very object that was there, and its deadline (0 = none)."""
 
-    def __init__(self, db: int, key: bytes, value: Value, deadline_ms: int) -> None:
+    def __init__(self, db: int, key: bytes, value: Content, deadline_ms: int) -> None:
         self.db = db
         self.key = key
         self.value = value
@@ -46,7 +45,11 @@ class PutBack:
 
     def apply(self, space: Keyspace) -> None:
         database = space.by_id[self.db]
-        database.put(self.key, self.value)
+        value = self.value
+        if isinstance(value, Cold):
+            database.put_cold(self.key, value)
+        else:
+            database.put(self.key, value)
         database.set_deadline(self.key, self.deadline_ms)
 
 

@@ -10,7 +10,7 @@ from time import perf_counter
 from typing import Any, Final
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal
+from makoredis.base.errors import ClientError, Fatal, Unreadable
 from makoredis.base.record import changed, to_wire_text, wire_encode
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
@@ -93,6 +93,9 @@ class Performer:
             results = run()
             self.conditions.oversize.check(access, results)
             return results
+        except Unreadable as damage:
+            console.log("error", str(damage))
+            error = self.handlers.stats.error_reply(ClientError(f"ERR {damage}"))
         except Fatal:
             raise
         except ServerStops:
@@ -128,7 +131,7 @@ class Performer:
                     # Perhaps it is in another database by now (SWAPDB), which is to hand it out once more.
                     for database in access.space.databases:
                         database.put_back_due(key)
-                access.peek(key)
+                access.find(key)
         return b""
 
     def _administer(self, access: Access, operation: Administer) -> bytes:
@@ -264,7 +267,7 @@ def _look(handlers: Handlers, access: Access, operation: Look) -> Looked:
     if route.name in SELECTIONS:
         access.unnamed = set()
         series = find(access, parse(route.name, words[1:]))
-        is_partial = any(access.peek(key) is None for _, key in access.unnamed)
+        is_partial = any(access.find(key) is None for _, key in access.unnamed)
         return Looked([], len(series), series=series, is_partial=is_partial)
     reply: Any = handlers.run(access, route, words)
     if isinstance(reply, list):

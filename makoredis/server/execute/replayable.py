@@ -60,7 +60,7 @@ def _may_replay(participant: Participant, names: list[Name]) -> bool:
     """Whether the keys are in this shard, unlocked, and without deadlines."""
     for number, key in names:
         database = participant.space.databases[number]
-        value = database.get(key)
+        value = database.stored(key)
         of_fields = value.deadlines if type(value) is Hash else None
         if key in database.expires or (of_fields is not None and of_fields.by_name):
             return False

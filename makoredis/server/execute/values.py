@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved, weight
-from makoredis.data.keyspace import Keyspace
+from makoredis.data.keyspace import Keyspace, kind_of
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
 from makoredis.server.execute.ranges import read_ranges
@@ -18,7 +18,7 @@ NAMED_VALUES: tuple[Value, ...] = (
     *(kind() for kind in MODULE_TYPES.values()),
 )
 """A value of each type, in the place of those that were not fetched."""
-_KINDS = {type(value): kind for kind, value in enumerate(NAMED_VALUES)} | {bytearray: 0}
+_KINDS: dict[type, int] = {type(value): kind for kind, value in enumerate(NAMED_VALUES)} | {bytearray: 0}
 
 WEIGHT_MIN = 129
 """Elements of a value that is borrowed. A smaller one is copied in no time, and Redis has another encoding for it,
@@ -99,5 +99,5 @@ def _names(space: Keyspace, number: int) -> Names:
     for slot in database.slots:
         for key, value in slot.items():
             keys.append(key)
-            kinds.append(_KINDS[type(value)])
+            kinds.append(_KINDS[kind_of(value)])
     return Names(number, keys, bytes(kinds), list(database.expires.items()))

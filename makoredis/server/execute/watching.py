@@ -32,7 +32,7 @@ class Watching:
             return
         for key in argv[1:]:
             # `peek` deletes a key that has expired, which must not count as a change later.
-            self._participant.written.watch(access.number, key, is_missing=access.peek(key) is None)
+            self._participant.written.watch(access.number, key, is_missing=access.find(key) is None)
             self._watched.setdefault(request, {}).setdefault((access.number, key), len(access.effects))
 
     def allows_exec(self, request: Request, at: int) -> bool:

@@ -116,6 +116,7 @@ def _memory(server: "Server") -> Lines:
         "maxmemory": limit,
         "maxmemory_human": human_bytes(limit),
         "maxmemory_policy": server.config.table["maxmemory-policy"],
+        **_cold_values(server),
         "mem_fragmentation_ratio": f"{resident / used:.2f}",
         "mem_allocator": "python",
         "active_defrag_running": 0,
@@ -139,6 +140,22 @@ def _memory(server: "Server") -> Lines:
         "rss_overhead_ratio": f"{resident / used:.2f}",
         "rss_overhead_bytes": resident - used,
         **_script_memory(server),
+    }
+
+
+def _cold_values(server: "Server") -> Lines:
+    cold, reads = server.eviction.cold, server.node.keepers.cold_reads
+    in_memory, on_disk, size = cold.counts()
+    return {
+        "cold_values": server.config.table["cold-values"],
+        "values_in_memory": in_memory,
+        "values_on_disk": on_disk,
+        "values_on_disk_bytes": size,
+        "cold_drops": cold.dropped_count,
+        "cold_reads": reads.count,
+        "cold_read_seconds": f"{reads.seconds:.6f}",
+        "cold_reads_in_progress": server.prefetch.reading_count(),
+        "cold_writes_waiting": int(server.conditions.holds_writes),
     }
 
 

@@ -1,5 +1,7 @@
 """Keeping memory below `maxmemory`: evicting keys, and refusing writes when nothing may be evicted.
 
+With `cold-values`, both wait until no value can be dropped from memory (`cold_values`).
+
 Before the requests of each turn are run, as many keys are deleted as are needed to be below the limit again, in one
 transaction, by the leader; replicas learn of it from the log. What a turn adds may go beyond the limit until the next.
 
@@ -28,6 +30,7 @@ from makoredis.cluster.node import Node
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
 from makoredis.server.config.config import Config
+from makoredis.server.memory.cold_values import ColdValues
 from makoredis.server.memory.meter import MemoryMeter
 from makoredis.server.memory.pressure import Pressure
 from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
@@ -95,6 +98,9 @@ class Eviction:
         self.latency = latency
         self.memory = memory
         self.pressure = Pressure(node, conditions)
+        self.cold = ColdValues(node, conditions)
+        self._beside_bytes = 0
+        """History and storage, as of the last reading."""
         self._clients = clients
         self.limit = 0
         """Bytes; 0: none."""
@@ -124,6 +130,7 @@ class Eviction:
         table = self.config.table
         limit_before, self.limit = self.limit, self.config.maxmemory_bytes
         self._policy = POLICIES[table["maxmemory-policy"]]
+        self.cold.configure(table["cold-values"])
         self._samples = table.integer("maxmemory-samples")
         self._seconds_max = time_limit_seconds(table.integer("maxmemory-eviction-tenacity"))
         ranks = self.limit > 0 and self._policy is not None and self._policy.order in (Order.USE, Order.FREQUENCY)
@@ -138,7 +145,7 @@ class Eviction:
             self.pressure.set_full(False)
             return
         if self.limit != limit_before:
-            self._usage = Usage(self._read())
+            self._usage, self.node.keepers.cold_reads.loaded_bytes = Usage(self._read()), 0
         self.timer.wake_at(self.clock.now_ms)
 
     def next_deadline_ms(self) -> int | None:
@@ -160,18 +167,31 @@ class Eviction:
         saved_max = max(MEASURING_SAVED_SECONDS, self._measuring_seconds)
         self._saved_seconds = min(self._saved_seconds + (now - self._looked_at) / MEASURING_SHARE, saved_max)
         self._looked_at = now
+        reads = self.node.keepers.cold_reads
+        if reads.loaded_bytes:
+            self._usage.note_eviction(-reads.loaded_bytes, 0)
+            reads.loaded_bytes = 0
         if self._saved_seconds >= self._measuring_seconds:
             self._measure()
         version = self.version()
         changes, self._version_run = version - self._version_run, version
-        if self._usage.estimate(version) > self.limit and self._can_evict():
+        is_last_resort = not self.cold.is_on or self._drop_values(version)
+        if is_last_resort and self._usage.estimate(version) > self.limit and self._can_evict():
             self._evict(now + self._seconds_max * max(changes, 1))
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
         self.pressure.ask()
-        self.pressure.set_full(not self._can_evict() and self._is_measured_above())
+        self.pressure.set_full(is_last_resort and not self._can_evict() and self._is_measured_above())
         return self.evicted_count > count_before
+
+    def _drop_values(self, version: int) -> bool:
+        """Returns whether that cannot free any more memory."""
+        freed = self.cold.relieve(self._usage.estimate(version) + self._beside_bytes, self.limit)
+        if freed:
+            self._usage.note_eviction(freed, 0)
+        self._goes_on = self.cold.has_more or self.conditions.holds_writes
+        return self.cold.is_exhausted
 
     def _can_evict(self) -> bool:
         """Whether this node holds a key that the policy lets go, whoever leads its shard."""
@@ -216,6 +236,7 @@ class Eviction:
         before = node.memory_beside_data()
         used = self.memory.used() - self._freeing_bytes()
         least, most = sorted((before, node.memory_beside_data()))
+        self._beside_bytes = most
         noise = NOISE_BYTES + node.keepers.history_bytes() // 2
         key_count = sum(database.size for space in node.spaces() for database in space.by_id)
         return Reading(used - most - copies, used - least, noise, self.version(), key_count)

@@ -76,6 +76,8 @@ class Reclaimer:
         self._memory = _Excess()
         self._disk = _Excess(0)
         self._data_bytes = 0
+        self._cold_bytes = 0
+        self._has_cold = False
         self._rates: deque[float] = deque([0.0], maxlen=RATE_LOOKS)
         """Bytes written to the store per second."""
         self._looked_at = 0.0
@@ -106,9 +108,10 @@ class Reclaimer:
     def _tick(self) -> None:
         node = self.node
         now = node.now()
+        self._has_cold = self.eviction.cold.is_on or self._cold_bytes > 0
         if now >= self._looked_at + LOOK_SECONDS:
             self._look(now)
-        budget = budget_for(self.eviction.limit, self._data_bytes, len(node.spaces()))
+        budget = budget_for(self.eviction.limit, self._data_bytes, len(node.spaces()), has_cold=self._has_cold)
         node.keepers.set_budget(budget)
         node.keepers.has_room = False
         if not self._may_use_store():
@@ -123,7 +126,8 @@ class Reclaimer:
                 self._steps = self._yields_until = None
         if self.eviction.limit and not self._is_short():
             self._limit_buffer(budget.buffer_bytes)
-        self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
+        if not self._has_cold:  # else requests read those pages
+            self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
 
     def _yields(self, now: float) -> bool:
         """Whether clients come first."""
@@ -161,7 +165,7 @@ class Reclaimer:
         return self.node.full_disk.refusal is not None
 
     def _has_room_for_checkpoints(self) -> bool:
-        return self._make_room(self.node.keepers.next_checkpoints_bytes(self._data_bytes))
+        return self._make_room(self.node.keepers.next_checkpoints_bytes(self._data_bytes + self._cold_bytes))
 
     def _make_room(self, written_bytes: int) -> bool:
         """Whether the store can take so many bytes, and then flush its write buffer and compact one step."""
@@ -186,10 +190,10 @@ class Reclaimer:
             return  # the sizes would be compared with data of another time
         if self._steps is not None:
             return
-        share = 0 if self._is_short() else self._data_bytes // 2
+        share = 0 if self._is_short() else (self._data_bytes + self._cold_bytes) // 2
         enough = max(EXCESS_BYTES_MIN, share, HORIZON_SECONDS * max(self._rates))
-        is_memory_due = self._memory.growth(resident_bytes(), self._data_bytes) > enough
-        is_disk_due = self._disk.growth(node.store.disk_bytes()[0], self._data_bytes) > enough
+        is_memory_due = self._memory.growth(self._resident_bytes(), self._data_bytes) > enough
+        is_disk_due = self._disk.growth(node.store.disk_bytes()[0], self._data_bytes + self._cold_bytes) > enough
         if not (is_memory_due or is_disk_due or self._is_requested):
             self._yields_until = None
         elif not self._yields(now) and (not self._is_short() or self._has_room_for_checkpoints()):
@@ -199,7 +203,11 @@ class Reclaimer:
     def _measure(self, now: float) -> None:
         started = time.thread_time()
         self._data_bytes = max(0, self.eviction.counted_bytes())
+        self._cold_bytes = self.eviction.cold.counts()[2]
         self._measure_due = now + MEASURING_SHARE * (time.thread_time() - started)
+
+    def _resident_bytes(self) -> int:
+        return resident_bytes() - (mapped_bytes() if self._has_cold else 0)
 
     def _reclaim(self, *, compacts: bool) -> Iterator[None]:
         """One step for each tick."""
@@ -219,13 +227,13 @@ class Reclaimer:
         yield from _run(release_free_pages, node.store.engine.flush)
         if compacts:
             yield from self._compact()
-        yield from _run(release_free_pages, self._release_tables)
+        yield from _run(release_free_pages, *([] if self._has_cold else [self._release_tables]))
         # What was deleted meanwhile may not be freed yet: compare with the larger amount, so that it counts as excess.
         self._measure(node.now())
         data_bytes = max(before, self._data_bytes)
-        self._memory = _Excess(resident_bytes() - data_bytes)
+        self._memory = _Excess(self._resident_bytes() - data_bytes)
         if compacts:
-            self._disk = _Excess(node.store.disk_bytes()[0] - data_bytes)
+            self._disk = _Excess(node.store.disk_bytes()[0] - data_bytes - self._cold_bytes)
 
     def _compact(self) -> Iterator[None]:
         node = self.node

@@ -8,8 +8,7 @@ from makoredis.data import events
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetString
 from makoredis.data.effects.base import PutBack
 from makoredis.data.eviction import Chooser, Policy, footprint, has_evictable
-from makoredis.data.keyspace import Keyspace
-from makoredis.data.values import Value
+from makoredis.data.keyspace import Content, Keyspace
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
@@ -57,7 +56,7 @@ class Victims:
         while freed < wanted_bytes and (name := self._choose(policy, samples, now_ms)) is not None:
             id, key = name
             database = access.space.by_id[id]
-            value = database.get(key)
+            value = database.stored(key)
             assert value is not None
             freed += footprint(key, value) + KEY_TABLES_BYTES * (2 if key in database.expires else 1)
             access.select(numbers[id])
@@ -100,14 +99,14 @@ def replaced_bytes(local: Local) -> int:
         return sum(footprint(undo.key, undo.value) for undo in undos if (undo.db, undo.key) not in moved)
     assert isinstance(local, Replica)
     effects = (effect for transaction in local.undecided for effect in transaction.record.effects)
-    latest: dict[tuple[int, bytes], Value | None] = {}
+    latest: dict[tuple[int, bytes], Content | None] = {}
     size = 0
     for effect in effects:
         if isinstance(effect, MoveValue):
             latest[effect.source_db, effect.source] = None
         elif isinstance(effect, (Delete, PutValue, SetString)):
             name = (effect.db, effect.key)
-            old = latest[name] if name in latest else local.space.by_id[effect.db].get(effect.key)
+            old = latest[name] if name in latest else local.space.by_id[effect.db].stored(effect.key)
             size += 0 if old is None else footprint(effect.key, old)
             latest[name] = effect.value if isinstance(effect, SetString) else None
     return size

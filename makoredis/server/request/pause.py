@@ -1,4 +1,7 @@
-"""CLIENT PAUSE: requests that wait until a moment in time. Nothing expires meanwhile: deletions would be writes."""
+"""CLIENT PAUSE: requests that wait until a moment in time. Nothing expires meanwhile: deletions would be writes.
+
+Commands that add data also wait here while the node `holds_writes`.
+"""
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.lua.function_libraries import Function
@@ -45,6 +48,10 @@ class Pause:
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether this request has to wait."""
+        if self.conditions.holds_writes and not self.conditions.is_paused():
+            if route.name == "EXEC":
+                return any(adds_data(queued) for queued, _ in session.multi or ())
+            return adds_data(route)
         if not self.conditions.is_paused() or route.name in _EXEMPT:
             return False
         if not self.writes_only:
@@ -89,5 +96,11 @@ class Pause:
 
     def end_if_over(self) -> None:
         """Ends a pause whose time has come."""
-        if self.conditions.paused_until_ms and self.conditions.paused_until_ms <= self.clock.now_ms:
+        until_ms = self.conditions.paused_until_ms
+        if until_ms <= self.clock.now_ms and (until_ms or (self._parked and not self.conditions.holds_writes)):
             self.end()
+
+
+def adds_data(route: Route) -> bool:
+    """Whether a command waits while the node `holds_writes`."""
+    return "denyoom" in route.row.flags or (route.runs_scripts and route.may_change)

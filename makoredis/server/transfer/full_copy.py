@@ -132,7 +132,7 @@ class FullCopy(ClientThread):
 
     def _keys(self, here: Connection, db: int) -> Iterator[list[bytes]]:
         """All keys of a database, each once, some at a time."""
-        checked(here.ask([(b"SELECT", b"%d" % db)]))
+        checked(here.ask([(b"CLIENT", b"NO-TOUCH", b"ON"), (b"SELECT", b"%d" % db)]))
         seen: set[bytes] = set()
         cursor: Reply = b"0"
         while True:

@@ -7,12 +7,14 @@ from collections.abc import Iterator
 
 from makoredis.cluster.shards import Shards
 from makoredis.data.encoding import weight
+from makoredis.data.keyspace import Cold
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
 
 WEIGHT_MIN = 8192
 """Elements of a value that takes DUMP some milliseconds."""
+_ELEMENT_BYTES = 32
 
 
 class LargeValue:
@@ -45,7 +47,8 @@ def holder(shards: Shards, number: int, key: bytes) -> Local | None:
     """The replica here that has the key, if its value is large."""
     shard = shards.slots.shard_of(key)
     local = shards.snapshot.local.get(shard)
-    if local is None or weight(local.space.databases[number].get(key)) < WEIGHT_MIN:
+    content = None if local is None else local.space.databases[number].stored(key)
+    if local is None or (content.size // _ELEMENT_BYTES if isinstance(content, Cold) else weight(content)) < WEIGHT_MIN:
         return None
     is_usable = shards.holds(shard) and local.is_whole and not local.stragglers()
     return local if is_usable and shards.slots.claims(shard, local.space, key) else None

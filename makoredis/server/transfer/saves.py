@@ -12,12 +12,15 @@ import signal
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import NoReturn
 
 from makoredis.base import console
+from makoredis.base.errors import StorageError
 from makoredis.base.files import sync_directory
 from makoredis.cluster.node import Node
+from makoredis.data.keyspace import Cold
 from makoredis.data.rdb.encode import type_of
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.rdb.types import HASH_DEADLINES
@@ -26,6 +29,7 @@ from makoredis.search.rdb.encode import sections
 from makoredis.server.config.config import Config
 from makoredis.server.lookup.routes import Routes
 from makoredis.server.state.conditions import Conditions
+from makoredis.server.transfer.cold_feed import ColdFeed
 from makoredis.server.transfer.redis_files import RedisFiles, fingerprint, keep_unless_own, read_known, write_known
 from makoredis.server.turn.clock import TurnClock
 from makoredis.version import VERSION
@@ -163,13 +167,23 @@ class Saves:
             self._fail("this node does not have all shards; use makoredis export or makoctl backup")
             return
         server_pid, temporary = os.getpid(), self._temporary()
+        has_cold = any(database.cold_count for space in self.node.spaces() for database in space.by_id)
+        try:
+            if has_cold and not self.node.store.is_open:
+                raise StorageError("the disk is full")
+            cold = ColdFeed(self.node) if has_cold else None
+        except (OSError, StorageError) as error:
+            self._fail(f"the values on disk cannot be read: {error}")
+            return
         try:
             self._writer = os.fork()
         except OSError as error:
             self._fail(f"cannot fork: {error.strerror}")
-            return
-        if not self._writer:
-            _write_and_exit(self.node, self.config, temporary, server_pid)
+        else:
+            if not self._writer:
+                _write_and_exit(self.node, self.config, temporary, server_pid, cold)
+        if cold is not None:
+            cold.send()
 
     def _collect(self, options: int) -> None:
         pid, status = os.waitpid(self._writer, options)
@@ -213,7 +227,7 @@ class Saves:
         console.log("error", self._error)
 
 
-def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int) -> NoReturn:
+def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFeed | None) -> NoReturn:
     """The forked process. It uses nothing but the keyspaces, and its exit status is an errno."""
     status = _BROKEN
     try:
@@ -221,9 +235,12 @@ def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int) -> 
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_DFL)
-        os.closerange(0, os.sysconf("SC_OPEN_MAX"))  # it must not keep ports, clients or the directory's lock
+        kept_fd = -1 if cold is None else cold.read_fd  # it must not keep ports, clients or the directory's lock
+        for low, high in ((0, kept_fd), (kept_fd + 1, os.sysconf("SC_OPEN_MAX"))):
+            if low < high:
+                os.closerange(low, high)
         path.unlink(missing_ok=True)
-        _write(node, config, path, server_pid)
+        _write(node, config, path, server_pid, cold)
         status = 0
     except OSError as error:
         status = error.errno or _BROKEN
@@ -232,7 +249,7 @@ def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int) -> 
         os._exit(status)
 
 
-def _write(node: Node, config: Config, path: Path, server_pid: int) -> None:
+def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFeed | None) -> None:
     """Raises: OSError, also when the server has exited."""
     data, definitions = config.data, node.definitions()
     hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
@@ -245,7 +262,7 @@ def _write(node: Node, config: Config, path: Path, server_pid: int) -> None:
             writer.section(section.name, section.version, section.write)
         for source in definitions.libraries.values():
             writer.library(source)
-        for entry in _entries(node):
+        for entry in chain(_entries(node), () if cold is None else cold.entries()):
             writer.put(*entry)
             if os.getppid() != server_pid:
                 raise OSError(errno.ESRCH, "the server has exited")
@@ -255,10 +272,11 @@ def _write(node: Node, config: Config, path: Path, server_pid: int) -> None:
 
 
 def _entries(node: Node) -> Iterator[tuple[int, bytes, Value, int]]:
-    """Database number, key, value and deadline (0: none)."""
+    """Database number, key, value and deadline (0: none) of the values in memory."""
     for space in node.spaces():
         for number, database in enumerate(space.databases):
             for key in database.keys() if database.size else ():
-                value = database.get(key)
+                value = database.stored(key)
                 assert value is not None
-                yield number, key, value, database.expires.get(key, 0)
+                if not isinstance(value, Cold):
+                    yield number, key, value, database.expires.get(key, 0)

@@ -1,0 +1,172 @@
+"""Reads the values that were dropped from memory out of the state table (docs/adr/0137).
+
+Invariant: while a database, or an undo, has a marker for a key, that key's row in the valid generation has its value.
+"""
+
+import time
+from collections.abc import Iterator
+from resource import RUSAGE_THREAD, getrusage
+from time import perf_counter
+
+from makoredis.base.errors import StorageError, Unreadable
+from makoredis.base.ids import ShardId, Slot
+from makoredis.data import parts
+from makoredis.data.cold import memory_bytes, restore_form
+from makoredis.data.encoding import decode_apart
+from makoredis.data.keyspace import Cold, Keyspace
+from makoredis.data.slots import slot_of
+from makoredis.data.values import TYPE_NAMES, Value
+from makoredis.storage.errors import Damaged
+from makoredis.storage.state import FIRST_PART, read_row
+from makoredis.storage.store import Store
+
+ATTEMPTS = 3
+"""A checkpoint may write the same value anew, with another deadline, between the reads of a row and of its pieces."""
+REOPEN_SECONDS = 5.0
+"""How long a read waits for a store that is being opened anew, after a full disk."""
+SLOW_SECONDS = 0.0005
+"""A read of a short value that takes longer has waited for the disk."""
+SHORT_BYTES_MAX = 128 << 10
+REMEDY = "overwrite or delete the key, start this node with --repair if there are other replicas, or restore a backup"
+
+
+class ColdReads:
+    """What one node has read.
+
+    Attributes:
+        count, seconds: since the start.
+        loaded_bytes: about the memory of the values that came back, until somebody sets it to 0.
+        slow_seconds: the same for the time of the loop's reads that waited for the disk.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.seconds = 0.0
+        self.loaded_bytes = 0
+        self.slow_seconds = 0.0
+        self.given_up_on: object = None
+        """The closed engine whose successor was waited for too long. Further reads fail at once."""
+        self._disk_reads = 0
+
+    def has_used_disk(self) -> bool:
+        """Whether this thread has read from a disk since the last call. Else a slow read has only lost the CPU."""
+        usage, before = getrusage(RUSAGE_THREAD), self._disk_reads
+        self._disk_reads = usage.ru_majflt + usage.ru_inblock
+        return self._disk_reads != before
+
+
+class _InLoop:
+    """Reads the store's present engine. The loop itself says when that is about to be closed."""
+
+    def __init__(self, store: Store, reads: ColdReads) -> None:
+        self._store = store
+        self._reads = reads
+        self.place = store.engine.place
+
+    def get(self, key: bytes) -> bytes | None:
+        store, reads = self._store, self._reads
+        if not store.is_open:
+            until = time.monotonic() + REOPEN_SECONDS
+            while not store.is_open and time.monotonic() < until and reads.given_up_on is not store.engine:
+                time.sleep(0.01)
+            if not store.is_open:
+                reads.given_up_on = store.engine
+                raise StorageError(f"{self.place}: it is closed, because the disk is full; free some space")
+        return store.engine.get(key)
+
+
+class _InThread(_InLoop):
+    def get(self, key: bytes) -> bytes | None:
+        engine = self._store.engine
+        with engine.kept_open() as is_open:
+            if not is_open:
+                raise StorageError(f"{self.place}: it is closed")
+            return engine.get(key)
+
+
+class ColdRows:
+    """Where the markers of one database's content lead. It moves with that content, through SWAPDB or into an undo."""
+
+    def __init__(self, store: Store, shard: ShardId, reads: ColdReads, generation: int, db: int) -> None:
+        self._in_loop, self._in_thread = _InLoop(store, reads), _InThread(store, reads)
+        self._shard = shard
+        self._reads = reads
+        self.places = [(generation, db)]
+        """Generation and database id of the rows; two while the disk switches to a full checkpoint."""
+        self.reading: set[bytes] = set()
+        """The keys that a thread reads. Their values are not dropped, so a marker at the end is still that value's."""
+        self.loaded: set[bytes] | None = None
+        """The keys whose values came back since the full checkpoint under way began."""
+
+    def load(self, key: bytes, marker: Cold) -> Value:
+        """For the loop. Raises: Unreadable."""
+        started = perf_counter()
+        value = self.read(key, marker)
+        seconds = perf_counter() - started
+        if seconds > SLOW_SECONDS and marker.size <= SHORT_BYTES_MAX and self._reads.has_used_disk():
+            self._reads.slow_seconds += seconds
+        self.note_loaded(key, value, seconds)
+        return value
+
+    def note_loaded(self, key: bytes, value: Value, seconds: float) -> None:
+        reads = self._reads
+        reads.count += 1
+        reads.seconds += seconds
+        reads.loaded_bytes += len(value) if type(value) is bytes else memory_bytes(value)
+        if self.loaded is not None:
+            self.loaded.add(key)
+
+    def read(self, key: bytes, marker: Cold, *, is_in_thread: bool = False) -> Value:
+        """Raises: Unreadable."""
+        for attempt in range(1, ATTEMPTS + 1):
+            try:
+                value = decode_stored(key, *self.row(key, is_in_thread=is_in_thread))
+                break
+            except Unreadable:
+                if attempt == ATTEMPTS:
+                    raise
+        if TYPE_NAMES[type(value)] != TYPE_NAMES[marker.kind]:
+            raise _unreadable(Damaged(self._in_loop.place, f"shard {self._shard}, the row of {key!r} has another type"))
+        restore_form(value, marker)
+        return value
+
+    def row(self, key: bytes, *, is_in_thread: bool = False) -> tuple[int, bytes | Iterator[bytes]]:
+        """The tag of a key's row, and its value, or else its pieces or parts. Raises: Unreadable, as they do."""
+        slot, reader = Slot(slot_of(key)), self._in_thread if is_in_thread else self._in_loop
+        places = self.places
+        for generation, db in places:
+            try:
+                tag, body = read_row(reader, self._shard, generation, (db, slot, key))
+            except StorageError as error:
+                if (generation, db) == places[-1]:
+                    raise _unreadable(error) from error
+            else:
+                return tag, body if isinstance(body, bytes) else _checked(body)
+        raise AssertionError("there is a place")
+
+
+def decode_stored(key: bytes, tag: int, body: bytes | Iterator[bytes]) -> Value:
+    """The value of a row."""
+    if isinstance(body, bytes):
+        return decode_apart(tag, body)
+    if tag != FIRST_PART:
+        return decode_apart(tag, b"".join(body))
+    return parts.load_all(key, body)
+
+
+def attach(space: Keyspace, store: Store, shard: ShardId, reads: ColdReads, generation: int) -> None:
+    """Tells a keyspace, before it is loaded, of which generation its rows are."""
+    for database in space.by_id:
+        database.cold = ColdRows(store, shard, reads, generation, database.id)
+
+
+def _checked(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    try:
+        yield from pieces
+    except StorageError as error:
+        raise _unreadable(error) from error
+
+
+def _unreadable(error: StorageError) -> Unreadable:
+    reason = f"{error.place}: {error.what}; {REMEDY}" if isinstance(error, Damaged) else str(error)
+    return Unreadable(f"the value of a key is on disk, and cannot be read: {reason}")

@@ -1,0 +1,228 @@
+"""`cold-values`: near `maxmemory`, values that a checkpoint holds are dropped from memory (docs/adr/0137).
+
+A sweep goes round the keys, and drops the least recently used quarter of what it may drop. Changed values wait for a
+checkpoint, and above the limit writers wait for that too. Keys are evicted, or writes refused, only when the node is
+*exhausted*: behind a checkpoint, a whole sweep has found next to nothing.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+from math import inf
+from operator import itemgetter
+from time import perf_counter
+
+from makoredis.base.errors import ClientError
+from makoredis.base.ids import SLOT_COUNT
+from makoredis.cluster.directory.shard_set import METADATA
+from makoredis.cluster.node import Node
+from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, memory_bytes
+from makoredis.data.keyspace import Cold, Database
+from makoredis.data.slot_table import SLOT_TABLE_DB
+from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
+
+TARGET_SHARE = 0.9
+"""Of `maxmemory`. The log and the storage's buffers count too."""
+LITTLE_SHARE = 64
+"""Less than one part in so many of `maxmemory` is not worth a wait."""
+GROUP_KEYS = 128
+"""So many keys are compared by their last use."""
+GROUP_SLOTS = 64
+SWEEP_SECONDS = 0.001
+"""Of one turn; ten times as much above the limit."""
+STUCK_SECONDS = 3.0
+"""Writers do not wait for checkpoints that have stood still so long: they get the errors that say why."""
+SAMPLES = 8
+
+KEYS_FILL_MEMORY = ClientError(
+    f"{OUT_OF_MEMORY.text} Keys, and values that cannot stay on disk, fill it; raise maxmemory or delete keys."
+)
+
+
+class ColdValues:
+    """Of one node.
+
+    Attributes:
+        dropped_count: values, since the start.
+    """
+
+    def __init__(self, node: Node, conditions: Conditions) -> None:
+        self._node = node
+        self._conditions = conditions
+        self.is_on = False
+        self.is_eager = False
+        """Whether every value is dropped as soon as it may be, for tests."""
+        self.is_exhausted = False
+        self.has_more = False
+        """Whether the next turn should follow at once."""
+        self.dropped_count = 0
+        self._sweep: Iterator[int] | None = None
+        self._found_bytes = 0
+        """What the sweep under way could have dropped."""
+        self._is_behind_checkpoint = False
+        """Whether it began when the `_goals` were reached."""
+        self._goals: dict[ShardCheckpointer, int] | None = None
+        """After a sweep that found little, the index that each shard's checkpoint has to reach."""
+        self._swept: tuple[int, int] | None = None
+        """Checkpoints and reads when a sweep began that found little. Until there are more, the next one would too."""
+        self._began = (0, 0)
+        self._moved_at = 0.0
+
+    def configure(self, mode: str) -> None:
+        self.is_on, self.is_eager = mode != "no", mode == "always"
+        self._conditions.out_of_memory_error = KEYS_FILL_MEMORY if self.is_on else OUT_OF_MEMORY
+        self._relax()
+
+    def counts(self) -> tuple[int, int, int]:
+        """Values in memory, values on disk only, and about the bytes of these."""
+        databases = [database for space in self._node.spaces() for database in space.by_id]
+        cold = sum(each.cold_count for each in databases)
+        return sum(each.size for each in databases) - cold, cold, sum(each.cold_bytes for each in databases)
+
+    def drop_all(self) -> None:
+        """Before each turn while `is_eager`."""
+        for checkpointer in self._checkpointers():
+            if checkpointer.has_changes() and not checkpointer.is_running:
+                checkpointer.request()
+        self._node.keepers.hurry()
+        self._drop(inf, 10 * SWEEP_SECONDS, inf)
+
+    def relieve(self, used: int, limit: int) -> int:
+        """Before each turn while there is a limit. Returns about how many bytes it has freed."""
+        excess, little = used - int(TARGET_SHARE * limit), limit // LITTLE_SHARE
+        if excess <= 0:
+            self._relax()
+            return 0
+        freed = self._drop(excess, SWEEP_SECONDS * (10 if used > limit else 1), little)
+        self.has_more = freed < excess and self._sweep is not None
+        if self._found_bytes >= little or (self.is_exhausted and self._changed_bytes() >= little):
+            self.is_exhausted, self._goals = False, None
+        if self._sweep is None and self._goals is None:
+            self._ask_for_checkpoints()
+        keepers, now = self._node.keepers, self._node.now()
+        keepers.is_short_of_memory = used - freed > limit and not self.is_exhausted
+        is_moving = freed or self.has_more or any(each.has_more for each in self._checkpointers())
+        if is_moving or not keepers.is_short_of_memory:
+            self._moved_at = now
+        self._hold_writes(keepers.is_short_of_memory and now < self._moved_at + STUCK_SECONDS)
+        return freed
+
+    def _relax(self) -> None:
+        self.is_exhausted = self.has_more = self._node.keepers.is_short_of_memory = False
+        self._goals, self._moved_at = None, self._node.now()
+        self._hold_writes(False)
+
+    def _hold_writes(self, is_held: bool) -> None:
+        is_held = is_held and self._node.full_disk.refusal is None
+        if self._conditions.holds_writes is not is_held:
+            self._conditions.holds_writes = is_held
+            self._conditions.refresh()
+
+    def _checkpointers(self) -> list[ShardCheckpointer]:
+        """Of the shards whose values can be dropped."""
+        found = self._node.keepers.checkpointers()
+        return [each for each in found if each.replica.shard != METADATA and not each.replica.is_volatile]
+
+    def _ask_for_checkpoints(self) -> None:
+        self._goals = {each: each.state().index for each in self._checkpointers() if each.has_changes()}
+        self._is_behind_checkpoint, self._swept = False, None
+        for checkpointer in self._goals:
+            checkpointer.request()
+
+    def _has_reached_goals(self) -> bool:
+        goals, present = self._goals, self._checkpointers()
+        return goals is not None and all(each.saved_index >= goals.get(each, 0) for each in present)
+
+    def _changed_bytes(self) -> int:
+        """About what could be dropped after a checkpoint, judged by the keys that have changed last."""
+        size = 0
+        for checkpointer in self._checkpointers():
+            state = checkpointer.state()
+            for db, keys in (state.written.changed() or {}).items():
+                if db == SLOT_TABLE_DB:
+                    continue
+                latest = map(state.space.by_id[db].stored, islice(reversed(keys), SAMPLES))
+                values = [each for each in latest if each is not None and not isinstance(each, Cold)]
+                sizes = [memory_bytes(each) for each in values if marker_for(each, VALUE_BYTES_MIN) is not None]
+                size += sum(sizes) * len(keys) // max(1, min(len(keys), SAMPLES))
+        return size
+
+    # -- the sweep
+
+    def _drop(self, wanted_bytes: float, seconds: float, little_bytes: float) -> int:
+        """Goes on with the sweep, and begins another if that may find something."""
+        keepers, until, freed = self._node.keepers, perf_counter() + seconds, 0
+        while freed < wanted_bytes and perf_counter() < until:
+            if self._sweep is None:
+                events = (keepers.count(), keepers.cold_reads.count)
+                if events == self._swept:
+                    break
+                self._sweep, self._found_bytes, self._began = self._steps(), 0, events
+                self._is_behind_checkpoint = self._has_reached_goals()
+            size = next(self._sweep, None)
+            if size is not None:
+                freed += size
+                continue
+            self._sweep = None
+            if self._found_bytes < little_bytes:
+                self._swept = self._began
+                self.is_exhausted |= self._is_behind_checkpoint and self._goals is not None
+                break
+        return freed
+
+    def _steps(self) -> Iterator[int]:
+        """One sweep over all shards. Yields the bytes that each step has freed."""
+        for checkpointer, space in [(each, each.state().space) for each in self._checkpointers()]:
+            for database in space.by_id:
+                for keys in _keys_in_memory(database):
+                    if keys and self._node.keepers.has(checkpointer):
+                        yield self._drop_oldest(checkpointer, database, keys)
+                    else:
+                        yield 0
+
+    def _drop_oldest(self, checkpointer: ShardCheckpointer, database: Database, keys: list[bytes]) -> int:
+        bytes_min, written = 0 if self.is_eager else VALUE_BYTES_MIN, checkpointer.state().written
+        found: list[tuple[int, bytes, Cold]] = []
+        for key in checkpointer.droppable(database, keys):
+            value = database.stored(key)
+            if value is not None and not isinstance(value, Cold) and (marker := marker_for(value, bytes_min)):
+                written_ts = written.of(database.id, key)  # a follower knows no other use
+                used_ms = max(database.known_use(key), written_ts // 1000 if written_ts > written.floor else 0)
+                found.append((used_ms, key, marker))
+                self._found_bytes += marker.size
+        if not found:
+            return 0
+        found.sort(key=itemgetter(0))
+        latest_ms, freed = found[-1 if self.is_eager else len(found) // 4][0], 0
+        for used_ms, key, marker in found:
+            if used_ms > latest_ms:
+                break
+            value = database.put_cold(key, marker)
+            assert value is not None and not isinstance(value, Cold)
+            freed += len(value) if type(value) is bytes else memory_bytes(value)
+            self.dropped_count += 1
+        return freed
+
+
+def _keys_in_memory(database: Database) -> Iterator[list[bytes]]:
+    """Groups of the keys whose values are in memory, while the database changes. An empty one: it is still looking."""
+    keys: list[bytes] = []
+    number, looked = database.first_slot_used(0), 0
+    while number < SLOT_COUNT and database.size > database.cold_count:
+        slot, cursor = database.slots[number], 0
+        while True:
+            if isinstance(slot, dict):
+                keys += [key for key, value in slot.items() if type(value) is not Cold]
+            else:
+                cursor, pairs = slot.scan(cursor, GROUP_KEYS)
+                keys += [key for key, value in pairs if type(value) is not Cold]
+            looked += 1
+            if len(keys) >= GROUP_KEYS:
+                yield keys
+                keys = []
+            elif cursor or not looked % GROUP_SLOTS:
+                yield []
+            if not cursor:
+                break
+        number = database.first_slot_used(number + 1)
+    yield keys
