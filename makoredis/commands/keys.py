@@ -88,6 +88,7 @@ def _move(access: Access, source: bytes, value: Value, target: Access, destinati
     """
     space, db = access.space, access.database.id
     is_local = space.slot_table is not None and space.slot_table.shard_of_all([source, destination]) != 0
+    is_local = is_local and not space.config.is_followed_in_part
     if is_local and (weight(value) >= sizes.LARGE_LENGTH or sizes.is_large(value)):
         target.apply(MoveValue(target.database.id, destination, db, source))
         target.notify(events.NEW, b"new", destination)

@@ -98,6 +98,9 @@ def test_a_feed_without_matching_changes_advances(db, client):
         client.flushall()
         changes = (change.commands for change in feed if change.commands)
         assert [next(changes), next(changes)] == [[("SET", b"order:1", b"1")], [("FLUSHDB",)]]
+        client.rpush("temporary{1}", *range(20_000))
+        client.rename("temporary{1}", "order:{1}")
+        assert sum(len(command) - 2 for command in next(changes)) == 20_000
     assert list(feed) == []
 
 

@@ -62,7 +62,7 @@ def failover(server: "Server", session: Session, *options: bytes) -> Reply:
 
 @session_command("PSYNC", "An internal command used in replication.")
 def psync(server: "Server", session: Session, *arguments: bytes) -> Reply:
-    raise ClientError(f"ERR PSYNC is not supported: {_HOW}")
+    raise ClientError("ERR PSYNC is not supported: `makoctl serve-replicas` serves Redis replicas")
 
 
 @session_command("SYNC", "An internal command used in replication.")
