@@ -139,6 +139,8 @@ MEANINGS = {
     "maxclients": "Maximum number of client connections.",
     "maxmemory": "Memory limit. Above it, keys are evicted or writes that need memory get `-OOM`; 0 = no limit.",
     "maxmemory-eviction-tenacity": "Time limit of one round of eviction: 10 is 0.5 ms per command, 100 is no limit.",
+    "cold-values": "`yes`: near `maxmemory`, rarely used values [stay on disk only](tuning.md#more-data-than-memory). "
+    "`always` drops every value as soon as it may, for tests.",
     "maxmemory-policy": "Which keys are evicted. The LFU policies also enable `OBJECT FREQ`.",
     "maxmemory-samples": "Number of keys sampled for each eviction.",
     "min-replicas-to-write": "With fewer live replicas a leader refuses writes; 0 = never.",

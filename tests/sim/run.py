@@ -6,7 +6,7 @@ Runs both worlds of the transaction protocol (`tests.sim.txn`), and whole server
 every reply is `foretold`; those whose clients all want the same keys (`crowd`, `throng`, `tagged`; `chaos`, here
 `replicas`); those with subscribers and caching clients (`listening`); and those whose shards come and go (`resizing`).
 The kinds `placed…` have a replication factor, and nodes that join, leave and die.
-The kinds `mixed…` have witnesses and observers.
+The kinds `mixed…` have witnesses and observers, and `cold…` drop every value from memory as soon as they may.
 `once` resends transfers under MAKO ONCE, and in `fast-path` leaders lose entries.
 `mistakes` has emptied disks and strangers, and `lost-majority` ends with `makoctl recover`; `restarted` does that, or
 `--alone`, after the survivors have restarted.
@@ -23,6 +23,7 @@ import time
 import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_completed, wait
+from functools import partial
 from itertools import count, islice, takewhile
 from math import inf
 from typing import NamedTuple
@@ -40,6 +41,7 @@ from tests.sim.cluster import (
     resizing,
     upgrades,
 )
+from tests.sim.cluster.cold import Cold
 from tests.sim.cluster.system import IS_COMPILED, System
 from tests.sim.compiled import use_sources
 from tests.sim.marks import all_marks, recording
@@ -65,6 +67,8 @@ SERVERS = {
     "lost-majority": disasters.LostMajority,
     "restarted": disasters.Restarted,
     "upgrades": upgrades.Crowd,
+    "cold": partial(Cold, placed.Crowd),
+    "cold-foretold": partial(Cold, foretold.World),
     "fast-path": lambda seed, shards: fast_path.Chaos(seed, 3 + seed // 4 % 3),
 }
 KINDS = ("model", "cluster", *SERVERS)
