@@ -122,6 +122,7 @@ class Node(Host):
         self.disk: DiskThread[Written] = _new_disk(store, durability)
         self.disk_fd: int = self.disk.wakeup_fd
         self.outbox = Outbox(settings, self.now, self.disk, {})
+        self.joint_disk = JointDisk(self.disk, self.outbox.flush)
         self.long_values = LongValues(settings.id, self.outbox, lambda shard: self.shards.members_of(shard), self.now)
         self.connectivity = Connectivity(settings, self.outbox.send, self.is_connected, console.log)
         self.full_disk = FullDisk(self.disk, store.space, durability, console.log)
@@ -150,7 +151,7 @@ class Node(Host):
         """
         settings, engine = self.settings, self.store.engine
         initialise(self.store, settings)
-        stored, disk = stored_shards(engine), JointDisk(self.disk, self.outbox.flush)
+        stored, disk = stored_shards(engine), self.joint_disk
         if self.durability is Durability.MEMORY:
             check_volatile(len(stored))
         shards = self.shards = self._make_shards(len(stored) or settings.shards, disk)

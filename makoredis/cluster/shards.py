@@ -245,6 +245,7 @@ class Shards:
             self._note_group(shard)
         for replica in self.replicas.values():
             replica.gathering.keeps_clients = len(new.shards) == 1
+        self._outside.disk.has_several_shards = len(new.shards) > 1
         self.knowledge.change_shards(new.replicated(), new.version)
         self._is_stirred = True
 

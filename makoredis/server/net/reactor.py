@@ -197,6 +197,7 @@ class Reactor:
         sessions, clients = self.sessions, self.clients
         self.stages.begin_turn()
         is_congested = self.node.is_congested()
+        self.node.joint_disk.event_count += len(events)
         for fd, event in events:
             self.has_input = self.has_input or fd != self.node.disk_fd
             session = sessions.get(fd)
