@@ -92,6 +92,8 @@ class Feed:
         self._recency = Recency()
         self._listening_since = 0.0
         self._look_at = 0.0
+        self._hurried_ts = 0
+        """The shards were asked to get here, for a reply that is held."""
 
     # -- peers
 
@@ -233,13 +235,26 @@ class Feed:
             self._look(now)
         if self.tracking.sessions:
             self.tracking.end_turn()
+        if self.clients.held_replies:
+            self._release_replies(now)
         if self.pubsub.interests.changed:
             self.pubsub.interests.end_turn()
+
+    def _release_replies(self, now: float) -> None:
+        """A shard that is down holds up the stream, and must not hold up the replies."""
+        shards, stream = self.node.shards, self.stream
+        patience = shards.leaders.silent_seconds if shards.coordinator.hears(shards.slots.shards) else 0.0
+        awaited_ts = self.tracking.release_replies(stream.complete_ts(), now - patience)
+        if awaited_ts > self._hurried_ts:
+            self._hurried_ts = awaited_ts
+            shards.freshness.want(awaited_ts)
+            self.clients.defer(nothing)  # a shard that is led here may have to propose
 
     def is_used(self) -> bool:
         """Whether every turn may have something for it."""
         pubsub = self.pubsub
         listens = bool(pubsub.channels or pubsub.patterns or pubsub.shard_channels or self.tracking.sessions)
+        listens = listens or len(self.clients.held_replies) > 0
         return listens or self.stream.wants != 0 or len(self._expected) > 0 or self.source.is_used()
 
     def _deliver(self) -> None:

@@ -103,6 +103,7 @@ class TrackingTable:
         tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
         tracking.may_change, tracking.meanwhile = False, {}
         tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, tracking.caches()
+        tracking.written = _written_by(commands)
         if not tracking.is_cached:
             return
         for route, argv in commands:
@@ -135,6 +136,10 @@ class TrackingTable:
     def answered(self, session: Session, ts: int) -> None:
         """What the session asked for is as of this timestamp."""
         tracking = _wishes(session)
+        if session.blocked is not None and self._may_hold_written(session):
+            tracking.awaited_ts = max(tracking.awaited_ts, ts)
+        elif not tracking.awaited_ts:
+            tracking.written = []
         for key in tracking.reading:
             readers = self.keys.get(key)
             if readers is None or session.id not in readers:
@@ -147,6 +152,36 @@ class TrackingTable:
         if tracking.reading:
             tracking.reread_ts = ts if tracking.may_change else 0
             tracking.reading = {}
+
+    def _may_hold_written(self, session: Session) -> bool:
+        """Whether a client has to hear of its own request's changes."""
+        tracking = _wishes(session)
+        keys, prefixes = tracking.written, tuple(tracking.prefixes)
+        if keys is None or tracking.no_loop:
+            return not tracking.no_loop
+        return any(key.startswith(prefixes) or session.id in self.keys.get(key, ()) for key in keys)
+
+    def release_replies(self, complete_ts: int, earliest: float) -> int:
+        """Sends the held replies, each with the invalidations of its request, as Redis does.
+
+        Args:
+            complete_ts: the changes up to here have been announced.
+            earliest: a reply that was held before this time leaves in any case. Its client forgets what may be stale.
+        Returns: the highest timestamp that a reply still waits for; 0: none.
+        """
+        held, self.clients.held_replies, awaited_ts = self.clients.held_replies, [], 0
+        for session, data, since in held:
+            tracking = session.tracking
+            if tracking is not None and tracking.awaited_ts > complete_ts:
+                if since > earliest:
+                    self.clients.held_replies.append((session, data, since))
+                    awaited_ts = max(awaited_ts, tracking.awaited_ts)
+                    continue
+                self._send(session, tracking.written)
+            if tracking is not None:
+                tracking.awaited_ts, tracking.written = 0, []
+            self.clients.reply(session, data)
+        return awaited_ts
 
     def script_calls(self, session: Session, row: CommandRow, argv: Sequence[bytes]) -> None:
         """A script of the session's request calls a command. A read of an undeclared key in a workspace is noted in
@@ -325,6 +360,18 @@ class TrackingTable:
             target.push(encode(Push((b"invalidate", keys)), 3))
         elif tracking.redirect and target.subscription_count():
             target.push(encode((b"message", CHANNEL, keys), 2))
+
+
+def _written_by(commands: Sequence[tuple[Route, Sequence[bytes]]]) -> list[bytes] | None:
+    """The keys that commands may change; None: any."""
+    keys: list[bytes] = []
+    for route, argv in commands:
+        is_script = route.runs_scripts and "readonly" not in route.row.flags
+        if is_script or (route.is_write and not route.row.key_specs):
+            return None
+        if route.is_write:
+            keys += route.row.keys(argv)
+    return keys
 
 
 def _wishes(session: Session) -> Tracking:

@@ -39,6 +39,11 @@ class Tracking:
     is_cached: bool = False
     """Whether the client may cache the request at all."""
 
+    written: list[bytes] | None = field(default_factory=list)
+    """The keys that the request may change; None: any."""
+    awaited_ts: int = 0
+    """The request's reply waits until the changes up to here have been announced; 0: it does not."""
+
     def caches(self) -> bool:
         """Whether the client may keep what the present request reads."""
         if self.is_broadcast or (self.opts_in and not self.is_caching):

@@ -22,6 +22,8 @@ class ClientTable:
         self.by_id: dict[int, Session] = {}
         self.resumed: list[Session] = []
         self.deferred: list[Callable[[], None]] = []
+        self.held_replies: list[tuple[Session, bytes, float]] = []
+        """Those of caching clients that wait for the invalidations of their own writes, and since when."""
         self.sleep: trio.CancelScope | None = None
         """While the reactor waits for a descriptor."""
         self.latencies = no_latencies()
@@ -48,6 +50,9 @@ class ClientTable:
     def reply(self, session: Session, data: bytes, now: float = 0.0) -> None:
         """Ends a client's wait with replies, forgets its request, and goes on with what it has sent meanwhile."""
         session.clear()
+        if session.tracking is not None and session.tracking.awaited_ts:
+            self.held_replies.append((session, data, self._now()))
+            return
         if session.blocked is Wait.REPLY:
             is_silent = session.is_silent
             if data:
