@@ -8,6 +8,7 @@ from typing import Final, Protocol
 
 from makoredis.base import console
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import AGREED_ORDER
 from makoredis.base.record import changed
 from makoredis.base.tls import Poller
 from makoredis.base.uptime import uptime_seconds
@@ -85,6 +86,10 @@ class Clients(Protocol):
 
     def replay(self, participant: Participant, records: list[Record]) -> int:
         """See `FastNode`."""
+        ...
+
+    def refuses_writes(self, space: Keyspace) -> bool:
+        """Whether the shard that is led here on a keyspace may refuse a write now."""
         ...
 
 
@@ -173,6 +178,7 @@ class Node(Host):
         self.inbox.add_receivers()
         self.identity = NodeIdentity(self.store, self.membership, self.resizer.hosting, self.outbox, self.rng)
         self.levels = self.identity.levels
+        self._follow_level()
         if not self.is_replicated:
             self._replay(progress)
         blob = checkpointer.table.checkpoint.blob
@@ -193,7 +199,7 @@ class Node(Host):
         outbox = self.outbox
         outside = Outside(
             outbox.send, self.inbox.take, outbox.flush, outbox.groups, self._peers, self.is_connected, disk,
-            self.long_values, self.clients.replay,
+            self.long_values, self.clients.replay, self.clients.refuses_writes,
         )  # fmt: skip
         # Without a lease, and with synchronous execution, a leader accepts nothing on the fast path.
         uses_fast_path = settings.fast_path != "never" and settings.lease_reads and not settings.is_synchronous
@@ -457,6 +463,7 @@ class Node(Host):
                 group.note_synced(self.store.last_number, self.store.synced_number)
         if self.identity.is_busy() or self.now() >= self._look_due:
             self.identity.tick()
+        self._follow_level()
         self._resize()
         self.shards.tick()
         if not self.catching_up.is_over and self.is_replicated:
@@ -472,6 +479,9 @@ class Node(Host):
             self._look_around()
         is_refusing = self.full_disk.refusal is not None
         self.keepers.tick(self.settings.log_bytes_per_checkpoint, self.disk.state, is_refusing=is_refusing)
+
+    def _follow_level(self) -> None:
+        self.shards.coordinator.agrees_on_order = self.levels.active >= AGREED_ORDER
 
     def _resize(self) -> None:
         """Follows the shard set. Commands on all keys wait until every shard has a new one, so that is hurried."""

@@ -53,7 +53,8 @@ from makoredis.data.access import Access
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SlotTable
 from makoredis.fastpath.pool import Record
-from makoredis.txn.commit.coordinator import Coordinator, Finished
+from makoredis.txn.commit.coordinated import Finished
+from makoredis.txn.commit.coordinator import Coordinator
 from makoredis.txn.commit.messages import (
     Answer,
     Commit,
@@ -70,6 +71,7 @@ from makoredis.txn.commit.messages import (
 )
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate
+from makoredis.txn.shard.order import stride_for
 from makoredis.txn.shard.output import Output, Reply, Turned
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
 from makoredis.txn.shard.slot_routing import moved
@@ -131,6 +133,7 @@ class Outside:
         disk: JointDisk,
         long_values: LongValues,
         replay: Callable[[Participant, list[Record]], int],
+        refuses_writes: Callable[[Keyspace], bool],
     ) -> None:
         self.send = send
         """Has a message sent to another node, or drops it."""
@@ -146,6 +149,8 @@ class Outside:
         self.long_values = long_values
         self.replay = replay
         """See `FastNode`."""
+        self.refuses_writes = refuses_writes
+        """See `Participant.is_refusing`."""
 
 
 class Shards:
@@ -195,6 +200,8 @@ class Shards:
         self._voided: list[Gate] = []
         self.tick_due = 0.0
         """When the cores have to be told of the time again, monotonic seconds."""
+        self.is_round_delayed = False
+        """Kept by the scheduler: whether its next group commits wait for clients."""
         self._is_stirred = True
         """Whether another node has said something since the last turn's end, or time has passed."""
         self._facts_seen = 0
@@ -337,6 +344,7 @@ class Shards:
             participant.has_lease = replica.has_lease()
             participant.resolve_after_us = self.resolve_after_us
             participant.first_table = self._first_table(replica)
+            participant.order.stride = stride_for(self.slots.set.last)
 
     def _first_table(self, replica: ShardReplica) -> SlotTable | None:
         return None if replica.shard == METADATA else self.slots.first_table
@@ -614,9 +622,13 @@ class Shards:
                 has_done |= replica.propose()
                 has_done |= replica.confirm()
                 has_done |= self._route(replica, replica.participant.take_output())
+        for wanted, _, ts in self.coordinator.wanted:
+            self.announcer.want(wanted, ts)
         messages, finished = self.coordinator.take_output()
+        depended: object = None
         for number, message in messages:
-            if type(message) is Commit:
+            if type(message) is Commit and message.vector is not depended:
+                depended = message.vector
                 self.announcer.depend(message)
             self._to_leader(ShardId(number), message)
         for result in finished:
@@ -675,13 +687,14 @@ class Shards:
             self._to_leader(ShardId(target), query)
         for reply in output.replies:
             if isinstance(reply.ticket, Ticket):
-                self._reply(reply.ticket, reply)
+                self.reply(reply.ticket, reply)
         if output.watermark is not None:
             self.announcer.note(output.watermark)
             self.leaders.note(replica.shard, self.turn_began)
         return bool(output.to_nodes or output.to_shards)
 
-    def _reply(self, ticket: Ticket, reply: Reply | Turned) -> None:
+    def reply(self, ticket: Ticket, reply: Reply | Turned) -> None:
+        """Hands the answer to a request to its client's node."""
         if not isinstance(reply, Reply):
             self.turn_away(ticket)
         elif ticket.node == self.node:
@@ -719,6 +732,8 @@ class Shards:
         if replica is not None and participant is not None:
             self._refresh(replica)
             self._activate(replica)  # now, so that its entry is written together with those of the other participants
+            if type(message) is Prepare and message.is_independent:
+                participant.is_refusing = self._outside.refuses_writes(participant.space)
             participant.step(message)
             if type(message) is Commit:
                 self.announcer.participating(shard, message)
@@ -732,11 +747,11 @@ class Shards:
         return self._removed_versions + sum(local.version for local in self.snapshot.local.values())
 
     def is_gathering(self) -> bool:
-        """Whether an entry of a shard waits for something that no event may end."""
-        for replica in self.roster.replicas:  # noqa: SIM110 - a generator would cost every turn more than the loop
+        """Whether an entry of a shard, or a round, waits for something that no event may end."""
+        for replica in self.roster.replicas:
             if replica.is_gathering():
                 return True
-        return False
+        return self.is_round_delayed
 
     def gather(self, now: Callable[[], float]) -> None:
         """Ends the wait of entries that have waited for long enough."""

@@ -20,6 +20,8 @@ MESSAGE: Final = 1 << 20
 """Not a notification: a notice of this class is a published message, with the channel in the place of the key."""
 SHARD_MESSAGE: Final = 1 << 21
 """The same for SPUBLISH."""
+POSITION_SHIFT: Final = 32
+"""Above so many bits, a notice's database number may have its command's position among those of all shards."""
 ALL = GENERIC | STRING | LIST | SET | HASH | ZSET | EXPIRED | EVICTED | STREAM | MODULE  # A
 
 LETTERS: dict[str, int] = {

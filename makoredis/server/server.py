@@ -44,6 +44,7 @@ from makoredis.cluster.net.own_address import OwnAddress
 from makoredis.cluster.node import Clients, Node
 from makoredis.cluster.state.snapshots import INSTALL_PAUSE_MS
 from makoredis.data.access import Access
+from makoredis.data.keyspace import Keyspace
 from makoredis.fastpath.pool import Record
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.acl.log import AclLog
@@ -321,6 +322,9 @@ class Server(Stages):
 
     def run_part(self, access: Access, operation: bytes) -> bytes:
         return self.performer.run_part(access, operation)
+
+    def refuses_writes(self, space: Keyspace) -> bool:
+        return self.conditions.leader_refusal(space) is not None or self.conditions.oversize.is_measured()
 
     def replay(self, participant: Participant, records: list[Record]) -> int:
         return Replay(self.handlers).run(participant, records)

@@ -22,6 +22,10 @@ class CrossShard(Wire):
     all participants' effects."""
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
     """Only up to format 3. The record of the lowest shard announces the notices of all."""
+    reads: list[tuple[int, bytes]] | None = None
+    """The database and key of what it has read and not written. None below feature level 3."""
+    results: tuple[int, bytes] | None = None
+    """Of an independent transaction: its coordinator's `Prepare.session`, and this shard's results."""
 
 
 class ClosedEpochs(Wire):

@@ -26,7 +26,8 @@ from makoredis.data.effects import Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_goals import Goal
 from makoredis.data.slot_table import HASH_BITS, SlotTable
-from makoredis.txn.commit.coordinator import Coordinator, Finished
+from makoredis.txn.commit.coordinated import Finished
+from makoredis.txn.commit.coordinator import Coordinator
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.slot_migration import aim, batch, batch_effects, content, keys_in, runs_left
 

@@ -37,6 +37,10 @@ from makoredis.txn.shard.slot_routing import with_handovers
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
 
+HOLD_FACTOR: Final = 2
+"""An entry waits for places to be fixed for so many times as long as that usually takes."""
+HOLD_US_MAX: Final = 8000
+"""But no longer: it may have writes of this shard alone."""
 _NORMAL: Final = EntryKind.NORMAL
 _CONFIGURATION: Final = EntryKind.CONFIGURATION
 
@@ -123,6 +127,8 @@ class ShardReplica(LogOwner):
         """Whether it ignores its group: it is stopped, or must not take part yet (`hosting`)."""
         self.is_active = False
         """Whether the end of this turn includes it (`Shards.end_turn`)."""
+        self._held_since_us = 0
+        """When the next entry began to wait for places that are not fixed; 0: it does not."""
         self._rounds: dict[int, tuple[Participant, int]] = {}
         """By number, whose rounds a quorum was asked for (`makoredis.txn.shard.held`)."""
         self._round_count = 0
@@ -273,6 +279,8 @@ class ShardReplica(LogOwner):
 
     def is_gathering(self) -> bool:
         """Whether an entry waits for something that no event may end: turns have to go on."""
+        if self._held_since_us:
+            return True
         if not self.gathering.is_on or self.participant is None:
             return False
         return self.is_commit_deferred or self.participant.has_entry()
@@ -369,6 +377,8 @@ class ShardReplica(LogOwner):
             return False  # the disk could not take another entry anyway; what waits becomes one
         if self.gathering.is_on and participant.turn_count() < ENTRY_TRANSACTIONS_WAIT:
             return False
+        if (participant.order.unfixed_count or self._held_since_us) and self._holds_entry(participant):
+            return False
         try:
             if self._payload is None:
                 self._payload = participant.take_entry(self.logs_singly)
@@ -389,6 +399,17 @@ class ShardReplica(LogOwner):
         if self.fast is not None and self.fast.executed:
             self.fast.proposed()
         return True
+
+    def _holds_entry(self, participant: Participant) -> bool:
+        """Whether the next entry waits for transactions that are about to get their timestamps, so that a round of
+        all coordinators shares one entry. It does not wait for coordinators that are far away."""
+        order, now_us = participant.order, self.roster.time_us
+        if order.unfixed_count and order.agreement_us < HOLD_US_MAX and participant.has_entry():
+            self._held_since_us = self._held_since_us or now_us
+            if now_us - self._held_since_us < min(HOLD_FACTOR * order.agreement_us, HOLD_US_MAX):
+                return True
+        self._held_since_us = 0
+        return False
 
     def propose_empty(self) -> None:
         """Appends an entry that changes nothing, unless the log has uncommitted entries."""
@@ -460,7 +481,7 @@ class ShardReplica(LogOwner):
             left.replies += [Turned(ticket) for ticket in tickets]
             self.left = left
         self.participant = None
-        self._payload = None
+        self._payload, self._held_since_us = None, 0
 
     def _first_ts(self) -> int:
         """For a new leader's clock: at least what its predecessors have promised."""
@@ -503,7 +524,8 @@ class ShardReplica(LogOwner):
         if self.fast is not None:
             self.fast.applied(ready.committed, is_serving=participant.is_serving)
         answered = before - participant.pending.request_count
-        self.gathering.answered(answered, participant.turn_count())
+        if len(participant.order.places) == 0:  # else the next entry waits for those
+            self.gathering.answered(answered, participant.turn_count())
         self.core.applied(self.applied_index)
         self._measure()
 

@@ -97,6 +97,8 @@ class Notes(Wire):
     """Changes of libraries and index definitions, still to be made in the metadata group."""
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
     """Messages that no shard has logged, because the commands changed nothing."""
+    awaited: list[tuple[int, bytes]] = field(default_factory=list)
+    """Keys that it has changed outside a batch, and that blocked clients wait for."""
 
 
 class Result(Wire):

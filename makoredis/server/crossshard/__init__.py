@@ -1,10 +1,10 @@
-"""Requests over several shards, at their coordinator (docs/adr/0108).
+"""Requests over several shards, at their coordinator (docs/adr/0108, 0122).
 
     request ─▶ scheduler ─▶ contention ─▶ group commit ─┬─ at_shards: the commands go to the leaders
                                                         └─ fetching:  the values come here
 
-The `scheduler` begins and ends every transaction. A request is a `member` of a group commit, and `contention` decides
-which requests share one, and which have to wait.
+The `scheduler` begins and ends every transaction. A request is a `member` of a group commit. `contention` decides
+which requests share one, and `rounds` when the next ones begin.
 
 `at_shards` divides commands among their leaders. `fetching` runs commands in a `workspace`, whose databases are
 `parts`. `delta_fetch` avoids sending large values, and `escalation` locks whole shards.

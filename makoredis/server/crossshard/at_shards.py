@@ -1,8 +1,10 @@
-"""The mode *execute at the shards*: each leader gets its commands, runs them, and votes with their replies.
+"""The mode *execute at the shards*: each leader gets its commands, runs them, and sends their replies.
 
 It serves pipelines and MULTI blocks whose commands each stay in one shard, and the commands that divide by key. Every
 shard runs its commands in the same order of clients, so the transaction equals the requests one after the other. No
 value travels except in a reply, and each shard logs the effects of its own commands.
+
+Without WATCH such a transaction is *independent*: it takes no locks, and each shard runs its commands once.
 """
 
 from collections.abc import Mapping
@@ -68,6 +70,11 @@ def place(member: Member, table: SlotTable) -> bool:
     return True
 
 
+def is_independent_request(request: Request) -> bool:
+    """Of one that executes at the shards: whether no shard has to agree before another commits."""
+    return len(request.watches) == 0
+
+
 class _Share:
     """One shard's commands, and then their replies."""
 
@@ -77,6 +84,8 @@ class _Share:
         self.protocol = protocol
         self.routes: list[Route] = []
         self.commands: list[list[bytes]] = []
+        self.positions: list[int] = []
+        """See `RunPart`."""
         self.least = 0
         """How many belong to the group's first step, which has to be answered however long that is."""
         self.replies: list[bytes] = []
@@ -94,8 +103,16 @@ class _Share:
 class Division:
     """A group's commands, divided among the shards."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, *, is_notifying: bool) -> None:
+        """
+        Args:
+            is_notifying: whether the commands' keyspace notifications have to be put in order afterwards.
+        """
         self.group = group
+        self._is_notifying = is_notifying and not group.is_read_only
+        self._position = 0
+        self._results: Mapping[int, bytes] | None = None
+        """Those that the shares have."""
         first = group.members[0].request
         self._divided = group.divided()
         self._shares = {shard: _Share(first.database, first.protocol) for shard in self._divided}
@@ -111,19 +128,35 @@ class Division:
             if request.switches is not None:
                 database, protocol = request.context_at(at)
             if shard > 0:
-                shares[shard].add(route, argv, database, protocol)
+                self._give(shares[shard], route, argv, database, protocol)
             elif shard == _DIVIDED:
-                step, words = _WORDS_PER_KEY[route.name], dict[int, list[bytes]]()
-                for first in range(1, len(argv), step):
-                    own = words.setdefault(self.group.owners[database, argv[first]], [argv[0]])
-                    own += argv[first : first + step]
-                for each, own in words.items():
-                    shares[each].add(route, own, database, protocol)
+                for each, own in self._pieces(route, argv, database):
+                    self._give(shares[each], route, own, database, protocol)
             if at + 1 == least:
                 for share in shares.values():
                     share.least = len(share.routes)
 
-    def parts(self, scripting: Scripting, now_ms: int) -> dict[int, Part]:
+    def _give(self, share: _Share, route: Route, argv: list[bytes], database: int, protocol: int) -> None:
+        share.add(route, argv, database, protocol)
+        if self._is_notifying:
+            self._position += 1
+            share.positions.append(self._position)
+
+    def _is_split_by_key(self, route: Route) -> bool:
+        """Whether each key of a divided command gets a command of its own, and so a position."""
+        return self._is_notifying and route.name != "MGET"
+
+    def _pieces(self, route: Route, argv: list[bytes], database: int) -> list[tuple[int, list[bytes]]]:
+        """The commands into which one is divided, each with its shard."""
+        step, owners, words = _WORDS_PER_KEY[route.name], self.group.owners, dict[int, list[bytes]]()
+        if self._is_split_by_key(route):
+            return [(owners[database, argv[at]], [argv[0], *argv[at : at + step]]) for at in range(1, len(argv), step)]
+        for first in range(1, len(argv), step):
+            own = words.setdefault(owners[database, argv[first]], [argv[0]])
+            own += argv[first : first + step]
+        return list(words.items())
+
+    def parts(self, scripting: Scripting, now_ms: int, *, is_independent: bool) -> dict[int, Part]:
         """What each shard is sent."""
         group, parts = self.group, dict[int, Part]()
         first, after_ts = group.members[0], group.after_ts()
@@ -131,14 +164,20 @@ class Division:
             share.request.set_commands(share.routes, share.commands)
             share.request.no_touch = first.request.no_touch
             least = share.least if group.is_read_only else len(share.routes)
-            operation = wire_encode(RunPart(message_of(scripting, [share.request]), now_ms, least))
+            batch = message_of(scripting, [share.request])
+            operation = wire_encode(RunPart(batch, now_ms, least, False, share.positions))
             names = self._divided[shard] if group.is_shared else list(dict.fromkeys(self._divided[shard]))
-            locks = locks_on(names, is_exclusive=not group.is_read_only)
-            parts[shard] = Part(operation, locks, first.watched(names), after_ts)
+            if is_independent:
+                parts[shard] = Part(operation, [], [], after_ts, False, names)
+            else:
+                locks = locks_on(names, is_exclusive=not group.is_read_only)
+                parts[shard] = Part(operation, locks, first.watched(names), after_ts)
         return parts
 
     def take_votes(self, results: Mapping[int, bytes]) -> bool:
         """Takes in what the shards have answered. False: one of them votes no."""
+        if results is self._results:
+            return True
         self._awaited = set()
         for shard, encoded in results.items():
             voted, share = decode_voted(encoded), self._shares[shard]
@@ -146,14 +185,18 @@ class Division:
                 return False
             share.replies, share.nanos = voted.replies, voted.nanos
             self._awaited.update(voted.awaited)
+        self._results = results
         return True
 
     def overtakers(self) -> list[Member]:
-        """The pipelines that would get ahead of a blocked client, which is to be served between two of their steps."""
+        """The pipelines that would get ahead of a blocked client, which is to be served between two of their steps.
+
+        That takes two uses of awaited keys: the same one again, or another one of the same client.
+        """
         found: list[Member] = []
         for member in self.group.members if self._awaited else ():
             awaited = [name for name in member.names if name in self._awaited]
-            if len(set(awaited)) < len(awaited) and member.request.step_end(0) < len(member.places):
+            if len(awaited) > 1 and member.request.step_end(0) < len(member.places):
                 found.append(member)
         return found
 
@@ -184,6 +227,8 @@ class Division:
             elif not is_cut:
                 steps.append(reply)
                 request.count = at + 1
+        if self._awaited and not self._awaited.isdisjoint(member.names):
+            request.own_notes().awaited.extend(self._awaited.intersection(member.names))
         request.replies = steps[0] if len(steps) == 1 else b"".join(steps)
         if member.session.then is not None:
             request.sizes = [len(each) for each in elements]
@@ -201,15 +246,19 @@ class Division:
         route, argv, database = request.routes[at], request.commands[at], request.context_at(at)[0]
         owners = [self.group.owners[database, key] for key in argv[1 :: _WORDS_PER_KEY[route.name]]]
         times: list[int] = []
-        replies = {shard: self._take(self._shares[shard], times) for shard in dict.fromkeys(owners)}
+        shards = owners if self._is_split_by_key(route) else list(dict.fromkeys(owners))
+        replies = [self._take(self._shares[shard], times) for shard in shards]
         nanos.append(sum(times))
-        if b"" in replies.values():
+        error = next((reply for reply in replies if reply[:1] == b"-"), None)
+        if error is not None:
+            return error
+        if b"" in replies:
             return b""
         if route.name == "MSET":
             return OK.encoded
         if route.name != "MGET":
-            return b":%d\r\n" % sum([int(reply[1:]) for reply in replies.values()])
-        values = {shard: iter(_elements(reply)) for shard, reply in replies.items()}
+            return b":%d\r\n" % sum([int(reply[1:]) for reply in replies])
+        values = {shard: iter(_elements(reply)) for shard, reply in zip(shards, replies)}
         return b"*%d\r\n%b" % (len(owners), b"".join([next(values[shard]) for shard in owners]))
 
 

@@ -1,14 +1,17 @@
 """A request at the scheduler, and a group commit of several."""
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.data.slot_table import SlotTable
 from makoredis.server.crossshard.parts import Missing
 from makoredis.server.lookup.keys import Name, Wanted
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session, State
-from makoredis.txn.commit.coordinator import Verdict
+from makoredis.txn.commit.coordinated import Verdict
 from makoredis.txn.commit.messages import WatchedKey
+
+if TYPE_CHECKING:
+    from makoredis.server.crossshard.rounds import Rounds
 
 NAMES_MAX: Final = 2000
 """Keys of a group's members; the next request begins another group."""
@@ -66,8 +69,8 @@ class Member:
         """None: it executes at the shards."""
         self.may_join = False
         """Whether it may share a group commit."""
-        self.has_met_locks = False
-        """Whether it had better wait for its locks than try them."""
+        self.blocked: list[Name] = []
+        """The keys for whose locks its group has waited too long."""
         self.setbacks = 0
         """How many of its groups came to nothing."""
         self.since_us = 0
@@ -100,15 +103,13 @@ class Member:
 
 
 class Group:
-    """The requests of one two-phase commit, which are all in one mode. It is its own ticket at the coordinator."""
+    """The requests of one transaction, which are all in one mode. It is its own ticket at the coordinator."""
 
     def __init__(self, first: Member, *, is_shared: bool = True) -> None:
         self.is_fetched = first.needs is not None
         self.is_read_only = not first.request.is_write
         self.is_shared = is_shared
         """False: it is one request's own, and the coordinator retries it."""
-        self.is_ordered = False
-        """Whether it waits for its locks instead of trying them."""
         self.is_mixed = False
         """Whether some members need nodes that others do not."""
         self.members: list[Member] = []
@@ -124,8 +125,8 @@ class Group:
         """How many groups have passed their locks on to this one."""
         self.began = 0.0
         """When the first of them asked for its locks, in monotonic seconds."""
-        self.is_locking = False
-        """From its beginning until it has all votes, or is refused."""
+        self.rounds: Rounds | None = None
+        """Those of which it is part."""
         self.may_repeat = False
         """Whether it was given up for a reason that the next attempt will not have."""
 

@@ -5,7 +5,6 @@ is a member of a group commit, as `contention` decides.
 
 * A shared group has a single attempt. If that fails, nothing has happened and its members go again.
 * A shard's vote of no, for a full disk for example, sends the members to the other mode, which has the exact replies.
-* A group that fetches takes the locks that are free. Members that want others leave it, and cost the rest nothing.
 * If members touch keys that they have not named, the run counts for nothing and the group *grows*: one with these keys,
   too, takes over its locks. So what the names were made of, a counter for example, is still the same in the next run.
 """
@@ -27,7 +26,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import NO_NANOS
 from makoredis.server.sessions.session import Session, State
-from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.commit.coordinated import Finished, Verdict
 from makoredis.txn.commit.messages import Part, TransactionId
 from makoredis.txn.shard.slot_routing import decode_moved
 from resp.encode import encode
@@ -105,53 +104,50 @@ class Scheduler:
 
     def begin(self) -> None:
         """Begins the groups that need not wait."""
-        if self.contention.has_work():
+        if self.contention.has_work() or self.shards.is_round_delayed:
             for group in self.contention.take():
                 self._prepare(group, None)
 
     def _prepare(self, group: Group, replaces: TransactionId | None) -> None:
-        first, is_alone = group.members[0], not group.is_shared
+        first, is_alone, is_independent = group.members[0], not group.is_shared, False
         if group.is_fetched:
             group.is_read_only = self.fetching.runs_unlocked(first) if is_alone else group.is_read_only
             parts, has_combine = self.fetching.parts(group), not (is_alone and group.is_read_only)
         else:
-            division = self._divisions[group] = Division(group)
-            parts, has_combine = division.parts(self.scripting, self.scripting.clock.now_ms), True
+            division = self._divisions[group] = Division(group, is_notifying=self._is_notifying())
+            parts = division.parts(self.scripting, self.scripting.clock.now_ms, is_independent=is_independent)
+            has_combine = True
         self.coordinator.begin(
             group,
             parts,
             is_read_only=group.is_read_only,
             combine=partial(self._combine, group) if has_combine else None,
             is_tentative=group.is_shared,
-            is_ordered=group.is_ordered,
+            is_independent=is_independent,
             is_mixed=group.is_mixed,
             replaces=replaces,
-            may_lack=group.is_fetched and len(group.members) > 1 and not group.is_ordered and replaces is None,
             combine_us=self.fetching.expected_us(first) if is_alone and group.is_fetched else 0,
             since_us=first.since_us if is_alone else 0,
             author=first.session.id if is_alone else 0,
         )
 
+    def _is_notifying(self) -> bool:
+        return self.scripting.conditions.config.data.notify_events != 0
+
     def _combine(self, group: Group, results: Mapping[int, bytes]) -> Effects:
         """All shards have voted. Returns None if nothing is to be committed."""
-        is_in_round = self.contention.make_way(group)
+        self.contention.has_votes(group)
         if not group.is_shared and not group.members[0].is_live():
             return None
         if not group.is_fetched:
             return self._count_votes(group, results)
-        blocked = {(lock.db, lock.key) for lock in self.coordinator.lacking(self.coordinator.combined)}
-        if blocked:
-            self._leave_out(group, blocked)
-        return self.fetching.combine(group, results, partial(self._run, group, is_in_round)) if group.members else None
+        return self.fetching.combine(group, results, partial(self._run, group))
 
     def _count_votes(self, group: Group, results: Mapping[int, bytes]) -> Effects:
         """The shards commit what they have prepared, unless one votes no or a blocked client would be overtaken."""
         division = self._divisions[group]
         if not division.take_votes(results):
-            members, group.members = group.members, []
-            for member in members:
-                self.fetching.survey(member)
-                self.clients.defer(partial(self._start, member))
+            self._fetch_instead(group)
             return None
         overtakers = division.overtakers()
         for member in overtakers:
@@ -160,26 +156,20 @@ class Scheduler:
         group.may_repeat = bool(overtakers)
         return None if overtakers else {}
 
-    def _leave_out(self, group: Group, blocked: set[tuple[int, bytes | None]]) -> None:
-        """A group has not got these keys. The members that want one wait for it in another group."""
-        self.contention.note_locked(blocked)
+    def _fetch_instead(self, group: Group) -> None:
         members, group.members = group.members, []
         for member in members:
-            if blocked.isdisjoint(member.names):
-                group.members.append(member)
-            else:
-                member.has_met_locks = True
-                self.contention.add(member)
-        group.owners = {name: shard for name, shard in group.owners.items() if name not in blocked}
+            self.fetching.survey(member)
+            self.clients.defer(partial(self._start, member))
 
-    def _run(self, group: Group, is_in_round: bool, scratch: Scratch) -> None:
+    def _run(self, group: Group, scratch: Scratch) -> None:
         """Runs the members that there is time for. The others leave."""
         now, missing, members = self.node.now, scratch.missing, group.members
         latest = now() + min(max(SECONDS_MAX, now() - group.began), STRETCH_MAX * SECONDS_MAX)
         for count, member in enumerate(members, 1):
             self.fetching.run(member, scratch)
             if count < len(members) and now() > latest:
-                self.contention.ran_out_of_time(count, members[count:])
+                self.contention.ran_out_of_time(group, count, members[count:])
             elif missing.needs_all_shards():
                 for each in members[count:]:
                     self.contention.add(each)
@@ -189,9 +179,9 @@ class Scheduler:
             break
         if missing and group.is_shared:
             group.may_repeat = True
-            self._grow(group, missing, is_in_round=is_in_round)
+            self._grow(group, missing)
 
-    def _grow(self, group: Group, missing: Missing, *, is_in_round: bool) -> None:
+    def _grow(self, group: Group, missing: Missing) -> None:
         """Passes members and locks on to a group that has these keys, too, if there may be one."""
         more = {name: int(self.shards.slots.shard_of(name[1])) for name in missing.names}
         is_much = missing.needs_all_shards() or len(more) > NAMES_MAX
@@ -201,14 +191,15 @@ class Scheduler:
         heir.members, group.members = group.members, []
         heir.owners, heir.growths, heir.is_mixed = group.owners | more, group.growths + 1, group.is_mixed
         heir.began = group.began
-        self.contention.lock(heir, is_in_round=is_in_round)
+        if group.rounds is not None:
+            group.rounds.join(heir)
         self._prepare(heir, self.coordinator.combined)
 
     # -- verdicts
 
     def finished(self, group: Group, result: Finished) -> None:
         """A group's transaction is over."""
-        self.contention.ended(group)
+        self.contention.ended(group, is_answered=result.verdict is Verdict.DONE)
         members, verdict, division = group.members, result.verdict, self._divisions.pop(group, None)
         if verdict is Verdict.DECLINED:
             self._declined(group, result)
@@ -217,6 +208,9 @@ class Scheduler:
             for moved in result.results.values():
                 self.shards.slots.learn(decode_moved(moved))
         elif verdict is Verdict.DONE and division is not None:
+            if not division.take_votes(result.results):
+                self._fetch_instead(group)  # only a read can fail here
+                return
             division.answer()
         if group.is_shared and verdict in (Verdict.DONE, Verdict.UNKNOWN):
             self.committed_groups += 1
@@ -246,7 +240,7 @@ class Scheduler:
             else:
                 others.append(member)
         group.may_repeat = group.may_repeat or result.is_late
-        self.contention.declined(group, others, {(lock.db, lock.key) for lock in result.blocked})
+        self.contention.declined(group, others, set(result.blocked))
 
     def _ran(self, member: Member) -> None:
         """A run in a workspace is over: the request has its result, or starts again with what it has lacked."""

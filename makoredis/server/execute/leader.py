@@ -5,6 +5,7 @@ The requests fall into transactions so that none waits on another's account:
 * Reads of keys on which nothing is pending are answered at once.
 * The other reads, and the writes, are one transaction each for every set of shards whose pending work they see.
 * Requests on the fast path that depend on nothing pending are one transaction, ahead of the others.
+* Requests on keys of queued cross-shard transactions get one place behind them, and run together at its turn.
 * A request that has to wait, for a lock or a lease, or that cannot share a transaction, goes to the participant's
   queue. The same loop runs it from there (`performing`).
 """
@@ -18,23 +19,25 @@ from makoredis.base.levels import WAKE_HINTS
 from makoredis.base.record import changed
 from makoredis.cluster.net.batch_messages import AwaitKeys, BatchAnswered, ForgetWaiter, Stop, Submit, WakeWaiter
 from makoredis.cluster.node import Node
-from makoredis.cluster.shards import Ticket
+from makoredis.cluster.shards import Shards, Ticket
 from makoredis.server.execute import limits
 from makoredis.server.execute.handlers import Handlers
 from makoredis.server.execute.loop import Execution
+from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.execute.performing import Performer
 from makoredis.server.execute.replayable import is_independent, is_whole, record_of
 from makoredis.server.execute.waiters import Waiter, Waiters, queue_of
 from makoredis.server.execute.wire import requests_in
 from makoredis.server.lookup.keys import Name, lock_on_all, locks_on
 from makoredis.server.notify.pubsub import PubSub
-from makoredis.server.sessions.request import NO_NANOS, NO_STOP, SIGNED, WHOLE, Request
+from makoredis.server.sessions.request import NO_NANOS, NO_STOP, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.turn.clock import TurnClock
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
 from makoredis.txn.gate import Gate, JointGate
 from makoredis.txn.gate import Waiter as AtGate
+from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import NO_SHARDS
 
@@ -92,6 +95,28 @@ class Batch(AtGate):
         for request in self.requests:
             if self.node != self.leader.shards.node or request.batch is self:
                 self.leader.shards.turn_away(self.ticket(request))
+
+
+class Deferred(AtGate):
+    """Requests that wait for their turn in a shard's order."""
+
+    def __init__(self, participant: Participant, batch: Batch) -> None:
+        self.participant = participant
+        self.batch = batch
+
+    def release(self) -> None:
+        self.batch.leader.run_at_turn(self.participant, self.batch)
+
+
+class EmptyReply(AtGate):
+    """Answers an operation when its gate opens."""
+
+    def __init__(self, shards: Shards, ticket: Ticket) -> None:
+        self.shards = shards
+        self.ticket = ticket
+
+    def release(self) -> None:
+        self.shards.reply(self.ticket, Reply(self.ticket, b"", 0))
 
 
 class Leader:
@@ -182,25 +207,66 @@ class Leader:
 
     def _run_others(self, participant: Participant, batch: Batch, others: list[Request], writes: list[Request]) -> None:
         """Groups the requests that may have to wait for something, and runs them with the plain writes."""
-        in_place = participant.in_place
-        groups: dict[tuple[bool, frozenset[int], int], list[Request]] = {(True, NO_SHARDS, 0): writes} if writes else {}
+        in_place, order = participant.in_place, participant.order
         alone: list[Request] = []
+        shared: list[Request] = []
         for request in others:
-            is_known = request.attempt > 1 and (
-                request.is_recorded or in_place.has_answered(batch.incarnation, request.id, request.sequence)
-            )
-            is_apart = request.way > SIGNED or request.part is not None or is_known
-            if is_apart or not in_place.is_free(request.names(), is_exclusive=request.is_write):
-                alone.append(request)
-            else:
-                shards = NO_SHARDS.union(*in_place.awaited_shards(request.names()).values())
-                author = request.id if request.way == SIGNED and request.is_write else 0
-                groups.setdefault((request.is_write, shards, author), []).append(request)
+            (alone if _is_apart(participant, batch, request) else shared).append(request)
         if alone:  # first, since one may be slow: the others' deadlines count from behind it
             self._submit(batch, alone)
             self._is_clock_fresh = False
+            if len(order.places) > 0:  # they may have taken places on the others' keys
+                shared, writes = writes + shared, []
+        groups: dict[tuple[bool, frozenset[int], int], list[Request]] = {(True, NO_SHARDS, 0): writes} if writes else {}
+        later: list[Request] = []
+        for request in shared:
+            if order.covers(request.names()):
+                later.append(request)
+            else:
+                awaited = in_place.awaited_shards(request.names(), is_write=request.is_write)
+                author = request.id if request.way == SIGNED and request.is_write else 0
+                groups.setdefault((request.is_write, NO_SHARDS.union(*awaited.values()), author), []).append(request)
         for key in sorted(groups, key=_order):
             self._run_group(participant, batch.of(groups[key]), is_write=key[0])
+        if later:
+            self._defer(participant, batch, later)
+
+    def _defer(self, participant: Participant, batch: Batch, requests: list[Request]) -> None:
+        """Gives requests one place in the shard's order, except those that need a transaction of their own."""
+        in_place, names = participant.in_place, list[Name]()
+        copies: list[Request] = []
+        for request in requests:
+            is_plain = request.way == SHARED and request.attempt == 1 and not request.is_recorded
+            if not is_plain or participant.is_synchronous:
+                self._submit(batch, [request])
+            elif in_place.admit(batch.incarnation, request.id, request.sequence, request.attempt):
+                copies.append(request.copy() if batch.node == self.shards.node else request)
+                names += request.names()
+        if copies:
+            deferred = Batch(self, batch.node, batch.incarnation, batch.shard, copies)
+            deferred.ts = batch.ts
+            in_place.wait_for_turn(names, batch.ts, Deferred(participant, deferred))
+
+    def run_at_turn(self, participant: Participant, batch: Batch) -> None:
+        """Runs deferred requests. They have one timestamp, so all writes are one transaction, and the reads follow."""
+        in_place, may_run = participant.in_place, participant.has_lease and not self._needs_checks(participant)
+        writes: list[Request] = []
+        reads: list[Request] = []
+        returned: list[Request] = []
+        for request in batch.requests:
+            if not participant.asked.is_last(batch.incarnation, request.id, request.sequence, request.attempt):
+                continue
+            if may_run and in_place.may_queue(request.names(), is_exclusive=request.is_write):
+                (writes if request.is_write else reads).append(request)
+            else:
+                returned.append(request)
+        self._is_clock_fresh = False
+        if writes:
+            self._run_admitted(participant, batch.of(writes), is_write=True)
+        if reads:
+            self._run_admitted(participant, batch.of(reads), is_write=False)
+        if returned:
+            _hand_back(batch.of(returned))
 
     def _run_fast(self, participant: Participant, batch: Batch) -> list[Request]:
         """Runs the recorded requests that a successor would repeat exactly, and votes for them. Returns the others."""
@@ -244,6 +310,9 @@ class Leader:
         """Hands each request to the participant, which runs it when it has its locks."""
         for each in requests:
             ticket, part, program = batch.ticket(each), each.part, None
+            if part is not None and part.operation == AWAIT_TRIES:
+                self._await_tries(batch.shard, ticket, part.names)
+                continue
             if part is None:
                 request, is_write = each.copy(), each.is_write
                 locks = lock_on_all(is_exclusive=is_write) if each.way == WHOLE else []
@@ -258,6 +327,9 @@ class Leader:
         # Only the network makes a copy late. But a parked request is served only while it is its session's last one.
         if batch.node != self.shards.node or participant.is_synchronous or len(participant.awaited.names) > 0:
             batch = batch.of(self._admit(participant, batch))
+        self._run_admitted(participant, batch, is_write=is_write)
+
+    def _run_admitted(self, participant: Participant, batch: Batch, *, is_write: bool) -> None:
         while batch.requests:
             requests = batch.requests
             execution = self._begin(participant, is_write=is_write)
@@ -282,10 +354,8 @@ class Leader:
                 return
             self._commit(execution, batch.of(requests[:count]), tries)
             batch = batch.of(requests[count:])
-            if is_write and participant.is_synchronous:  # their keys may be locked now
-                for request in batch.requests:
-                    request.set_result(b"", 0, NO_NANOS, NO_STOP)
-                batch.wait_at(None, 0)
+            if is_write and (participant.is_synchronous or participant.order.turn is not None):
+                _hand_back(batch)  # their keys may be locked now, or the turn's timestamp is used up
                 return
 
     def _was_slow(self, request: Request) -> bool:
@@ -312,7 +382,8 @@ class Leader:
         access.notes_new, access.notes_misses = self.conditions.notes_new, False
         access.count_receivers = self._count_receivers
         # A read deletes what has expired only if no other transaction can be reading it.
-        access.is_replica = not is_write and not (participant.locks.is_empty() and self.conditions.may_delete())
+        is_unlocked = participant.locks.is_empty() and len(participant.order.places) == 0
+        access.is_replica = not is_write and not (is_unlocked and self.conditions.may_delete())
         execution = Execution(self.handlers, access, participant, is_write=is_write, is_shared=True)
         if len(participant.awaited.names) > 0:
             execution.waiters = self._waiters_of(participant)
@@ -329,10 +400,11 @@ class Leader:
         if execution.watching is not None:
             execution.watching.end()
         gate: Gate | None = None
-        if len(access.effects) > 0 or len(access.notices) > 0 or batch.now_ms:
+        is_logged = len(access.effects) > 0 or len(access.notices) > 0 or batch.now_ms != 0
+        if is_logged or (pending.has_bound and _must_log(execution, batch)):
             participant.clock.observe(batch.ts)
-            gate, ts = self._log(execution, batch), participant.clock.last
-        elif pending.is_settled():
+            gate, ts = self._log(execution, batch), participant.executed_ts
+        elif pending.is_settled() and len(participant.order.places) == 0:
             ts = participant.settled_ts()
         else:
             names = _names(execution, batch)
@@ -358,7 +430,8 @@ class Leader:
     def _log(self, execution: Execution, batch: Batch) -> Gate:
         participant, requests = execution.leader(), batch.requests
         in_place, has_bound = participant.in_place, participant.pending.has_bound
-        names = _names(execution, batch) if has_bound or participant.is_synchronous else []
+        needs_names = has_bound or participant.is_synchronous or len(participant.order.places) > 0
+        names = _names(execution, batch) if needs_names else []
         if len(requests) == 1 and requests[0].way == SIGNED and requests[0].count and execution.is_write:
             one = requests[0]
             return in_place.commit(names, RequestRecord(batch.incarnation, one.id, one.sequence, 0, one.logged()))
@@ -372,6 +445,9 @@ class Leader:
             for waiter in gate.waiters:
                 if isinstance(waiter, Batch):
                     waiter.turn_away()
+                elif isinstance(waiter, Deferred):
+                    for request in waiter.batch.requests:
+                        self.shards.turn_away(waiter.batch.ticket(request))
 
     # -- clients that wait for keys
 
@@ -401,6 +477,14 @@ class Leader:
         participant.asked.note(*origin, request.sequence, request.attempt)
         self._waiters_of(participant).add(Waiter(NodeId(batch.node), origin, request.sequence, names, queue, parked))
         request.stop = Stop.PARKED
+
+    def _await_tries(self, shard: int, ticket: Ticket, names: list[Name]) -> None:
+        waiters, answer = self.waiters.get(shard), EmptyReply(self.shards, ticket)
+        gates = [] if waiters is None else waiters.tries_on(names)
+        if gates:
+            JointGate(gates).waiters.append(answer)
+        else:
+            answer.release()
 
     def register(self, sender: NodeId, message: AwaitKeys) -> None:
         """A node wants to be woken."""
@@ -466,6 +550,30 @@ class Leader:
 def _order(group: tuple[bool, frozenset[int], int]) -> tuple[bool, int]:
     """Reads go before writes, and what waits for fewer shards goes first: later groups see what earlier ones do."""
     return group[0], len(group[1])
+
+
+def _is_apart(participant: Participant, batch: Batch, request: Request) -> bool:
+    """Whether a request goes to the participant's queue, whatever is in the shard's order."""
+    in_place = participant.in_place
+    if request.way > SIGNED or request.part is not None:
+        return True
+    is_known = request.attempt > 1 and (
+        request.is_recorded or in_place.has_answered(batch.incarnation, request.id, request.sequence)
+    )
+    return is_known or not in_place.may_queue(request.names(), is_exclusive=request.is_write)
+
+
+def _hand_back(batch: Batch) -> None:
+    """Answers that nothing has run, so the requests are routed again."""
+    for request in batch.requests:
+        request.set_result(b"", 0, NO_NANOS, NO_STOP)
+    batch.wait_at(None, 0)
+
+
+def _must_log(execution: Execution, batch: Batch) -> bool:
+    """Whether a transaction without effects needs a record (`InPlace.must_log`)."""
+    in_place, unnamed = execution.leader().in_place, execution.unnamed or []
+    return any(in_place.must_log(request.names() + unnamed) for request in batch.requests)
 
 
 def _decline(waiter: Waiter, request: Request) -> Stop:

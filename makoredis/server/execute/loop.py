@@ -18,6 +18,7 @@ from makoredis.cluster.net.batch_messages import Blocked, Stop
 from makoredis.commands.guards import GUARDS, ONCE, Guards
 from makoredis.commands.registry import WouldBlock
 from makoredis.data.access import Access
+from makoredis.data.events import POSITION_SHIFT
 from makoredis.server.execute import limits
 from makoredis.server.execute.bounds import BY_SHA1, Bounds
 from makoredis.server.execute.handlers import INTERNAL_ERROR, Handlers, as_sent
@@ -145,20 +146,42 @@ class Execution:
         self._reply_bytes += size
         request.replies, request.count = replies if others is None else b"".join(others), at
 
-    def run_all(self, request: Request, least: int) -> list[bytes]:
-        """Runs commands that are all one step, and returns their replies. A defect is raised.
+    def run_all(self, request: Request, least: int, positions: list[int], *, is_decided: bool) -> list[bytes]:
+        """Runs a shard's commands of a transaction over several, and returns their replies.
 
         Args:
             least: behind so many commands it stops when the replies are long.
+            positions: see `RunPart`.
+            is_decided: whether other shards commit in any case. Then a defect fails its command alone, as any error
+                does inside MULTI; otherwise it is raised.
         """
-        nanos, replies, size = self._begin(request), list[bytes](), 0
+        nanos, replies, size, notices = self._begin(request), list[bytes](), 0, self.access.notices
         for at in range(len(request.routes)):
             if at >= least and size > self._total_bytes_max:
                 break
-            reply = self._call(request, at, nanos) or b""
+            notice_count = len(notices)
+            reply = (self._call_decided(request, at, nanos) if is_decided else self._call(request, at, nanos)) or b""
             replies.append(reply)
             size += len(reply)
+            for each in range(notice_count, len(notices) if len(positions) > 0 else 0):
+                kind, event, key, number = notices[each]
+                notices[each] = (kind, event, key, number | positions[at] << POSITION_SHIFT)
         return replies
+
+    def _call_decided(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
+        access = self.access
+        effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
+        try:
+            return self._call(request, at, nanos)
+        except (Fatal, ServerStops):
+            raise
+        except Exception:  # noqa: BLE001 - a command ends here: what it ran into must not end the node
+            console.log("error", f"{request.routes[at].name} failed:\n{traceback.format_exc()}")
+        access.rollback_to(effect_count, undo_count)
+        del access.notices[notice_count:], nanos[at:]
+        nanos.append(0)
+        self._select(request, at)
+        return encode(INTERNAL_ERROR, access.protocol)
 
     def _begin(self, request: Request) -> list[int]:
         """Returns the list for the times of the request's commands."""
@@ -381,30 +404,26 @@ class Execution:
         if not awaited.ready or not self.is_write:
             return True
         if self.waiters is None:
+            request.own_notes().awaited.extend(awaited.ready)
             return False
-        is_rare, woken = self._is_rare, self.serve_waiters()
+        is_rare, has_woken = self._is_rare, self.serve_waiters()
         self._is_rare = is_rare
         self._select(request, at)
-        keys = {key for _, key in woken}
-        rest = zip(request.routes[at:], request.commands[at:])
-        return not (keys and any(key in keys for each, argv in rest for key in each.keys(argv)))
+        return not has_woken
 
-    def serve_waiters(self) -> set[Name]:
-        """Serves the clients whose keys have changed. Returns the keys for which one was woken instead."""
+    def serve_waiters(self) -> bool:
+        """Serves the clients whose keys have changed. Returns whether one was woken instead."""
         waiters, awaited, tries = self.waiters, self.awaited, self.tries or []
         assert waiters is not None
-        woken: set[Name] = set()
+        try_count = len(tries)
         while awaited.ready:
             ready, awaited.ready = awaited.ready, {}
             for name in ready:
-                gates = waiters.serve(name, self._try_parked)
-                if gates:
-                    tries += gates
-                    woken.add(name)
+                tries += waiters.serve(name, self._try_parked)
             awaited.note(self.access.effects[self._noted_count :])
             self._noted_count = len(self.access.effects)
         self.tries = tries or None
-        return woken
+        return len(tries) > try_count
 
     def _try_parked(self, waiter: Waiter, request: Request) -> Stop:
         """Runs a parked request. DECLINED: its node has to try it."""

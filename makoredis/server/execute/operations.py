@@ -30,6 +30,8 @@ class RunPart(Wire, tag=1):
     """Behind so many commands it stops when its replies are long. No shard may if any of them writes."""
     is_on_all_keys: bool = False
     """Every shard does this to its part of whole databases, all of them or none."""
+    positions: list[int] = field(default_factory=list)
+    """If given, where each command stands among those of all shards. Its notices say so (`events.POSITION_SHIFT`)."""
 
 
 class RunOnDefinitions(Wire, tag=21):
@@ -96,6 +98,10 @@ class Expire(Wire, tag=4):
 
 class Nothing(Wire, tag=5):
     """Takes the place of a request (`WAS_IT_EXECUTED`). Results: nothing."""
+
+
+class AwaitTries(Wire, tag=24):
+    """Is answered when the clients that were woken for `Part.names` have tried their commands. Results: nothing."""
 
 
 class Voted(Wire):
@@ -189,6 +195,9 @@ Operation = RunPart | RunOnDefinitions | Fetch | Look | Expire | Nothing | Log |
 
 WAS_IT_EXECUTED = Part(wire_encode(Nothing()), [])
 """Asked under the name of a request, in its place. The answer is that of the log, or nothing: then it never will be."""
+
+AWAIT_TRIES = wire_encode(AwaitTries())
+"""The leader answers it without its participant."""
 
 decode_operation: Callable[[bytes], Any] = wire_decoder(Operation)
 decode_voted: Callable[[bytes], Voted] = wire_decoder(Voted)

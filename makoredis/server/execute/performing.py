@@ -83,7 +83,27 @@ class Performer:
     def run_part(self, access: Access, encoded: bytes) -> bytes:
         """Does a shard's part of a transaction."""
         operation = decode_operation(encoded)
+        if type(operation) is RunPart and self.node.shards.leader_on(access.space).two_phase.ordering.is_running:
+            return self._run_decided(access, operation)
         return self._guarded(access, partial(self._perform, access, operation), operation)
+
+    def _run_decided(self, access: Access, operation: RunPart) -> bytes:
+        """Runs a part of an independent transaction, which nothing may refuse any more. Empty: it cannot be run."""
+        self.clock.advance()
+        access.now_ms, access.count_receivers = self.clock.now_ms, self._count_receivers
+        [request] = requests_in(self.scripting, operation.batch)
+        if len(request.routes) < len(request.commands):
+            return b""
+        execution = self._begin(access, request)
+        execution.refusal = None
+        replies = self._run_commands(execution, request, operation, is_decided=True)
+        return wire_encode(Voted(replies, request.nanos, []))
+
+    def _run_commands(self, execution: Execution, request: Request, part: RunPart, *, is_decided: bool) -> list[bytes]:
+        access = execution.access
+        if abs(access.now_ms - part.now_ms) <= LAG_MS_MAX:
+            access.now_ms = part.now_ms
+        return execution.run_all(request, part.least, part.positions, is_decided=is_decided)
 
     def _guarded(self, access: Access, run: Callable[[], bytes], operation: object) -> bytes:
         self.clock.advance()
@@ -191,9 +211,7 @@ class Performer:
             execution.refusal = None
         elif execution.refusal is not None and request.is_write:
             return Voted([], [], is_refused=True)
-        if abs(access.now_ms - operation.now_ms) <= LAG_MS_MAX:
-            access.now_ms = operation.now_ms
-        replies = execution.run_all(request, operation.least)
+        replies = self._run_commands(execution, request, operation, is_decided=False)
         names = self.node.shards.leader_on(access.space).awaited.names
         awaited = [name for name in request.names() if name in names] if names and access.effects else []
         return Voted(replies, request.nanos, awaited)

@@ -51,7 +51,8 @@ def record_of(request: Request, incarnation: int, term: int, after_ts: int, now_
 
 def is_independent(participant: Participant, names: list[Name]) -> bool:
     """Whether a successor would find these keys as they are now, and nobody else is served with them."""
-    if participant.pending.shows_on(names) or any(name in participant.awaited.names for name in names):
+    pending, awaited = participant.pending, participant.awaited.names
+    if pending.shows_on(names) or any(name in awaited or name in pending.readers for name in names):
         return False
     return _may_replay(participant, names)
 

@@ -4,7 +4,7 @@ A waiter is one of two kinds:
 
 * *Parked*: all its keys are in this shard. The leader has its request and runs it right behind the change.
 * *Registered*: its command needs other shards, or its client's node. The leader wakes that node, keeps an element back
-  for it, and holds the pusher's reply until the node has tried the command.
+  for it, and holds the pusher's reply, and the parked waiters behind it, until the node has tried the command.
 
 Waiters stand in one queue per key and kind of command, in order of arrival. Serving stops at the first that finds
 nothing, so a wake-up costs the same however many wait. The queues end with the leadership; the clients' nodes notice
@@ -146,6 +146,12 @@ class Waiters:
                 self._serve_queue(name, kind, queue, try_parked, tries)
         return tries
 
+    def tries_on(self, names: list[Name]) -> list[Gate]:
+        """The `tried` gates of the waiters of these keys that are woken now."""
+        among = set(names)
+        gates = [waiter.tried for waiter in self._woken.values() if not among.isdisjoint(waiter.names)]
+        return [gate for gate in gates if gate is not None]
+
     def _serve_queue(
         self, name: Name, kind: str, queue: OrderedDict[Origin, Waiter], try_parked: TryParked, tries: list[Gate]
     ) -> None:
@@ -160,6 +166,8 @@ class Waiters:
                 if waiter.tried is None or not is_exact(kind):
                     tries.append(self._wake(waiter, name[1]))
                 kept_back += 1
+            elif kept_back and kind != READERS:
+                break  # it would take the first element, which is for a client ahead of it; that one's try passes on
             elif not self.participant.asked.is_last(*waiter.origin, waiter.sequence, request.attempt):
                 served.append(waiter)  # its node has sent a later attempt, or its client is gone
                 continue

@@ -128,11 +128,12 @@ def _as_messages(notices: Notices, wanted: int) -> Iterator[tuple[bytes | None, 
     Args:
         wanted: a mask; other nodes' clients may have wanted more.
     """
-    for event_class, event, key, number in notices:
+    for event_class, event, key, placed_number in notices:
         if event_class >= events.MESSAGE:
             yield None, (key, event, event_class == events.SHARD_MESSAGE)
         if not wanted & event_class or key.startswith(PRIVATE_RECORDS):
             continue
+        number = placed_number & ((1 << events.POSITION_SHIFT) - 1)
         if wanted & events.KEYSPACE:
             yield key, (b"__keyspace@%d__:%b" % (number, key), event, False)
         if wanted & events.KEYEVENT:

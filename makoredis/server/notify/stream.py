@@ -13,6 +13,7 @@ from collections.abc import Callable
 from operator import attrgetter
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import ShardSet
 from makoredis.cluster.net.feed_messages import (
     FROM_NOW,
@@ -24,6 +25,7 @@ from makoredis.cluster.net.feed_messages import (
     FetchChanges,
 )
 from makoredis.cluster.shards import Shards
+from makoredis.data.events import POSITION_SHIFT
 from makoredis.server.notify.source import Send, changes_of
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import replica_of
@@ -191,7 +193,21 @@ class ChangeStream:
             return []
         passed, is_broken = self.waiting[:count], self._shards.knowledge.is_broken
         del self.waiting[:count]
-        return [each for each in passed if not (each.dependencies and is_broken(from_wire(each.dependencies)))]
+        return _joined([each for each in passed if not (each.dependencies and is_broken(from_wire(each.dependencies)))])
+
+
+def _joined(changes: list[Change]) -> list[Change]:
+    """Gives all notices of a transaction over several shards to its first change, in the order of their commands."""
+    firsts: dict[tuple[int, int], int] = {}
+    joined: set[int] = set()
+    for at, change in enumerate(changes):
+        if change.id is not None and change.notices and (first := firsts.setdefault(change.id, at)) != at:
+            changes[first] = changed(changes[first], notices=changes[first].notices + change.notices)
+            changes[at] = changed(change, notices=[])
+            joined.add(first)
+    for at in joined:
+        changes[at].notices.sort(key=lambda notice: notice[3] >> POSITION_SHIFT)
+    return changes
 
 
 class Barrier:

@@ -64,10 +64,25 @@ class Part(Wire):
     """The client has seen what has this timestamp, in whichever shard: what it does now gets a higher one."""
     is_logged: bool = False
     """Whether its result is logged even if nothing changes: the fast path's recovery must not run it again."""
+    names: list[tuple[int, bytes]] = field(default_factory=list)
+    """Of an independent transaction, in place of `locks`: the database and key of all that it touches."""
+
+
+class Way(IntEnum):
+    """What a participant does with a `Prepare`."""
+
+    SHARD_ORDER = 0
+    """Below feature level 3: it locks and votes, and refuses if it can neither lock nor wait (`shard_order`)."""
+    QUEUE = 1
+    """It gives the transaction a place in its order, and proposes a timestamp."""
+    TRY = 2
+    """It locks and votes at once if no other transaction wants the keys; otherwise as `QUEUE`."""
+    READ = 3
+    """It answers at once, and keeps nothing, if no key was written after `known_ts`; otherwise as `QUEUE`."""
 
 
 class Prepare(Wire, tag=1):
-    """Lock, run, propose a timestamp; nothing is replicated yet."""
+    """A shard's part of a transaction; nothing is replicated yet."""
 
     id: TransactionId
     coordinator: int
@@ -78,16 +93,58 @@ class Prepare(Wire, tag=1):
     part: Part
     is_read_only: bool
     may_wait: bool
+    """Only for `Way.SHARD_ORDER`."""
     patience_us: int = 0
     """So much later than it does else a participant gives up a coordinator that it hears no more."""
     replaces: TransactionId | None = None
     """An attempt that its coordinator gives up for this one, which gets its locks ahead of those who wait for them."""
     earliest_ts: int = 0
-    """In a copy for who has voted: the timestamp will be no lower, so the shard's watermark may go on up to it."""
+    """Not 0 in a copy that only says that the coordinator is alive, and has this shard's response."""
     may_lack: bool = False
-    """Whether it does without those of its locks that are not to be had. Only for an operation that changes nothing."""
+    """Only from nodes of feature level 2; ignored."""
     set_version: int = 0
     """Of the shard set from which the participants were picked."""
+    way: int = 0
+    """A `Way`."""
+    known_ts: int = 0
+    """For `Way.READ`: the global watermark when the transaction began. With `replaces`: that attempt's agreed
+    timestamp, if it has one."""
+    is_independent: bool = False
+    """Whether the outcome depends on no vote, so that each shard may run its part once, without locks."""
+    is_wide: bool = False
+    """Whether its vector will name every shard. Then a participant need not say on which ones its keys depend."""
+    session: int = 0
+    """Of an independent transaction that writes: under which number the deduplication table keeps its results."""
+
+
+class Proposed(Wire, tag=10):
+    """A shard has queued a transaction."""
+
+    id: TransactionId
+    shard: int
+    epoch: int
+    ts: int
+    """0: it has no place yet, because a transaction without one holds a key. Another `Proposed` follows."""
+    is_read_only: bool
+    is_contended: bool = False
+    """Whether other places have one of its keys. Not said of a wide transaction."""
+    vector: WireVector = field(default_factory=list)
+    """What the pending transactions on its keys depend on."""
+    origins: list[tuple[int, int]] = field(default_factory=list)
+    """The shards and epochs on which those other places will depend."""
+    must_lock: bool = False
+    """Whether this shard may still have to vote no on an independent transaction."""
+    blocked: list[tuple[int, bytes]] = field(default_factory=list)
+    """Without a place: the keys that it waits for."""
+
+
+class Lock(Wire, tag=11):
+    """The agreed timestamp of a transaction that locks and votes at its turn."""
+
+    id: TransactionId
+    coordinator: int
+    epoch: int
+    ts: int
 
 
 class Prepared(Wire, tag=2):
@@ -97,10 +154,11 @@ class Prepared(Wire, tag=2):
     shard: int
     epoch: int
     proposal_ts: int
+    """After a `Lock`, its timestamp. 0: nothing is held, and this answers a `Way.READ`."""
     vector: WireVector
     results: bytes
     lacking: list[KeyLock] = field(default_factory=list)
-    """But for these (`Prepare.may_lack`). What the results say of their keys is of no use."""
+    """Always empty."""
 
 
 class Refused(Wire, tag=3):
@@ -113,11 +171,12 @@ class Refused(Wire, tag=3):
     moved: bytes = b""
     """For `MOVED`: where to (`handover.decode_moved`)."""
     blocked: list[KeyLock] = field(default_factory=list)
-    """For `CONFLICT`: which of the locks others hold, or wait for."""
+    """For `CONFLICT`, and nodes of feature level 2: which of the locks others hold, or wait for."""
 
 
 class Commit(Wire, tag=4):
-    """All are prepared. For a read-only transaction: the release."""
+    """The decision. An independent transaction that has not voted runs at its turn. A read-only one that has voted is
+    released."""
 
     id: TransactionId
     coordinator: int
@@ -129,6 +188,8 @@ class Commit(Wire, tag=4):
     shards', so that a participant can tell another its part when the coordinator is dead."""
     notices: list[tuple[int, bytes, bytes, int]] = field(default_factory=list)
     """Those of all these effects (`Access.notices`)."""
+    session: int = 0
+    """See `Prepare`."""
 
 
 class Committed(Wire, tag=5):
@@ -136,6 +197,14 @@ class Committed(Wire, tag=5):
 
     id: TransactionId
     shard: int
+    results: bytes | None = None
+    """Of a transaction that has run without a vote; None if they are lost."""
+
+
+class Received(Wire, tag=12):
+    """The coordinator has results that were too long for the log."""
+
+    id: TransactionId
 
 
 class Aborted(Wire, tag=6):
@@ -183,7 +252,7 @@ class Refusal(IntEnum):
     EPOCH = 1
     """It is in another epoch."""
     CONFLICT = 2
-    """Somebody holds a lock."""
+    """Somebody holds a lock; only for `Way.SHARD_ORDER`."""
     WATCH = 3
     """A watched key was written."""
     OVER = 4
@@ -201,9 +270,10 @@ class Fate(IntEnum):
     ABORTED = 2
 
 
-ShardMessage = Union[Prepare, Commit, Abort, Query, Answer]  # noqa: UP007 - msgspec
+FromCoordinator = Prepare | Lock | Commit | Received | Abort
+ShardMessage = Union[Prepare, Lock, Commit, Received, Abort, Query, Answer]  # noqa: UP007 - msgspec
 """For a shard's leader."""
-CoordinatorMessage = Union[Prepared, Refused, Committed, Aborted]  # noqa: UP007
+CoordinatorMessage = Union[Proposed, Prepared, Refused, Committed, Aborted]  # noqa: UP007
 """For the coordinator of a transaction."""
 Message = Union[ShardMessage, CoordinatorMessage]  # noqa: UP007
 

@@ -5,6 +5,7 @@ of sessions is bounded, oldest out first, whichever node's they are.
 """
 
 from collections.abc import Collection, Iterable
+from typing import Final
 
 from makoredis.txn.dedup.records import JointAnswers, Origin
 from makoredis.txn.dedup.sessions import GoneSessions, SessionRange
@@ -12,11 +13,15 @@ from makoredis.txn.entries import TransactionRecord
 
 SESSIONS_MAX = 100_000
 """Sessions whose answers are kept; a session beyond that loses its protection against a second execution."""
+COORDINATOR_SESSIONS: Final = 1 << 61
+"""Above this, sessions stand for a coordinator's transactions. Clients have lower numbers."""
 
 
 def answers_of(record: TransactionRecord) -> JointAnswers | None:
-    """A transaction's answers, in whichever of the two forms it has them."""
-    request = record.request
+    """A transaction's answers, in whichever of the three forms it has them."""
+    request, cross = record.request, record.cross
+    if cross is not None and cross.id is not None and cross.results is not None:
+        return JointAnswers(cross.id[0], [COORDINATOR_SESSIONS + cross.results[0]], [cross.id[1]], [cross.results[1]])
     if request is None:
         return record.others
     return JointAnswers(request.incarnation, [request.session], [request.sequence], [request.reply])

@@ -1,6 +1,6 @@
 """A shard's leader in one epoch.
 
-* `participant` executes, under `locks` or `in_place`; it begins with `recovery`
+* `participant` executes, in the `order`, under `locks` or `in_place`; it begins with `recovery`
 * `pending` can be rolled back, `proposals` go to the log, and `held` replies leave as `output`
 * kept per key: `write_times` (WATCH), `history` (delta fetch), `awaited` (blocked clients)
 * `slot_migration` moves keys to another shard, and `slot_routing` tells requests of it

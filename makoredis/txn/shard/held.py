@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from makoredis.data.access import Access
 from makoredis.txn.commit.messages import Commit, Part, TransactionId
 from makoredis.txn.dedup.records import RequestRecord
+from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.output import Reply, Turned
 from makoredis.txn.shard.pending import PendingTransaction
 
@@ -27,6 +28,8 @@ class Submission:
         self.request = request
         """Without the answer."""
         self.attempt = 1
+        self.place: Place | None = None
+        """Its place in the shard's order, while it has one."""
         self.rerun_count = 0
         """How often its program has met the lock of a key that it had not named."""
 

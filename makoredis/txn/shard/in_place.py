@@ -1,6 +1,6 @@
 """Transactions of one shard that the driver runs itself, on the leader's keyspace, for clients of its own node.
 
-1. `is_free`, for all keys; if not, it has to be submitted.
+1. `is_free`, for all keys; if not, it has to be submitted, or to `wait_for_turn`.
 2. The driver runs it, with `access`, and nothing of it waits for anything.
 3. What has changed something is handed over (`commit`); what has only read asks `gate_of`. The reply leaves when the
    gate opens, at once if there is none. If the gate is void, the transaction has to be submitted, under the same name:
@@ -11,14 +11,16 @@ until the entry is chosen, so whoever wants them meanwhile has to be submitted, 
 """
 
 from collections.abc import Sequence
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
 from makoredis.data.access import Access
 from makoredis.txn.commit.messages import KeyLock
 from makoredis.txn.dedup.records import JointAnswers, RequestRecord
-from makoredis.txn.gate import Gate, JointGate
+from makoredis.txn.gate import Gate, JointGate, Waiter, void
 from makoredis.txn.shard.locks import Name
+from makoredis.txn.shard.order import Place
 from makoredis.txn.shard.pending import PendingTransaction
 
 if TYPE_CHECKING:
@@ -38,9 +40,16 @@ class InPlace:
 
     def is_free(self, names: list[Name], *, is_exclusive: bool) -> bool:
         """Whether a transaction that touches these may run now: they are here, not `locked`, and not stuck."""
+        order = self.participant.order
+        if len(order.places) > 0 and (order.covers(names) if order.turn is None else len(order.taken(names)) > 0):
+            return False
+        return self.may_queue(names, is_exclusive=is_exclusive)
+
+    def may_queue(self, names: list[Name], *, is_exclusive: bool) -> bool:
+        """Whether at most places of the shard's order are in its way."""
         participant = self.participant
         pending = participant.pending
-        if pending.stuck and pending.is_stuck(pending.seen_on(names)):
+        if pending.stuck and pending.is_stuck(pending.seen_on(names, is_write=is_exclusive)):
             return False
         table = participant.space.slot_table
         shard = participant.shard
@@ -48,18 +57,39 @@ class InPlace:
             for _, key in names:
                 if table.shard_of(key) != shard:
                     return False
-        return participant.locks.is_empty() or not self.locked(names, is_exclusive=is_exclusive)
+        return participant.locks.is_empty() or not self._held(names, is_exclusive)
+
+    def wait_for_turn(self, names: list[Name], after_ts: int, waiter: Waiter) -> None:
+        """Has a waiter released at a new place's turn, to run a write and then reads on these keys. If the place gets
+        no turn, the waiter's gate is among the void ones."""
+        participant, gate = self.participant, Gate()
+        gate.waiters.append(waiter)
+        place = Place(names, [], partial(self._take_turn, gate), gate)
+        participant.reserve(place, after_ts)
+
+    def _take_turn(self, gate: Gate) -> None:
+        order = self.participant.order
+        place = order.turn
+        assert place is not None
+        if place.is_tied:
+            self.participant.output.voided += void(gate)
+        else:
+            gate.open()
+        order.remove(place)
 
     def is_clear(self) -> bool:
         """Whether `is_plain` holds for any keys."""
         participant = self.participant
         table, pending = participant.space.slot_table, participant.pending
         has_all = table is None or table.sole_shard == participant.shard
-        return has_all and participant.locks.is_empty() and not pending.has_bound and len(pending.stuck) == 0
+        is_unlocked = participant.locks.is_empty() and len(participant.order.places) == 0
+        return has_all and is_unlocked and not pending.has_bound and len(pending.stuck) == 0
 
     def is_plain(self, names: list[Name], *, is_exclusive: bool) -> bool:
         """Whether these keys are free, and show no unfinished work of other shards."""
-        return self.is_free(names, is_exclusive=is_exclusive) and not (self.has_bound() and self.awaited_shards(names))
+        if not self.is_free(names, is_exclusive=is_exclusive):
+            return False
+        return not (self.has_bound() and self.awaited_shards(names, is_write=is_exclusive))
 
     def has_bound(self) -> bool:
         return self.participant.pending.has_bound
@@ -70,13 +100,17 @@ class InPlace:
         return table.find(incarnation, session, sequence) is not None or table.is_past(incarnation, session, sequence)
 
     def locked(self, names: Sequence[Name], *, is_exclusive: bool) -> list[Name]:
-        """Those of them that somebody holds; with synchronous execution also those that somebody waits for."""
+        """Those of them that somebody holds, or that are taken in the shard's order."""
+        return self._held(names, is_exclusive) + self.participant.order.taken(names)
+
+    def _held(self, names: Sequence[Name], is_exclusive: bool) -> list[Name]:
+        """With synchronous execution also those that somebody waits for."""
         locks, is_brief = self.participant.locks, not self.participant.is_synchronous
         return locks.blocked_keys(names, is_exclusive=is_exclusive, is_brief=is_brief) if locks else []
 
     def commit(
         self,
-        names: Sequence[Name],
+        names: list[Name],
         request: RequestRecord | None = None,
         others: JointAnswers | None = None,
         count: int = 0,
@@ -89,8 +123,9 @@ class InPlace:
             count: how many requests it was, if the record does not say it.
         """
         participant = self.participant
-        seen = participant.pending.seen_on(names) if participant.pending.has_bound else []
-        item = participant.execute(self.access, seen, request, others, count)
+        pending = participant.pending
+        seen = pending.seen_on(names, is_write=len(self.access.effects) > 0) if pending.has_bound else []
+        item = participant.execute(self.access, seen, request, others, count, names=names)
         if participant.is_synchronous:
             self._lock(item, names)
         if item.vector:
@@ -106,11 +141,11 @@ class InPlace:
         assert is_locked, "they were free"
         item.lock_owner = item
 
-    def awaited_shards(self, names: Sequence[Name]) -> dict[Name, frozenset[int]]:
+    def awaited_shards(self, names: Sequence[Name], *, is_write: bool = True) -> dict[Name, frozenset[int]]:
         """Of the keys that show unfinished work of other shards, of which. Only those that wait for the same shards are
         run for several clients together, so that no client waits on another's account for a shard that is down."""
         pending = self.participant.pending
-        return pending.awaited_shards(names) if pending.has_bound else {}
+        return pending.awaited_shards(names, is_write=is_write) if pending.has_bound else {}
 
     def admit(self, incarnation: int, session: int, sequence: int, attempt: int = 1) -> bool:
         """Takes note of an attempt of a request. False: it is a late copy, and must not run."""
@@ -124,8 +159,14 @@ class InPlace:
         entry and has the same dependencies, so it is final or void together with that transaction."""
         self.participant.execute(self.access, self.participant.pending.items[-1:], request)
 
-    def gate_of(self, names: Sequence[Name]) -> Gate | None:
+    def must_log(self, names: list[Name]) -> bool:
+        """Whether a request that has only read these has to `commit` all the same (`Participant.must_log`)."""
+        pending = self.participant.pending
+        return pending.has_bound and len(names) > 1 and self.participant.must_log(names, pending.seen_on(names))
+
+    def gate_of(self, names: list[Name]) -> Gate | None:
         """The gate of a reply that has looked at these; None if nothing it saw is pending."""
+        self.participant.note_used(names, [])
         seen = self.participant.pending.seen_on(names)
         if not seen:
             return None

@@ -1,8 +1,8 @@
 """Shared and exclusive locks on the keys of one shard, for the time between prepare and commit.
 
 A request gets all its locks at once or none, so nobody holds some and waits for others on the same shard. Who may wait
-queues in order of arrival, and is passed by nobody that wants what it wants; over several shards only those wait that
-go in shard order, so there is no cycle of waiters.
+queues in order of arrival, and is passed by nobody that wants what it wants. A leader has two tables: one for the
+places of its `order`, which arrive in the same order on all shards, and one for transactions without a place.
 
 The exception is what is *brief*: a transaction of this shard alone, which is over before anything else happens. It
 takes no locks, so it costs those in the queues nothing, and waits for holders only.
@@ -306,16 +306,15 @@ class LockTable:
         ]
 
 
-def elsewhere(space: Keyspace, shard: int, locks: list[KeyLock]) -> bytes:
+def elsewhere(space: Keyspace, shard: int, names: list[Name]) -> bytes:
     """What to answer a request for keys of which some are not here: the runs that they are in, and where those went.
     Empty: all are here."""
     table = space.slot_table
     if table is None:
         return b""
     strays: list[bytes] = []
-    for lock in locks:
-        key = lock.key
-        if key is not None and table.shard_of(key) != shard and lock.db != SLOT_TABLE_DB:
+    for db, key in names:
+        if table.shard_of(key) != shard and db != SLOT_TABLE_DB:
             strays.append(key)
     return moved([table.run_at(position_of(each)) for each in strays]) if strays else b""
 

@@ -4,14 +4,15 @@ be shown (Mako §4, §5; docs/protocol.md).
 Inputs: `tick`, `submit`, `step`, `proposed`, `chosen`, `settle` (after the node's `Knowledge` has grown), `advance_to`
 (with the node's snapshot). Outputs: `take_entry` (to propose), `take_output` (messages, replies, a watermark to
 announce), and gates. Time comes in by `tick` and `now_us`. What it does for transactions over several shards is in
-`two_phase`.
+`two_phase` and `ordering`.
 
 A transaction of this shard alone is run in one of two ways. `submit` queues it behind locks and answers with its
 ticket. Or the driver runs it on the keyspace itself (`in_place`), and lets the reply wait at a gate.
 
 Rules, each of which some test breaks on purpose:
 * A reply leaves only when every transaction whose effects it shows, its own included, is final.
-* `closed_ts` of an entry stays below the proposal of every prepared, undecided transaction.
+* `closed_ts` of an entry stays below the proposal of every prepared or queued transaction.
+* A transaction that shares a key with a place in the `order` gets a place too, and that place's timestamp.
 * A prepared transaction's effects are not in the keyspace; it is run under its locks and taken back at once, and its
   effects are applied when it is committed. So `PendingList` knows nothing of undecided transactions.
 * Facts that voided something are in the next entry, before what was executed on the roll-back.
@@ -25,9 +26,11 @@ is final: its watermark may wait for somebody prepared beside it, who waits for 
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from functools import partial
 from random import Random
 
 from makoredis.base.clock import HybridClock
+from makoredis.base.marks import rare_branch
 from makoredis.base.record import changed
 from makoredis.data.access import Access
 from makoredis.data.effects import Effect, PutSlotTable, Undo
@@ -44,9 +47,18 @@ from makoredis.txn.shard.awaited import AwaitedKeys
 from makoredis.txn.shard.held import Held, Submission, Waiting
 from makoredis.txn.shard.history import LAG_MAX_US, Change, History
 from makoredis.txn.shard.in_place import InPlace
-from makoredis.txn.shard.locks import LockTable, elsewhere
+from makoredis.txn.shard.locks import LockTable, Name, elsewhere
+from makoredis.txn.shard.order import Order, Place, key_names
 from makoredis.txn.shard.output import Output, Turned
-from makoredis.txn.shard.pending import PendingList, PendingTransaction, latest_ts, vector_of
+from makoredis.txn.shard.pending import (
+    NO_NAMES,
+    PendingList,
+    PendingTransaction,
+    has_bound,
+    latest_ts,
+    only_read,
+    vector_of,
+)
 from makoredis.txn.shard.proposals import Proposals
 from makoredis.txn.shard.slot_migration import Program
 from makoredis.txn.shard.slot_routing import moved
@@ -87,6 +99,8 @@ class Participant:
         self.is_serving = False
         self.is_synchronous = False
         """Kept by the driver: whether locks are held until what they are for is durable."""
+        self.is_refusing = False
+        """Kept by the driver: whether writes may be refused now, for a full disk for example."""
         self.first_table: SlotTable | None = None
         """Kept by the driver: how slots are divided as long as the log does not say it."""
         self.set_version = 0
@@ -98,12 +112,16 @@ class Participant:
         self.in_place = InPlace(self, rng)
         self.pending = PendingList(self.space, self.requests, replica.ts)
         self.locks = LockTable()
+        """Of the transactions that have no place in the order."""
+        self.order = Order(self.shard, self.clock)
         self.two_phase = TwoPhaseCommit(self)
         self.closed_ts = replica.closed_ts
         """Of the last entry proposed."""
         self.chosen_index = replica.index
         self.final_ts = 0
         """The highest timestamp of what has become final in this leadership."""
+        self.executed_ts = 0
+        """Of the transaction that was executed last."""
         self.voided_count = 0
         self.written = replica.written
         """When keys were last written or rolled back."""
@@ -155,6 +173,13 @@ class Participant:
         submission.attempt = attempt
         self._start(submission)
         return True
+
+    def reserve(self, place: Place, after_ts: int) -> None:
+        """Queues a transaction of this shard alone, behind all places that are fixed by now."""
+        place.is_fixed = True
+        self.clock.observe(after_ts)
+        self.order.add(place, self.wall_us)
+        self.order.advance()
 
     @staticmethod
     def gate_of_item(item: PendingTransaction) -> Gate:
@@ -229,6 +254,7 @@ class Participant:
             closed = self.knowledge.closed.get(self.shard, [])
             self.output.watermark = Watermark(self.shard, self.epoch, watermark, list(closed))
             self.knowledge.advance(self.shard, self.epoch, watermark)
+            self.two_phase.ordering.send_results(watermark)
         self.settle()
 
     def settle(self) -> None:
@@ -238,8 +264,8 @@ class Participant:
         if seen == self._settled:
             return
         self._settled = seen
-        has_voided = False
-        if knowledge.facts_version != self._facts_seen:
+        has_voided, has_facts = False, knowledge.facts_version != self._facts_seen
+        if has_facts:
             self._facts_seen = knowledge.facts_version
             self.proposals.note_facts(knowledge)
             has_voided = self._void()
@@ -251,7 +277,9 @@ class Participant:
                 gate.open()
         if done or has_voided:
             self._release_replies()
-        self.two_phase.forget(knowledge)
+        if done or has_facts:
+            self.two_phase.forget(knowledge, has_facts=has_facts)
+        self.two_phase.ordering.wake_waiting()
         self.replica.forget_committed(self.ts)
 
     def take_output(self) -> Output:
@@ -290,14 +318,18 @@ class Participant:
 
     def sessions_in_progress(self, incarnation: int) -> set[int]:
         """Those of a node's sessions that have a request here which waits for locks, or for what it shows."""
-        waiting = [owner for owner in self.locks.waiting() if isinstance(owner, Submission)]
-        waiting += [one.submission for one in self.held.waiting]
+        waiting = self._queued() + [one.submission for one in self.held.waiting]
         requests = [one.request for one in waiting if one.request is not None]
         return {request.session for request in requests if request.incarnation == incarnation}
 
+    def _queued(self) -> list[Submission]:
+        """Those that wait for locks, or for their turn."""
+        owners = self.locks.waiting() + [place.owner for place in self.order.places]
+        return [owner for owner in owners if isinstance(owner, Submission)]
+
     def owes_answers(self) -> bool:
         """Whether somebody waits here, for locks or for what is not final."""
-        return bool(self.held.waiting) or len(self.locks) > 0
+        return bool(self.held.waiting) or len(self.locks) > 0 or len(self.order.places) > 0
 
     def is_busy(self) -> bool:
         """Whether the watermark will move again soon, for there is more to be chosen."""
@@ -315,7 +347,10 @@ class Participant:
         self.settle()
         tickets = [reply.ticket for reply in self.output.replies]
         tickets += [waiting.submission.ticket for waiting in self.held.waiting]
-        tickets += [owner.ticket for owner in self.locks.waiting() if isinstance(owner, Submission)]
+        tickets += [submission.ticket for submission in self._queued()]
+        for place in self.order.places:
+            if isinstance(place.owner, Gate):
+                self.output.voided += void(place.owner)
         self.held = Held()
         everything = list(self.pending.items)
         later = self.pending.take_back(self.chosen_index)
@@ -393,7 +428,7 @@ class Participant:
 
     def row_ts(self, db: int, key: bytes) -> int:
         """Up to which timestamp a key's row goes that is captured now."""
-        return self.two_phase.row_ts(self.written.of(db, key), db, key)
+        return self.order.row_ts(self.two_phase.row_ts(self.written.of(db, key), db, key), (db, key))
 
     def checkpoint(self) -> ShardCheckpoint:
         """What the rows captured from now on are based on (see `replica`)."""
@@ -423,7 +458,7 @@ class Participant:
         return self.now_us + self.wall_ahead_us
 
     def _closable_ts(self) -> int:
-        return max(self.closed_ts, self.two_phase.closable_ts(self.clock.last))
+        return max(self.closed_ts, self.order.closable_ts(self.two_phase.closable_ts(self.clock.last)))
 
     def want(self, ts: int) -> None:
         """Somebody waits for the watermark to get to a timestamp."""
@@ -437,9 +472,32 @@ class Participant:
         if self.locks.is_blocked(submission.part.locks, is_brief=is_brief):
             self.locks.wait(submission, submission.part.locks, is_brief=is_brief)
         else:
-            self._run_single(submission)
+            self._run_or_queue(submission)
             if self._is_done_with_locks(submission):
                 self.unlock(submission)
+
+    def _run_or_queue(self, submission: Submission) -> None:
+        """No transaction without a place is in its way."""
+        locks = submission.part.locks
+        if self.order.turn is None and not self.order.conflicts(locks):
+            self._run_single(submission)
+            return
+        place = submission.place = Place([], locks, partial(self._take_turn, submission), submission)
+        place.keeps_locks = self.is_synchronous
+        self.reserve(place, submission.part.after_ts)
+
+    def _take_turn(self, submission: Submission) -> None:
+        place, submission.place = submission.place, None
+        assert place is not None
+        place.owner = None
+        if place.is_tied:
+            self.output.replies.append(Turned(submission.ticket))
+        else:
+            self._run_single(submission)
+        if self.is_synchronous and not self._is_done_with_locks(place):
+            place.may_log = False
+        else:
+            self.order.remove(place)
 
     def _run_single(self, submission: Submission) -> None:
         request, part = submission.request, submission.part
@@ -448,14 +506,14 @@ class Participant:
         if self.is_stuck(part.locks) or self._is_overtaken(submission):
             self.output.replies.append(Turned(submission.ticket))
             return
-        redirection = elsewhere(self.space, self.shard, part.locks)
+        redirection = elsewhere(self.space, self.shard, key_names(part.locks))
         if redirection:  # so it never happens here
-            self._conclude(submission, self.new_access(), self.pending.seen_by(part.locks), redirection)
+            self._conclude(submission, self.new_access(), part.locks, redirection)
             return
         if not self.watches_hold(part.watches):
             self._reply(submission, self.pending.seen_by(part.locks), b"")
             return
-        if self.is_synchronous and submission not in self.locks:
+        if self.is_synchronous and self.order.turn is None and submission not in self.locks:
             self.locks.try_lock(submission, part.locks)
         self.clock.observe(part.after_ts)
         access = self.new_access()
@@ -466,17 +524,17 @@ class Participant:
             if not access.effects and not access.notices and self._wait_for_unnamed(submission, unnamed):
                 return
             locks = locks + unnamed
-        self._conclude(submission, access, self.pending.seen_by(locks), results)
+        self._conclude(submission, access, locks, results)
 
     def _wait_for_unnamed(self, submission: Submission, unnamed: list[KeyLock]) -> bool:
         """Queues a submission again if its program has met a lock. It holds none, so this adds no cycle of waiters."""
         if submission.program is None or self.is_synchronous or submission.rerun_count >= RERUNS_MAX:
             return False
-        held = self.locks.blocked(unnamed, is_brief=True)
+        held = [KeyLock(db, key, True) for db, key in self.in_place.locked(key_names(unnamed), is_exclusive=True)]
         if held:
             submission.rerun_count += 1
             submission.part = changed(submission.part, locks=submission.part.locks + held)
-            self.locks.wait(submission, submission.part.locks, is_brief=True)
+            self._start(submission)
         return bool(held)
 
     def _is_overtaken(self, submission: Submission) -> bool:
@@ -486,16 +544,33 @@ class Participant:
             return False
         return not self.asked.is_last(request.incarnation, request.session, request.sequence, submission.attempt)
 
-    def _conclude(self, submission: Submission, access: Access, seen: list[PendingTransaction], results: bytes) -> None:
+    def _conclude(self, submission: Submission, access: Access, locks: list[KeyLock], results: bytes) -> None:
+        seen, names, request = self.pending.seen_by(locks), key_names(locks), submission.request
+        self.note_used(names, locks)
         if not access.effects and not access.notices and not submission.part.is_logged:
-            # It writes nothing, so nothing but the leadership says that it is not out of date.
-            self._reply(submission, seen, results, 0 if self.has_lease else self.held.next_round())
-            return
-        request = submission.request
-        item = self.execute(access, seen, None if request is None else request.answered(results))
+            if not self.must_log(names, seen):
+                # It writes nothing, so nothing but the leadership says that it is not out of date.
+                self._reply(submission, seen, results, 0 if self.has_lease else self.held.next_round())
+                return
+            request = None  # a retry may read again
+        item = self.execute(access, seen, None if request is None else request.answered(results), names=names)
         if self.is_synchronous:
-            item.lock_owner = submission
+            item.lock_owner = submission if self.order.turn is None else self.order.turn
         self._reply(submission, [item], results)
+
+    def must_log(self, names: list[Name], seen: list[PendingTransaction]) -> bool:
+        """Whether a read gets a record. If it shows a transaction that may lack its place on another shard, the next
+        writers of its other keys have to wait for that one too (`PendingList.readers`)."""
+        is_needed = self.pending.logs_reads and has_bound(seen) and len(set(names)) > 1
+        if is_needed:
+            rare_branch("order: a read of several keys is logged")
+        return is_needed
+
+    def note_used(self, names: list[Name], locks: list[KeyLock]) -> None:
+        """See `Order.note_used`."""
+        order = self.order
+        if len(order.places) > 0:
+            order.note_used(names, locks, self.clock.last if order.turn is None else order.turn.ts)
 
     def execute(
         self,
@@ -505,25 +580,33 @@ class Participant:
         others: JointAnswers | None = None,
         count: int = 0,
         ts: int = 0,
+        names: list[Name] = NO_NAMES,
     ) -> PendingTransaction:
         """Makes a transaction of what was done on the keyspace, on top of what was seen there.
 
         Args:
             others, count: see `InPlace.commit`.
             ts: in place of the clock's, for the epoch's first entry; above `logged_ts`.
+            names: the keys that it has touched; needed only while others are bound, or have places.
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}
-        cross = CrossShard(None, to_wire(vector)) if vector else None
+        cross = CrossShard(None, to_wire(vector), [], [], self.reads_of(names, access.effects)) if vector else None
+        turn = self.order.turn
         if ts:
             self.clock.observe(ts)
         else:
-            ts = self.clock.tick(self.wall_us)
+            ts = self.clock.tick(self.wall_us) if turn is None else turn.ts
+        self.note_used(names, [])
         record_ = TransactionRecord(ts, access.effects, request, access.notices, [], cross, others)
         item = PendingTransaction(record_, vector)
         item.request_count = count or item.request_count
         undo = access.undo
         access.effects, access.undo, access.notices = [], [], []
         return self.append(item, undo)
+
+    def reads_of(self, names: list[Name], effects: list[Effect]) -> list[Name] | None:
+        """For the record of a transaction that depends on other shards."""
+        return only_read(names, effects) if self.pending.logs_reads else None
 
     def _answer_again(self, submission: Submission, request: RequestRecord) -> bool:
         name = (request.incarnation, request.session, request.sequence)
@@ -549,8 +632,9 @@ class Participant:
         return max(self.settled_ts(), latest_ts(seen))
 
     def settled_ts(self) -> int:
-        """The same for a reply that shows nothing pending."""
-        return max(self.final_ts, self.replica.closed_ts)
+        """The same for a reply that shows nothing pending. At a turn, later places may still write its keys."""
+        ts, turn = max(self.final_ts, self.replica.closed_ts), self.order.turn
+        return ts if turn is None else min(ts, turn.ts)
 
     def _release_replies(self) -> None:
         for one in self.held.release(self.output.replies):
@@ -568,6 +652,7 @@ class Participant:
         self.pending.execute(item, undo)
         self.proposals.add(item)
         self.history.note(item.record)
+        self.executed_ts = item.record.ts
         self._wanted_ts = max(self._wanted_ts, item.record.ts)  # or no snapshot would ever show it
         self.note_written(item)
         return item
@@ -603,7 +688,7 @@ class Participant:
         is_other_set = prepare.set_version != self.set_version
         if is_other_set and any(lock.key is None or lock.db == SLOT_TABLE_DB for lock in locks):
             return moved([])
-        return elsewhere(self.space, self.shard, locks)
+        return elsewhere(self.space, self.shard, prepare.part.names or key_names(locks))
 
     def watches_hold(self, watches: Iterable[WatchedKey]) -> bool:
         """Whether none of these keys was written, or has expired, since."""
@@ -651,10 +736,14 @@ class Participant:
 
     def unlock(self, id: Hashable) -> None:
         """Gives up somebody's locks, and runs who waited for them."""
+        if isinstance(id, Place):
+            self.order.remove(id)
+            self.order.advance()
+            return
         granted = self._release(id)
         for owner in granted:  # it may grow meanwhile
             if isinstance(owner, Submission):
-                self._run_single(owner)
+                self._run_or_queue(owner)
                 if self._is_done_with_locks(owner):
                     granted.extend(self._release(owner))
             else:
@@ -664,13 +753,13 @@ class Participant:
         """Returns who holds the locks next."""
         for brief in self.locks.release(id):
             assert isinstance(brief, Submission)
-            self._run_single(brief)
+            self._run_or_queue(brief)
         return self.locks.grant()
 
-    def _is_done_with_locks(self, submission: Submission) -> bool:
+    def _is_done_with_locks(self, owner: Submission | Place) -> bool:
         """Synchronous execution: whether a submission that has just run has logged nothing that keeps its locks."""
         items = self.pending.items
-        return self.is_synchronous and not (items and items[-1].lock_owner is submission)
+        return self.is_synchronous and not (items and items[-1].lock_owner is owner)
 
     def _unlock_item(self, item: PendingTransaction) -> None:
         """Synchronous execution: a transaction is durable here, or void."""
@@ -686,7 +775,7 @@ class Participant:
             "pending": len(self.pending),
             "kept": len(self.pending.items),
             "prepared": len(self.two_phase.prepared),
-            "locks": len(self.locks),
+            "locks": len(self.locks) + len(self.order.places),
             "waiting": len(self.held.waiting),
             "outcomes": len(self.two_phase.outcomes),
             "voided": self.voided_count,

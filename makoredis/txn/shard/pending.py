@@ -4,6 +4,9 @@ Invariants:
 * `items` is in execution order, which is log order. Undone from the last to the first, they lead back to a state of
   transactions only that are final and that every snapshot of this node shows.
 * `writers[(db, key)]` is the last transaction not yet final that wrote a key, after `_note_rest`.
+* `readers[(db, key)]` are those that read it and wait for other shards. A writer of the key depends on them too.
+  Otherwise its reply could leave before one of them has its place on another shard, and a request that follows that
+  reply could be ordered ahead of it there (*timestamp inversion*; NCC, OSDI '23).
 * A transaction's vector covers the open part of the vectors of all whose effects it saw, so whoever saw a void one is
   void too, and those after it in `items` that are not void did not see it: they can be applied again as they are.
 * For the same reason a final one commutes with all before it that are not final, so it may leave `items` first.
@@ -13,7 +16,7 @@ from collections import deque
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Any, Final
 
-from makoredis.data.effects import AssignSlots, Undo
+from makoredis.data.effects import AssignSlots, Effect, Undo
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, position_of
 from makoredis.txn.commit.messages import KeyLock
@@ -21,9 +24,11 @@ from makoredis.txn.dedup.table import RequestTable, answers_of, request_count
 from makoredis.txn.entries import TransactionRecord
 from makoredis.txn.gate import Gate
 from makoredis.txn.watermark.tracker import Knowledge
-from makoredis.txn.watermark.vectors import Vector, join
+from makoredis.txn.watermark.vectors import Vector, WireVector, join, to_wire
 
 NO_SHARDS: Final[frozenset[int]] = frozenset()
+NO_DEPENDENCIES: Final[WireVector] = []
+NO_NAMES: Final[list[tuple[int, bytes]]] = []
 
 
 class PendingTransaction:
@@ -37,8 +42,9 @@ class PendingTransaction:
         """
         self.record = record
         self.vector = vector
-        self.shards = frozenset([shard for shard, _ in vector]) if vector else NO_SHARDS
-        """Those in its vector."""
+        self.awaited = to_wire(vector) if record.cross is None and vector else _dependencies_of(record)
+        """Its dependencies, without some that are satisfied (`Knowledge.strike_satisfied`)."""
+        self._shards: frozenset[int] | None = None
         self.index = index
         self.position = 0
         """Its place in the order of execution."""
@@ -52,6 +58,19 @@ class PendingTransaction:
         self.lock_owner: Hashable = None
         """Synchronous execution: who holds its locks until it is durable."""
 
+    @property
+    def shards(self) -> frozenset[int]:
+        """Those in its vector."""
+        shards = self._shards
+        if shards is None:
+            shards = self._shards = frozenset([shard for shard, _ in self.vector])
+        return shards
+
+    def reads(self) -> list[tuple[int, bytes]]:
+        cross = self.record.cross
+        reads = None if cross is None else cross.reads
+        return NO_NAMES if reads is None else reads
+
 
 class PendingList:
     """The executed transactions of one shard, from the first that is not final or not in the node's snapshot."""
@@ -61,6 +80,9 @@ class PendingList:
         self.requests = requests
         self.items: list[PendingTransaction] = []
         self.writers: dict[tuple[int, bytes], PendingTransaction] = {}
+        self.readers: dict[tuple[int, bytes], list[PendingTransaction]] = {}
+        self.logs_reads = False
+        """Whether records say what they have read: from the first transaction with an agreed order on."""
         self.barrier: PendingTransaction | None = None
         """The last that changed the shard as a whole."""
         self.handovers: list[PendingTransaction] = []
@@ -77,6 +99,8 @@ class PendingList:
         """Not final, and depends on nothing but its place in the log."""
         self._bound: list[PendingTransaction] = []
         """Not final, and depends on other shards."""
+        self._origins: set[tuple[int, int]] = set()
+        """At least the shards and epochs in their vectors."""
         self._unnoted_count = 0
         """So many were appended to `_plain` and are not among the writers. Most are final before anybody asks."""
 
@@ -100,6 +124,7 @@ class PendingList:
         self.items.append(transaction)
         if transaction.vector:
             self._bound.append(transaction)
+            self._origins.update(transaction.vector)
             self._note_rest()
             self._note(transaction)
         else:
@@ -122,6 +147,13 @@ class PendingList:
                 self.writers[db, key] = transaction
                 if db == SLOT_TABLE_DB and type(effect) is AssignSlots:
                     self.handovers.append(transaction)
+        reads: list[Any] = transaction.reads()  # so compiled code leaves each tuple as it is
+        for name in reads:
+            others = self.readers.get(name)
+            if others is None:
+                self.readers[name] = [transaction]
+            else:
+                others.append(transaction)
 
     def seen_by(self, locks: Sequence[KeyLock]) -> list[PendingTransaction]:
         """The transactions whose effects show on these keys and are not final; for keys alone, see `seen_on`."""
@@ -133,16 +165,22 @@ class PendingList:
             if key is None:
                 return [*self._plain, *self._bound]
             names.append((lock.db, key))
-        return self.seen_on(names)
+        return self.seen_on(names, is_write=any(lock.is_exclusive for lock in locks))
+
+    def depends_within(self, vector: Vector) -> bool:
+        """Whether a vector names every shard and epoch on which a transaction here depends."""
+        if not self._origins.issubset(vector):
+            self._origins = {origin for item in self._bound for origin in item.vector}
+        return self._origins.issubset(vector)
 
     @property
     def has_bound(self) -> bool:
         """Whether anything that is not final depends on other shards."""
         return bool(self._bound)
 
-    def seen_on(self, names: Sequence[tuple[int, bytes]]) -> list[PendingTransaction]:
+    def seen_on(self, names: Sequence[tuple[int, bytes]], *, is_write: bool = False) -> list[PendingTransaction]:
         """The same for keys alone, as whoever runs in place names them. Of those that depend on nothing but their place
-        in the log, the last stands for all."""
+        in the log, the last stands for all. A write also follows the keys' `readers`."""
         if not self._plain and not self._bound:
             return []
         self._note_rest()
@@ -153,6 +191,10 @@ class PendingList:
             item = writers.get(name)
             if item is not None:
                 seen[item.position] = item
+        if is_write and len(self.readers) > 0:
+            for name in boxed:
+                for reader in self.readers.get(name) or ():
+                    seen[reader.position] = reader
         if self.handovers:
             seen.update((item.position, item) for item in self._handovers_of(key for _, key in names))
         if len(seen) < 2:
@@ -176,18 +218,19 @@ class PendingList:
                     return True
         return False
 
-    def awaited_shards(self, names: Sequence[tuple[int, bytes]]) -> dict[tuple[int, bytes], frozenset[int]]:
+    def awaited_shards(
+        self, names: Sequence[tuple[int, bytes]], *, is_write: bool
+    ) -> dict[tuple[int, bytes], frozenset[int]]:
         """Of those keys on which something shows that depends on other shards, on which."""
         found: dict[tuple[int, bytes], frozenset[int]] = {}
         self._note_rest()
-        if self.barrier is None and not self.handovers:
-            for name in names:
-                writer = self.writers.get(name)
-                if writer is not None and writer.vector:
-                    found[name] = writer.shards
-            return found
+        is_keyed = self.barrier is None and not self.handovers
         for name in names:
-            shards = frozenset([shard for item in self.seen_on([name]) for shard in item.shards])
+            if is_keyed and not (is_write and name in self.readers):
+                writer = self.writers.get(name)
+                shards = NO_SHARDS if writer is None or not writer.vector else writer.shards
+            else:
+                shards = NO_SHARDS.union(*[item.shards for item in self.seen_on([name], is_write=is_write)])
             if shards:
                 found[name] = shards
         return found
@@ -224,8 +267,9 @@ class PendingList:
             open_ones: list[PendingTransaction] = []
             self.stuck = set()
             for item in self._bound:
-                is_decided = item.record.ts <= knowledge.global_ts or knowledge.is_satisfied(item.vector)
-                is_final = 0 < item.index <= chosen_index and is_decided
+                is_final = 0 < item.index <= chosen_index and (
+                    item.record.ts <= knowledge.global_ts or knowledge.strike_satisfied(item.awaited)
+                )
                 (done if is_final else open_ones).append(item)
                 if not is_final and item.record.ts <= self.kept_ts:
                     self.stuck.update(knowledge.open_part(item.vector))
@@ -286,6 +330,13 @@ class PendingList:
                 name = (effect.db, key)
                 if self.writers.get(name) is item:
                     del self.writers[name]
+        reads: list[Any] = item.reads()
+        for read in reads:
+            others = self.readers[read]
+            if len(others) > 1:
+                others.remove(item)
+            else:
+                del self.readers[read]
 
     def chosen_above_snapshot(self, chosen_index: int) -> list[tuple[int, TransactionRecord]]:
         """What a checkpoint has to say beside the rows: with the index of each one's entry."""
@@ -355,6 +406,7 @@ class PendingList:
 
     def _clear_writers(self) -> None:
         self.writers.clear()
+        self.readers.clear()
         self.barrier = None
         self.handovers.clear()
         self._unnoted_count = 0
@@ -366,6 +418,11 @@ class PendingList:
                 self._note(item)
 
 
+def _dependencies_of(record: TransactionRecord) -> WireVector:
+    cross = record.cross
+    return NO_DEPENDENCIES if cross is None else list(cross.dependencies)
+
+
 def _position(item: PendingTransaction) -> int:
     return item.position
 
@@ -373,6 +430,19 @@ def _position(item: PendingTransaction) -> int:
 def vector_of(seen: Iterable[PendingTransaction], knowledge: Knowledge) -> Vector:
     """What a transaction depends on that saw these."""
     return join(knowledge.open_part(item.vector) for item in seen)
+
+
+def has_bound(seen: list[PendingTransaction]) -> bool:
+    """Whether any of them waits for other shards."""
+    return any(len(item.vector) > 0 for item in seen)
+
+
+def only_read(names: Sequence[tuple[int, bytes]], effects: list[Effect]) -> list[tuple[int, bytes]]:
+    """Those of a transaction's keys that it has not written, each once."""
+    reads: dict[Any, None] = dict.fromkeys(names)
+    for effect in effects:
+        reads.pop((effect.db, effect.key), None)
+    return list(reads)
 
 
 def latest_ts(seen: list[PendingTransaction]) -> int:

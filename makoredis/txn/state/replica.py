@@ -22,7 +22,6 @@ from makoredis.txn.state.checkpoint import ShardCheckpoint
 from makoredis.txn.state.rows import RowTimes, apply_unless_included
 from makoredis.txn.state.stragglers import is_decided, learn_omitted, passable_ts
 from makoredis.txn.watermark.tracker import FACTS_MAX, Knowledge
-from makoredis.txn.watermark.vectors import from_wire
 
 COMMITTED_KEEP_US: Final = 40_000_000
 """How long it is remembered what was committed over several shards; longer than a coordinator asks."""
@@ -147,7 +146,7 @@ class Replica:
             if record_.ts > ts or not (is_all_decided or is_decided(record_, knowledge)):
                 later.append(transaction)
                 self.has_stragglers |= record_.ts <= new_ts
-            elif record_.cross is None or not knowledge.is_broken(from_wire(record_.cross.dependencies)):
+            elif record_.cross is None or not knowledge.any_broken(record_.cross.dependencies):
                 self._apply(record_)
         self.undecided = later
         self.ts = new_ts

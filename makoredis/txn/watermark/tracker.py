@@ -17,7 +17,7 @@ from typing import Final
 from makoredis.base.errors import Fatal
 from makoredis.txn.commit.messages import Watermark
 from makoredis.txn.entries import ClosedEpochs
-from makoredis.txn.watermark.vectors import Vector, join_into
+from makoredis.txn.watermark.vectors import Vector, WireVector, join_into
 
 FACTS_MAX: Final = 100
 """How many of a shard's leaderships are remembered however long ago they ended."""
@@ -173,6 +173,15 @@ class Knowledge:
         """Whether nothing in a vector can be lost any more."""
         return all(self.is_durable(origin[0], origin[1], ts) for origin, ts in vector.items())
 
+    def strike_satisfied(self, awaited: WireVector) -> bool:
+        """The same for dependencies that are checked repeatedly: removes satisfied ones, until one is not."""
+        while len(awaited) > 0:
+            shard, epoch, ts = awaited[-1]
+            if not self.is_durable(shard, epoch, ts):
+                return False
+            awaited.pop()
+        return True
+
     def is_durable(self, shard: int, epoch: int, ts: int) -> bool:
         """Whether one dependency is satisfied."""
         watermark = self.watermarks.get(shard)
@@ -188,6 +197,14 @@ class Knowledge:
         if not self.closed:
             return False
         for (shard, epoch), ts in vector.items():
+            fact = self._find(shard, epoch)
+            if fact is not None and ts > fact.final_ts:
+                return True
+        return False
+
+    def any_broken(self, dependencies: WireVector) -> bool:
+        """The same for a vector as a message or a record has it."""
+        for shard, epoch, ts in dependencies:
             fact = self._find(shard, epoch)
             if fact is not None and ts > fact.final_ts:
                 return True

@@ -33,8 +33,6 @@ PATIENCE_MS = 20_000
 SHARDS_MAX = 5
 LIMITS: dict[str, tuple[float, ...]] = {
     "chunked_stream.PIECE_BYTES": (300, 1000),
-    "contention.CONTENDED_SECONDS": (0,),
-    "contention.ROUND_PATIENCE": (0,),
     "distance.FAR_SECONDS": (0,),
     "distance.SAMPLES": (1,),
     "fetching.RUNS_MAX": (1, 2),
@@ -57,6 +55,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "reactor.REPLY_BYTES_MAX": (100, 3000),
     "reactor.REQUESTS_PER_LOOK": (1, 3),
     "replica.STEP_EFFECTS": (1, 5),
+    "rounds.PATIENCE": (0,),
     "router.CAREFUL_SECONDS": (0.01,),
     "router.FETCHED_STEPS_MAX": (2, 4),
     "router.REDIRECTIONS_MAX": (0, 1),
@@ -65,6 +64,7 @@ LIMITS: dict[str, tuple[float, ...]] = {
     "scheduler.SECONDS_MAX": (-1,),
     "slot_migration.BATCH_KEYS": (1, 3),
     "slot_migration.SCAN_KEYS": (1, 3),
+    "timing.LONG_BYTES": (10, 60),
     "two_phase.REFUSED_MAX": (2, 10),
     "values.ELEMENTS_PER_CHANGE": (0,),
     "values.WEIGHT_MIN": (0, 2),

@@ -15,7 +15,7 @@ from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.watching import Watching
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.router import Router
-from makoredis.txn.commit.coordinator import Coordinator, Verdict
+from makoredis.txn.commit.coordinated import Verdict
 from makoredis.txn.shard.history import History
 from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.crowd import Tagged, Throng, World
@@ -95,9 +95,9 @@ def _start_again_unguarded(router: Router, session: Any, sound: Any = Router._st
     sound(router, session)
 
 
-def _run_in_another_order(division: Division, group: Any, sound: Any = Division.__init__) -> None:
+def _run_in_another_order(division: Division, group: Any, sound: Any = Division.__init__, **options: Any) -> None:
     """One shard runs the members backwards, and its replies are handed out as if it had not."""
-    sound(division, group)
+    sound(division, group, **options)
     share = division._shares[min(division._shares)]
     share.routes.reverse()
     share.commands.reverse()
@@ -120,7 +120,6 @@ MUTATIONS = {
     "miss-changes": (History, "note", _nothing),
     "apply-changes-twice": (Borrowing, "_borrow", _apply_twice),
     "inherit-others-locks": (LockTable, "try_inherit", _inherit_all),
-    "run-without-locks": (Coordinator, "lacking", lambda *arguments: []),
     "shards-disagree-on-order": (Division, "__init__", _run_in_another_order),
     "answer-bundle-early": (Scheduler, "_combine", _answer_at_once),
 }
@@ -138,7 +137,6 @@ OF_BATCHES = {
 }
 FIRST_SEEDS = {
     "inherit-others-locks": 3,
-    "run-without-locks": 3,
     "answer-part-early": 2,
     "series-past-locks": 2,
     "forget-void-part": 10,

@@ -161,6 +161,7 @@ class Process(Host):
             self._send, self.receive, nothing, {},
             lambda: [NodeId(node.id) for node in world.nodes if node is not self],
             lambda node: True, self.joint_disk, NO_LONG_VALUES, lambda participant, records: 0,
+            lambda space: world.is_refusing(),
         )  # fmt: skip
         self.shards = SimulatedShards(NodeId(self.id), incarnation, slots, outside, Random(0), uses_fast_path=False)
         self.shards.world = world
@@ -346,7 +347,7 @@ class Process(Host):
 
     def begin(self, ticket: Any, parts: dict[int, Part], **options: Any) -> None:
         """A client of this node begins a transaction over several shards."""
-        self.deliver(lambda: self.coordinator.begin(ticket, parts, **options))
+        self.deliver(lambda: self.world.coordinate(self, ticket, parts, **options))
 
     def flush(self) -> None:
         """The end of a turn."""

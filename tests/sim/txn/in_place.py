@@ -34,6 +34,9 @@ def run_in_place(participant: Participant, part: Part, request: RequestRecord) -
     if access.effects:
         participant.clock.observe(part.after_ts)
         return results, in_place.commit(names, request.answered(results))
+    if in_place.must_log(names):
+        participant.clock.observe(part.after_ts)
+        return results, in_place.commit(names)
     return results, in_place.gate_of(names)
 
 
@@ -74,12 +77,12 @@ def run_elsewhere(
     access.now_ms = participant.now_us // 1000
     admitted = [in_place.admit(request.incarnation, request.session, request.sequence) for _, request in asked]
     results = [program(access, part.operation) if runs else None for (part, _), runs in zip(asked, admitted)]
-    if not access.effects:
+    if not access.effects and not in_place.must_log(names):
         access.notices = []
         return results, in_place.gate_of(names)
     participant.clock.observe(max(part.after_ts for part, _ in asked))
     records = [request.answered(each) for (_, request), each in zip(asked, results) if each is not None]
-    return results, in_place.commit(names, others=joint(records))
+    return results, in_place.commit(names, others=joint(records) if access.effects else None)
 
 
 def joint(records: Sequence[RequestRecord]) -> JointAnswers:

@@ -6,13 +6,16 @@ from typing import Any
 from makoredis.base.errors import Fatal
 from makoredis.txn.commit.coordinator import Coordinator
 from makoredis.txn.commit.messages import Commit, Prepare, Watermark
+from makoredis.txn.commit.ordering import Ordering
 from makoredis.txn.commit.two_phase import TwoPhaseCommit
+from makoredis.txn.commit.undecided import Stage
 from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.held import Held, Waiting
 from makoredis.txn.shard.in_place import InPlace
 from makoredis.txn.shard.locks import LockTable
+from makoredis.txn.shard.order import Order
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.shard.pending import PendingList
 from makoredis.txn.shard.recovery import recover
@@ -68,12 +71,118 @@ class PassesUndecided(Participant):
         return max(self.closed_ts, self.clock.last)
 
 
-class BreaksPromise(Coordinator):
-    """Commits at the largest proposal, though it has promised a later timestamp."""
+class CommitsLater(Coordinator):
+    """Commits a transaction that has locked at its turn with a later timestamp than the agreed one."""
 
-    def _commit(self, transaction: Any) -> None:
-        transaction.ts = 0
-        super()._commit(transaction)
+    def _commit_ts(self, transaction: Any) -> int:
+        return super()._commit_ts(transaction) + 20_000 * bool(transaction.ts)
+
+
+class ReleasesEarly(Coordinator):
+    """A reader gives up its locks before what it saw is final."""
+
+    def _has_to_await(self, transaction: Any) -> bool:
+        return False
+
+
+class ForgetsReads(Participant):
+    """A writer does not wait for the pending transactions that have read its keys."""
+
+    def reads_of(self, names: Any, effects: Any) -> Any:
+        return []
+
+
+class LogsNoReads(Participant):
+    """A read of one shard leaves no trace, whatever it shows."""
+
+    def must_log(self, names: Any, seen: Any) -> bool:
+        return False
+
+
+class RunsWhenFixed(Order):
+    """A place gets its turn although one that is not fixed may end up before it."""
+
+    def _next(self) -> Any:
+        unfixed = [item for item in self._heap if not item[2].is_fixed]
+        self._heap = sorted(item for item in self._heap if item[2].is_fixed)
+        place = super()._next()
+        self._heap = sorted(self._heap + unfixed)
+        return place
+
+
+class PassesPlaces(Order):
+    """The watermark passes a place."""
+
+    def closable_ts(self, last_ts: int) -> int:
+        return last_ts
+
+
+class HidesPlaces(Order):
+    """A transaction outside the queue runs on the keys of places."""
+
+    def covers(self, names: Any) -> bool:
+        return False
+
+
+class RunsUncovered(Ordering):
+    """An independent transaction runs on top of what its vector does not name."""
+
+    def is_covered(self, transaction: Any, ts: int) -> bool:
+        return True
+
+    def _seen(self, transaction: Any) -> Any:
+        return []
+
+    def new_place(self, transaction: Any) -> Any:
+        place = super().new_place(transaction)
+        place.origins = []
+        return place
+
+
+class QueuesPastLocks(Ordering):
+    """A transaction gets a place although one without a place holds its keys."""
+
+    def queue(self, transaction: Any) -> None:
+        self.admit(transaction)
+
+
+class ReadsNewKeys(TwoPhaseCommit):
+    """Answers a read at once, however new its keys are."""
+
+    def is_unchanged(self, names: Any, ts: int) -> bool:
+        return True
+
+
+class RunsWhenFrozen(TwoPhaseCommit):
+    """Runs an independent transaction on its coordinator's word, after telling another shard that it would not."""
+
+    def _on_commit(self, message: Commit) -> None:
+        transaction = self.prepared.get(message.id)
+        if transaction is not None and transaction.stage is Stage.PROPOSED:
+            transaction.inquiry = None
+        super()._on_commit(message)
+
+
+def ordered(kind: type[Order]) -> Machines:
+    """Participants with a broken queue."""
+
+    class Broken(Participant):
+        def __init__(self, *arguments: Any) -> None:
+            super().__init__(*arguments)
+            self.order = kind(self.shard, self.clock)
+
+    return Machines(participant=Broken)
+
+
+def ordering(kind: type[Ordering]) -> Machines:
+    """Participants with a broken way of giving places and turns."""
+
+    class Broken(Participant):
+        def __init__(self, *arguments: Any) -> None:
+            super().__init__(*arguments)
+            self.two_phase.ordering = kind(self.two_phase)
+
+    return Machines(participant=Broken)
 
 
 class MaximumForMinimum(Knowledge):
@@ -242,7 +351,7 @@ class AbortsAlone(TwoPhaseCommit):
     """Gives up a silent coordinator's transaction without asking."""
 
     def _inquire(self, transaction: Any) -> None:
-        self._abort(transaction.prepare.id, transaction.prepare.started_ts)
+        self.abort(transaction.prepare.id, transaction.prepare.started_ts)
 
 
 class NoLocks(LockTable):
@@ -424,7 +533,17 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
     "answer-before-watermark": lambda: Machines(coordinator=CoordinatorAnswersAtOnce),
     "release-pending-read": lambda: holding(ReleasesPendingReads),
     "pass-undecided": lambda: Machines(participant=PassesUndecided),
-    "break-promise": lambda: Machines(coordinator=BreaksPromise),
+    "commit-after-turn": lambda: Machines(coordinator=CommitsLater),
+    "release-early": lambda: Machines(coordinator=ReleasesEarly),
+    "invert-timestamps": lambda: Machines(participant=ForgetsReads),
+    "invert-by-read": lambda: Machines(participant=LogsNoReads),
+    "run-out-of-order": lambda: ordered(RunsWhenFixed),
+    "pass-places": lambda: ordered(PassesPlaces),
+    "in-place-past-places": lambda: ordered(HidesPlaces),
+    "run-uncovered": lambda: ordering(RunsUncovered),
+    "place-past-locks": lambda: ordering(QueuesPastLocks),
+    "read-new-keys": lambda: voting(ReadsNewKeys),
+    "run-when-frozen": lambda: voting(RunsWhenFrozen),
     "max-for-min": lambda: Machines(knowledge=MaximumForMinimum),
     "ignore-remote-watermark": lambda: Machines(knowledge=IgnoresRemoteWatermarks),
     "trust-remote-shard": lambda: Machines(knowledge=TrustsRemoteShards),
@@ -465,7 +584,20 @@ MUTATIONS: dict[str, Callable[[], Machines]] = {
 _FAILOVERS = {"crash_every_us": 100_000, "cut_every_us": 150_000, "loss": 0.0, "delay_us": 1000, "slow_us": 0}
 _PLACED = _FAILOVERS | {"nodes": 5, "factor": 3, "shards": 4, "patience_seconds": 2.0, "is_synchronous": False}
 _PASSING = _FAILOVERS | {"shards": 3, "patience_seconds": 0.005, "checkpoints": 0.2, "is_synchronous": False}
+_ORDERED = {"shards": 3, "ordered_from_us": 0, "is_synchronous": False, "refusals": 0.0, "chosen_us": 1000}
+_CALM = _ORDERED | {"crash_every_us": 0, "cut_every_us": 0, "deafen_every_us": 0, "slow_us": 0, "delay_us": 300}
+_INVERTING = _CALM | {"shards": 2, "loss": 0.0, "skew_us": 20_000, "commit_delay_us": 15_000, "gathers": 0.0}
 FOCUS: dict[str, dict[str, Any]] = {
+    # A shard whose clock is behind has to hear of a decision late, while clients go on at the other one.
+    "invert-timestamps": _INVERTING,
+    "invert-by-read": _INVERTING,
+    "release-early": _INVERTING | {"refusals": 0.3},
+    **dict.fromkeys(["commit-after-turn", "run-out-of-order", "in-place-past-places"], _CALM),
+    **dict.fromkeys(["place-past-locks", "read-new-keys"], _CALM),
+    "pass-places": _ORDERED | _FAILOVERS,
+    "run-uncovered": _ORDERED | _FAILOVERS | {"widens": False, "shards": 4, "chosen_us": 10_000},
+    # Participants have to ask each other while the decision is on its way.
+    "run-when-frozen": _CALM | {"loss": 0.2, "resolve_after_us": 10_000, "commit_delay_us": 15_000},
     # A shard has to lose what another one has committed, on a node that holds only the other one.
     "ignore-remote-watermark": _PLACED,
     "trust-remote-shard": _PLACED,
@@ -538,7 +670,7 @@ def focus_of(name: str, *, is_cluster: bool = False) -> dict[str, Any]:
     """The options for a run with a mutation. Clients end their sessions only where it is about that; lists and accounts
     are enough to notice it."""
     is_general = is_cluster and name not in ("late-copy-of-gone", "log-answers-for-others")
-    is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING)
+    is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING, _CALM)
     return {"hang_up": 0.0, "others": 0} | ({} if is_general else FOCUS.get(name, {}))
 
 

@@ -60,6 +60,16 @@ class Options:
     """How likely a client that was answered goes on as another one, in a new session."""
     others: int = 0
     """How many clients of registers there are, and of the ring."""
+    commit_delay_us: int = 0
+    """How much longer a decision may take to a leader (only in the model)."""
+    ordered_from_us: int = 0
+    """When the nodes learn, one after the other, that they may agree on an order."""
+    widens: bool = False
+    """Whether a vector may name shards that do not take part."""
+    refusals: float = 0.0
+    """How likely a leader makes an independent transaction lock and vote."""
+    long_bytes: int = 1 << 20
+    """From which length on results are not logged."""
     run_us: int = 1_500_000
     calm_us: int = 3_000_000
     """How long everything may take to be resolved after the faults."""

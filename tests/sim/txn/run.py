@@ -10,7 +10,8 @@ from typing import Any
 from unittest import mock
 
 from makoredis.consensus.core import ElectionRule
-from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.commit import timing
+from makoredis.txn.commit.coordinated import Finished, Verdict
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.state import replica
@@ -323,6 +324,12 @@ class Simulation:
         self.options.hang_up = Random(f"sessions {seed}").choice([0.0, 0.02, 0.2])
         self.options.others = Random(f"others {seed}").choice([0, 1, 3])
         self.options.patience_seconds = Random(f"patience {seed}").choice([2.0, 0.08, 0.02, 0.005])
+        order = Random(f"order {seed}")
+        self.options.ordered_from_us = order.choice([0, 0, 0, 0, 700_000, 1 << 40])
+        self.options.widens = order.random() < 0.5
+        self.options.refusals = order.choice([0.0, 0.0, 0.1])
+        self.options.commit_delay_us = order.choice([0, 0, 15_000])
+        self.options.long_bytes = order.choice([1 << 20, 1 << 20, 40])
         for name, value in (focus or {}).items():
             setattr(self.options, name, value)
         if self.options.factor:
@@ -396,10 +403,11 @@ class Simulation:
 
     def run(self) -> list[str]:
         """Faults, then calm. Returns what is wrong."""
-        if Random(f"steps {self.seed}").random() < 0.5:
-            return self._run()
-        with mock.patch.multiple(replica, STEP_EFFECTS=1, STEP_SHARE=sys.maxsize):
-            return self._run()  # snapshots show one transaction after the other
+        with mock.patch.object(timing, "LONG_BYTES", self.options.long_bytes):
+            if Random(f"steps {self.seed}").random() < 0.5:
+                return self._run()
+            with mock.patch.multiple(replica, STEP_EFFECTS=1, STEP_SHARE=sys.maxsize):
+                return self._run()  # snapshots show one transaction after the other
 
     def _run(self) -> list[str]:
         world = self.world

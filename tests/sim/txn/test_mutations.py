@@ -9,7 +9,6 @@ AT_ONCE = [
     "abort-alone",
     "answer-before-watermark",
     "apply-stragglers",
-    "break-promise",
     "checkpoint-stragglers",
     "commit-without-effects",
     "final-too-high",

@@ -16,7 +16,8 @@ from random import Random
 from typing import Any
 
 from makoredis.cluster.group.distance import FAR_SECONDS
-from makoredis.txn.commit.coordinator import Coordinator, Verdict, _Phase
+from makoredis.txn.commit.coordinated import Phase, Verdict
+from makoredis.txn.commit.coordinator import Coordinator
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import decode_payload
@@ -129,7 +130,7 @@ class PatientCoordinator(Coordinator):
     """Nothing is lost and nobody fails, so a slow answer is no reason to ask or to begin anew."""
 
     def _on_time(self, transaction: Any) -> None:
-        if transaction.phase is _Phase.PAUSING:
+        if transaction.phase is Phase.PAUSING:
             super()._on_time(transaction)
 
 

@@ -93,6 +93,11 @@ def parts_of(
     return parts
 
 
+def independent(part: Part) -> Part:
+    """The same with names in place of locks."""
+    return Part(part.operation, [], [], part.after_ts, False, [(lock.db, lock.key) for lock in part.locks])
+
+
 def transfer(results: Mapping[int, bytes], source: str, target: str, amount: int) -> dict[int, list[Effect]]:
     """Moves money if there is enough: worked out by the coordinator from both balances."""
     balances = {key: value for raw in results.values() for _, key, value in json.loads(raw)}

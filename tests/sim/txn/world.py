@@ -12,8 +12,9 @@ from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
-from makoredis.txn.commit.coordinator import Coordinator, Finished
-from makoredis.txn.commit.messages import Aborted, Commit, Committed, Message, Part, Prepared, Refused
+from makoredis.txn.commit.coordinated import Finished
+from makoredis.txn.commit.coordinator import Coordinator
+from makoredis.txn.commit.messages import Aborted, Commit, Committed, Message, Part, Prepared, Proposed, Refused
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import Interval, Intervals
 from makoredis.txn.entries import decode_payload
@@ -27,7 +28,7 @@ from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.checkpoints import Capture, Saved
 from tests.sim.txn.in_place import Waiter, ask_again, is_alone, run_elsewhere, run_in_place, run_together, wait_at
 from tests.sim.txn.options import Options
-from tests.sim.txn.workload import contents, is_ring_whole, program, total
+from tests.sim.txn.workload import contents, independent, is_ring_whole, program, total
 
 LEASE_US = 60_000
 TICK_US = 5_000
@@ -125,7 +126,7 @@ class Node:
     def begin(self, ticket: Hashable, parts: dict[int, Part], **options: Any) -> None:
         """A client of this node begins a transaction over several shards."""
         self.coordinator.now_us = self.wall_us()
-        self.coordinator.begin(ticket, parts, **options)
+        self.world.coordinate(self, ticket, parts, **options)
         self.flush()
 
     def wait_longer(self) -> None:
@@ -217,8 +218,11 @@ class Node:
             if output.watermark is not None:
                 self.watermarks[shard] = output.watermark
                 self.world.announce(self, output.watermark)
+        self.world.want(self, self.coordinator.wanted, 1 << 62)
         messages, finished = self.coordinator.take_output()
         for shard, message in messages:
+            if type(message) is Commit:
+                self.world.want(self, message.vector, message.ts)
             self.world.send_to_leader(self, shard, message)
         for result in finished:
             self.world.finished(result)
@@ -250,6 +254,7 @@ class World:
         self._joined: dict[tuple[int, int, int, bool], list[Gathered]] = {}
         """The same for leaders on other nodes, reads and writes apart."""
         self.joins = Random(f"joins {seed}")
+        self.choices = Random(f"choices {seed}")
         self._session = 0
         self._ended = Intervals()
         """Sessions that are over."""
@@ -343,19 +348,50 @@ class World:
             target = self.rng.choice(believed)
         if target is not None:
             receiver = self.nodes[target]
-            self.transmit(sender, receiver, self._deliver, receiver, shard, wire_encode(message))
+            sent = (sender, receiver, self._deliver, receiver, shard, wire_encode(message))
+            if type(message) is Commit and self.options.commit_delay_us and self.choices.random() < 0.3:
+                self.at(self.choices.randint(0, self.options.commit_delay_us), self.transmit, *sent)
+            else:
+                self.transmit(*sent)
 
     def _deliver(self, node: Node, shard: int | None, raw: bytes) -> None:
         message = _decode_message(raw)
         if shard is None:
             if message.id[0] % 100 == node.id:
-                assert isinstance(message, Prepared | Refused | Committed | Aborted)
+                assert isinstance(message, Proposed | Prepared | Refused | Committed | Aborted)
                 node.coordinator.step(message)
         elif shard in node.participants:
             participant = node.participants[shard]
             participant.now_us = node.wall_us()
             participant.has_lease = self.has_lease(shard, node)
+            participant.is_refusing = self.is_refusing()
             participant.step(message)
+
+    def is_refusing(self) -> bool:
+        return self.choices.random() < self.options.refusals
+
+    def want(self, sender: Node, dependencies: list[tuple[int, int, int]], below_ts: int) -> None:
+        """Has the shards that do not take part in a transaction get to the timestamps that it waits for."""
+        for shard, epoch, ts in dependencies:
+            leader = self.groups[shard].leader
+            if ts < below_ts and leader is not None and not sender.knowledge.is_durable(shard, epoch, ts):
+                self.transmit(sender, self.nodes[leader], self._want, self.nodes[leader], shard, ts)
+
+    def _want(self, node: Node, shard: int, ts: int) -> None:
+        participant = node.participants.get(shard)
+        if participant is not None and participant.is_serving:
+            participant.want(ts)
+
+    def coordinate(self, node: Any, ticket: Hashable, parts: dict[int, Part], **options: Any) -> None:
+        """Begins a transaction, as an independent one if it is that, mostly."""
+        coordinator = node.coordinator
+        coordinator.agrees_on_order = self.now_us >= self.options.ordered_from_us * (1 + node.id / 10)
+        coordinator.may_widen = self.options.widens
+        needs_votes = "combine" in options or any(part.watches for part in parts.values())
+        if coordinator.agrees_on_order and not needs_votes and self.choices.random() < 0.8:
+            parts = {shard: independent(part) for shard, part in parts.items()}
+            options |= {"is_independent": True, "is_mixed": options.get("is_tentative", False)}
+        coordinator.begin(ticket, parts, **options)
 
     def announce(self, sender: Node, watermark: Any) -> None:
         for node in self.nodes:

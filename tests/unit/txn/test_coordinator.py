@@ -5,6 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from makoredis.data.effects import SetString
+from makoredis.txn.commit.coordinated import Verdict
 from makoredis.txn.commit.coordinator import (
     FEW_KEYS,
     PATIENCE_MAX_US,
@@ -12,9 +13,20 @@ from makoredis.txn.commit.coordinator import (
     RETRY_AFTER_US,
     SLOW_PATIENCE_MAX_US,
     Coordinator,
-    Verdict,
 )
-from makoredis.txn.commit.messages import Abort, Aborted, Commit, KeyLock, Part, Prepare, Prepared, Refusal, Refused
+from makoredis.txn.commit.messages import (
+    Abort,
+    Aborted,
+    Commit,
+    KeyLock,
+    Lock,
+    Part,
+    Prepare,
+    Prepared,
+    Proposed,
+    Refusal,
+    Refused,
+)
 from makoredis.txn.commit.timing import sending_us
 from makoredis.txn.entries import ClosedEpochs
 from makoredis.txn.watermark.tracker import Knowledge
@@ -22,8 +34,9 @@ from makoredis.txn.watermark.tracker import Knowledge
 PARTS = {1: Part(b"x", []), 2: Part(b"y", [])}
 
 
-def begun(*, is_read_only: bool) -> Coordinator:
+def begun(*, is_read_only: bool, agrees_on_order: bool = True) -> Coordinator:
     coordinator = Coordinator(1, 7, Knowledge([1, 2]))
+    coordinator.agrees_on_order = agrees_on_order
     coordinator.tick(1_000_000)
     coordinator.begin("ticket", PARTS, is_read_only=is_read_only)
     return coordinator
@@ -37,6 +50,10 @@ def sent(coordinator: Coordinator) -> list[tuple[int, type]]:
 def prepared(coordinator: Coordinator, shard: int) -> None:
     id = next(iter(coordinator._by_id))
     coordinator.step(Prepared(id, shard, 1, 100 + shard, [], b"result"))
+
+
+def proposed(coordinator: Coordinator, shard: int) -> None:
+    coordinator.step(Proposed(next(iter(coordinator._by_id)), shard, 1, 100 + shard, False))
 
 
 def test_an_aborted_attempt_is_not_repeated_in_the_same_turn() -> None:
@@ -69,7 +86,8 @@ def test_what_takes_long_to_work_out_is_waited_for_the_next_time() -> None:
 
 
 def test_who_met_a_lock_asks_one_shard_after_the_other_and_tells_those_who_voted_that_it_is_alive() -> None:
-    coordinator = begun(is_read_only=False)
+    """Below feature level 3."""
+    coordinator = begun(is_read_only=False, agrees_on_order=False)
     coordinator.take_output()
     coordinator.step(Refused(next(iter(coordinator._by_id)), 2, 0, Refusal.CONFLICT))
     assert sent(coordinator) == [(1, Abort), (2, Abort), (1, Prepare)]
@@ -190,10 +208,10 @@ def test_nobody_is_prepared_while_a_silent_shard_is_waited_for() -> None:
     assert sent(coordinator) == [(2, Prepare)]
     coordinator.tick(1_000_000 + coordinator.prepare_timeout_us)
     assert sent(coordinator) == [(1, Abort), (2, Abort), (2, Prepare)]
-    prepared(coordinator, 2)
+    proposed(coordinator, 2)
     assert sent(coordinator) == [(1, Prepare)]
-    prepared(coordinator, 1)
-    assert sent(coordinator) == [(1, Commit), (2, Commit)]
+    proposed(coordinator, 1)
+    assert sent(coordinator) == [(1, Lock), (2, Lock)]
 
 
 def test_a_shard_that_has_voted_is_not_silent_until_it_is_lost_again() -> None:
@@ -203,18 +221,19 @@ def test_a_shard_that_has_voted_is_not_silent_until_it_is_lost_again() -> None:
     coordinator.step(Refused(next(iter(coordinator._by_id)), 2, 0, Refusal.NOT_SERVING))
     coordinator.tick(1_000_000 + RETRY_AFTER_US)
     assert sent(coordinator)[-1:] == [(2, Prepare)], "who does not serve yet is still asked first"
-    prepared(coordinator, 2)
+    proposed(coordinator, 2)
     coordinator.suspect(frozenset({2}))
     coordinator.take_output()
     coordinator.begin("another", PARTS, is_read_only=False)
     assert sent(coordinator) == [(1, Prepare), (2, Prepare)]
     coordinator.suspect(frozenset())
     coordinator.suspect(frozenset({2}))
-    assert sent(coordinator) == [(1, Abort), (2, Abort), (2, Prepare)], "the other one has its vote"
+    assert sent(coordinator) == [(1, Abort), (2, Abort), (2, Prepare)], "the other one has its proposal"
 
 
 def test_who_met_a_lock_does_not_wait_in_a_queue_out_of_turn() -> None:
-    coordinator = begun(is_read_only=False)
+    """Below feature level 3."""
+    coordinator = begun(is_read_only=False, agrees_on_order=False)
     coordinator.suspect(frozenset({2}))
     coordinator.step(Refused(next(iter(coordinator._by_id)), 1, 0, Refusal.CONFLICT))
     messages, _ = coordinator.take_output()
@@ -250,18 +269,15 @@ def test_what_is_declined_lets_go_of_its_locks_and_is_committed_nowhere() -> Non
 def test_a_tentative_transaction_is_declined_where_another_would_begin_anew() -> None:
     coordinator = Coordinator(1, 7, Knowledge([1, 2]))
     coordinator.tick(1_000_000)
-    for refusal in (Refusal.CONFLICT, Refusal.NOT_SERVING):
+    for refusal in (Refusal.EPOCH, Refusal.NOT_SERVING):
         coordinator.begin(refusal, PARTS, is_read_only=False, is_tentative=True)
         coordinator.take_output()
         prepared(coordinator, 1)
-        blocked = [KeyLock(0, b"k", True)] if refusal == Refusal.CONFLICT else []
-        coordinator.step(Refused(next(iter(coordinator._by_id)), 2, 0, refusal, blocked=blocked))
+        coordinator.step(Refused(next(iter(coordinator._by_id)), 2, 0, refusal))
         coordinator.tick(coordinator.now_us + RETRY_AFTER_US)
         messages, finished = coordinator.take_output()
         assert [(shard, type(message)) for shard, message in messages] == [(1, Abort), (2, Abort)]
-        assert [(each.ticket, each.verdict, list(each.blocked)) for each in finished] == [
-            (refusal, Verdict.DECLINED, blocked)
-        ]
+        assert [(each.ticket, each.verdict) for each in finished] == [(refusal, Verdict.DECLINED)]
         assert not len(coordinator)
 
 
@@ -288,7 +304,9 @@ def test_several_clients_do_not_come_to_depend_on_a_silent_shard_together() -> N
 
 def test_nor_do_they_wait_together_for_locks_that_its_node_may_have_left() -> None:
     coordinator = Coordinator(1, 7, Knowledge([1, 2, 3]))
-    coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True, is_ordered=True)
+    coordinator.begin("ticket", PARTS, is_read_only=False, is_tentative=True)
+    proposed(coordinator, 1)
+    proposed(coordinator, 2)
     coordinator.suspect(frozenset([3]))
     assert [each.verdict for each in coordinator.take_output()[1]] == [Verdict.DECLINED]
 
@@ -302,16 +320,3 @@ def test_participants_wait_for_long_effects_of_short_votes() -> None:
     prepared(coordinator, 2)
     messages, _ = coordinator.take_output()
     assert [each.patience_us for _, each in messages if isinstance(each, Prepare)] == [sending_us(3 << 20)] * 2
-
-
-def test_who_waits_promises_a_later_timestamp_and_keeps_its_word() -> None:
-    coordinator = begun(is_read_only=False)
-    prepared(coordinator, 1)
-    coordinator.begin("other", {1: PARTS[1]}, is_read_only=False)
-    coordinator.step(Prepared((7, 2), 1, 1, 500, [], b""))
-    coordinator.take_output()
-    coordinator.tick(1_000_000 + coordinator.resend_after_us)
-    again = {shard: each.earliest_ts for shard, each in coordinator.take_output()[0] if isinstance(each, Prepare)}
-    assert again == {1: 500, 2: 0}, "who has not been heard has to vote"
-    prepared(coordinator, 2)
-    assert [each.ts for _, each in coordinator.take_output()[0] if isinstance(each, Commit)] == [500, 500]

@@ -58,30 +58,21 @@ def test_an_undecided_transaction_holds_the_closed_timestamp_back() -> None:
     assert participant.closed_ts < proposal_ts
 
 
-def test_the_closed_timestamp_goes_on_up_to_what_the_coordinator_promises() -> None:
+def test_a_keepalive_gets_no_response() -> None:
     participant = fresh()
-    proposal_ts = vote(participant).proposal_ts
-    participant.want(proposal_ts + 100)
-    for later in (50, 20):
-        participant.step(changed(prepare(), earliest_ts=proposal_ts + later))
-    participant.take_entry()
-    assert participant.closed_ts == proposal_ts + 49
+    vote(participant)
+    participant.step(changed(prepare(), earliest_ts=1))
     assert not participant.take_output().to_nodes, "the coordinator has the vote"
 
 
-def test_who_may_lack_locks_gets_the_others() -> None:
+def test_a_coordinator_of_level_two_learns_which_locks_are_in_its_way() -> None:
+    """It takes that in place of a vote without them."""
     participant = fresh()
     taken, free = KeyLock(0, b"k", True), KeyLock(0, b"j", True)
     assert participant.locks.try_lock("somebody", [taken])
-    message = changed(prepare(), part=Part(b"x", [taken, free]), may_lack=True)
-    participant.step(message)
-    participant.unlock("somebody")
-    participant.step(message)
-    (_, first), (_, second) = participant.take_output().to_nodes
-    assert isinstance(first, Prepared) and first.lacking == [taken] and second == first
-    assert participant.locks.blocked([taken, free]) == [free]
-    later = first.proposal_ts + 5
-    assert [participant.two_phase.row_ts(later, 0, key) for key in (b"k", b"j")] == [later, first.proposal_ts - 1]
+    participant.step(changed(prepare(), part=Part(b"x", [taken, free]), may_lack=True))
+    assert participant.take_output().to_nodes == [(0, Refused(ID, 0, 2, Refusal.CONFLICT, blocked=[taken]))]
+    assert participant.locks.blocked([taken, free]) == [taken] and not participant.two_phase.prepared
 
 
 def test_a_frozen_vote_takes_no_commit_from_the_coordinator() -> None:

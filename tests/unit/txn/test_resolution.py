@@ -32,8 +32,6 @@ def test_a_queued_prepare_uses_up_its_patience_unless_it_is_repeated(is_repeated
     if is_repeated:
         participant.step(second)
     participant.tick(participant.now_us + participant.resolve_after_us)
-    assert [*participant.two_phase.prepared] == [second.id]
-    participant.tick(participant.now_us + participant.resolve_after_us)
     assert [*participant.two_phase.prepared] == [second.id] * is_repeated
 
 

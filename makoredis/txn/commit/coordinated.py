@@ -1,0 +1,134 @@
+"""What a coordinator keeps of a transaction, and what it answers in the end."""
+
+from collections.abc import Callable, Hashable, Mapping
+from enum import IntEnum
+
+from makoredis.data.effects import Effect
+from makoredis.txn.commit.messages import Part, Prepared, Proposed, TransactionId, Way
+from makoredis.txn.watermark.vectors import Vector, WireVector
+
+Combine = Callable[[Mapping[int, bytes]], dict[int, list[Effect]] | None]
+"""Works out every shard's effects from the results of all; None: the transaction is not to be; empty: the shards
+commit what they have prepared. It is never given results that this node knows to be void. It is not called for a
+transaction that runs without votes."""
+
+
+class Verdict(IntEnum):
+    """How a transaction ended."""
+
+    DONE = 0
+    WATCH_FAILED = 1
+    """Nothing was done, because a watched key was written."""
+    NOT_DONE = 2
+    """It could not be prepared in time; it has no effect."""
+    UNKNOWN = 3
+    """It may have happened, or may still."""
+    MOVED = 4
+    """Nothing was done, because some keys are in other shards than was thought; the results say in which."""
+    DECLINED = 5
+    """Nothing was done: whoever combines the results has seen that nothing may be, or it was a tentative one."""
+
+
+class Finished:
+    """The answer to a `begin`."""
+
+    def __init__(self, ticket: Hashable, verdict: Verdict, results: dict[int, bytes], ts: int = 0) -> None:
+        self.ticket = ticket
+        self.verdict = verdict
+        self.results = results
+        self.ts = ts
+        """Of the transaction; what a later read of a snapshot must have seen."""
+        self.is_late = False
+        """Whether it was declined because a response was late."""
+        self.blocked: list[tuple[int, bytes]] = []
+        """The keys whose locks were the cause of that, if any."""
+
+
+class Phase(IntEnum):
+    """Of an attempt. One that needs no order goes from PREPARING to its decision.
+
+        PREPARING ──all proposals──▶ LOCKING ──all votes──▶ COMMITTING
+             │                          └── it only reads, and saw what is not final ──▶ AWAITING ──▶ COMMITTING
+             └── all proposals of an independent transaction ──▶ RUNNING
+    """
+
+    PAUSING = 0
+    PREPARING = 1
+    LOCKING = 2
+    AWAITING = 3
+    COMMITTING = 4
+    RUNNING = 5
+
+
+class Coordinated:
+    """One transaction, and its present attempt."""
+
+    def __init__(
+        self,
+        ticket: Hashable,
+        parts: Mapping[int, Part],
+        is_read_only: bool,
+        combine: Combine | None,
+        give_up_us: int,
+        patience_us: int,
+    ) -> None:
+        self.ticket = ticket
+        self.parts = parts
+        self.is_read_only = is_read_only
+        self.combine = combine
+        self.give_up_us = give_up_us
+        self.patience_us = patience_us
+        self.is_tentative = False
+        self.is_independent = False
+        self.is_mixed = False
+        self.replaces: TransactionId | None = None
+        self.author = 0
+        self.set_version = 0
+        self.session = 0
+        """See `Prepare`."""
+        self.id: TransactionId = (0, 0)
+        self.started_ts = 0
+        self.way = Way.QUEUE
+        self.may_wait = False
+        """For `Way.SHARD_ORDER`: whether an attempt has met a lock."""
+        self.is_wide = False
+        self.known_ts = 0
+        """See `Prepare`."""
+        self.asked_first: frozenset[int] = frozenset()
+        """Shards that were silent or late when this attempt began: nobody else is asked before they have answered."""
+        self.phase = Phase.PAUSING
+        self.phase_ends_us = 0
+        self.resend_us = 0
+        self.epochs: list[tuple[int, int]] = []
+        self.proposals: dict[int, Proposed] = {}
+        self.withheld: dict[int, list[tuple[int, bytes]]] = {}
+        """The shards that have said that a proposal will follow, with the keys that they wait for."""
+        self.votes: dict[int, Prepared] = {}
+        self.committed: set[int] = set()
+        self.results: dict[int, bytes] = {}
+        self.ts = 0
+        self.vector: Vector = {}
+        self.dependencies: WireVector = []
+        """The vector as it is sent."""
+        self.awaited: WireVector = []
+        """Those of them that are not known to be satisfied."""
+        self.facts_seen = -1
+        """`Knowledge.facts_version` when the vector was last found not to be broken."""
+        self.effects: list[tuple[int, list[Effect]]] = []
+        self.notices: list[tuple[int, bytes, bytes, int]] = []
+        self.sending_us = 0
+        """How long a commit with them may be on its way."""
+
+    def is_undecided(self) -> bool:
+        """Whether the attempt may be aborted."""
+        return self.phase is Phase.PREPARING or self.phase is Phase.LOCKING or self.phase is Phase.AWAITING
+
+    def has_answered(self, shard: int) -> bool:
+        """Whether a shard has sent what this phase waits for."""
+        if self.phase is Phase.RUNNING:
+            return shard in self.results
+        return shard in (self.proposals if self.phase is Phase.PREPARING and self.way is Way.QUEUE else self.votes)
+
+    def missing(self) -> list[int]:
+        """The other shards, in ascending order."""
+        return [shard for shard, _ in self.epochs if not self.has_answered(shard)]

@@ -1,0 +1,320 @@
+"""One shard's queue of transactions in their agreed timestamp order (Skeen's algorithm; Granola, ATC '12).
+
+A transaction gets a *place* at the timestamp that this shard proposes. Its coordinator then *fixes* the place at the
+largest proposal of all participants. The first place takes its *turn* once it is fixed: no other can end up before it,
+because a fixed timestamp is never below the proposal, and new proposals are above every timestamp seen here.
+
+    add ──▶ proposed ──fix──▶ fixed ──first──▶ free keys: its turn ──▶ remove
+                                         └───▶ the lock queue ──▶ its turn
+
+Invariants:
+* Places with a common key take their turns in timestamp order, on every shard. So the lock queues have no cycle.
+* A place takes locks only if it keeps them beyond its turn, or has to wait for somebody who does.
+* A transaction outside the queue runs only if it shares no key with a place.
+* No two shards propose the same timestamp, so two places have different ones (`propose`).
+"""
+
+from collections import deque
+from collections.abc import Callable, Hashable, Sequence
+from heapq import heappop, heappush
+from typing import Final
+
+from makoredis.base.clock import HybridClock
+from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.shard.locks import LockTable, Name
+
+STRIDE_MAX: Final = 256
+"""A proposal moves the clock on by up to a stride of microseconds. With more, it would run ahead of real time."""
+AVERAGED_PLACES: Final = 16
+NO_ORIGINS: Final[list[tuple[int, int]]] = []
+
+
+def stride_for(last_shard: int) -> int:
+    """A power of two, so that it seldom changes when shards are added."""
+    return min(STRIDE_MAX, 1 << last_shard.bit_length())
+
+
+class Place:
+    """A transaction that has not finished its turn."""
+
+    def __init__(
+        self, names: list[Name], locks: list[KeyLock], take_turn: Callable[[], None], owner: Hashable = None
+    ) -> None:
+        """
+        Args:
+            names, locks: what it touches, in either form. Names stand for exclusive locks.
+            take_turn: has to call `Order.remove`, at once or later.
+        """
+        self.names = names if len(locks) == 0 else key_names(locks)
+        self.areas = [lock for lock in locks if lock.key is None]
+        self.take_turn = take_turn
+        self.owner = owner
+        self.ts = 0
+        """Its timestamp is no lower."""
+        self.added_us = 0
+        self.is_fixed = False
+        self.keeps_locks = False
+        """Whether it lasts beyond its turn."""
+        self.has_locks = False
+        self.may_log = True
+        """Whether a record with its timestamp may follow. Then the watermark stays below."""
+        self.is_tied = False
+        """Whether the place before it had the same timestamp and a common key. Then it must not run."""
+        self.origins = NO_ORIGINS
+        """The shards and epochs on which it will depend, as far as known."""
+        self._locks = locks
+        self._keys: set[Name] | None = None
+
+    def locks(self) -> list[KeyLock]:
+        if len(self._locks) == 0:
+            self._locks = [KeyLock(name[0], name[1], True) for name in self.names]
+        return self._locks
+
+    def keys(self) -> set[Name]:
+        keys = self._keys
+        if keys is None:
+            keys = self._keys = set(self.names)
+        return keys
+
+    def covers(self, names: Sequence[Name]) -> bool:
+        """Whether it touches one of these keys."""
+        return not self.keys().isdisjoint(names) or _any_in(self.areas, names)
+
+    def overlaps(self, other: "Place") -> bool:
+        """Whether both may touch one key."""
+        has_areas = len(self.areas) > 0 and len(other.areas) > 0
+        return has_areas or self.covers(other.names) or _any_in(other.areas, self.names)
+
+
+class Order:
+    """The places of one leadership."""
+
+    def __init__(self, shard: int, clock: HybridClock) -> None:
+        self.shard = shard
+        self.clock = clock
+        self.stride = STRIDE_MAX
+        """Kept by the driver (`stride_for`)."""
+        self.places: dict[Place, None] = {}
+        self.unfixed_count = 0
+        self.agreement_us = 0
+        """How long a place waits to be fixed, as a moving average."""
+        self.turn: Place | None = None
+        """The place whose turn it is, during `take_turn`."""
+        self._heap: list[tuple[int, int, Place]] = []
+        """Those before their turn. An item is outdated if its place has another timestamp, or is gone."""
+        self._pushes = 0
+        self._locks = LockTable()
+        self._granted: deque[Place] = deque()
+        self._last: list[Place] = []
+        """Those that left the heap last, with one timestamp."""
+        self._named: set[Name] | None = None
+        """The keys of all places; None until somebody asks."""
+        self._areas: list[KeyLock] = []
+        self._used: deque[Place] = deque()
+        """Stand-ins for what has run while there were places (`note_used`)."""
+        self._is_advancing = False
+
+    # -- places
+
+    def add(self, place: Place, wall_us: int) -> None:
+        """Queues a place at a new proposal. `advance` has to follow if it is fixed."""
+        place.ts, place.added_us = self.propose(wall_us), wall_us
+        self.unfixed_count += not place.is_fixed
+        self._enter(place)
+        self._push(place)
+
+    def propose(self, wall_us: int) -> int:
+        """A new timestamp that equals the shard's number, modulo the stride."""
+        ts: int = self.clock.tick(wall_us)
+        ts += (self.shard - ts) % self.stride
+        self.clock.observe(ts)
+        return ts
+
+    def fix(self, place: Place, ts: int, wall_us: int) -> None:
+        """The participants have agreed on a place's timestamp. `advance` has to follow."""
+        assert ts >= place.ts and not place.is_fixed
+        self.clock.observe(ts)
+        self.unfixed_count -= 1
+        self.agreement_us += (max(0, wall_us - place.added_us) - self.agreement_us) // AVERAGED_PLACES
+        place.is_fixed = True
+        if ts > place.ts:
+            place.ts = ts
+            self._push(place)
+
+    def remove(self, place: Place) -> None:
+        """A place is over, before or after its turn. `advance` has to follow."""
+        del self.places[place]
+        self.unfixed_count -= not place.is_fixed
+        self._named = None
+        if len(place.areas) > 0:
+            self._areas = [area for each in self.places for area in each.areas]
+        if not self._locks.is_empty():
+            self._locks.release(place)
+            for owner in self._locks.grant():
+                assert isinstance(owner, Place)
+                owner.has_locks = True
+                self._granted.append(owner)
+        if len(self.places) == 0:
+            self._used.clear()
+
+    def hold(self, place: Place) -> None:
+        """During its turn: a place cannot run yet. Nobody passes it, and it gets another turn after `wake`."""
+        if not place.has_locks:
+            place.has_locks = self._locks.try_lock(place, place.locks())
+            assert place.has_locks, "they were free"
+
+    def wake(self, place: Place) -> None:
+        """`advance` has to follow."""
+        self._granted.append(place)
+
+    def inherit(self, place: Place, holder: Place) -> bool:
+        """Gives a place the timestamp and the locks of a holder, if its other keys are free at that timestamp.
+
+        The holder has to be removed next.
+        """
+        if len(place.areas) > 0 or len(self._taken(holder, place.names)) > 0:
+            return False
+        if not self._locks.try_inherit(place, place.locks(), holder):
+            return False
+        place.ts, place.is_fixed, place.has_locks = holder.ts, True, True
+        self._enter(place)
+        return True
+
+    def _enter(self, place: Place) -> None:
+        self.places[place] = None
+        self._areas += place.areas
+        if self._named is not None:
+            self._named |= place.keys()
+
+    def _push(self, place: Place) -> None:
+        self._pushes += 1
+        heappush(self._heap, (place.ts, self._pushes, place))
+
+    # -- turns
+
+    def advance(self) -> None:
+        """Gives turns for as long as any place may have one."""
+        if self._is_advancing:
+            return
+        self._is_advancing = True
+        try:
+            while True:
+                place = self._granted.popleft() if self._granted else self._next()
+                if place is None:
+                    return
+                if place in self.places:
+                    self.turn = place
+                    place.take_turn()
+        finally:
+            self.turn, self._is_advancing = None, False
+
+    def _next(self) -> Place | None:
+        """Takes fixed places off the heap until one has its keys. The others join the lock queues."""
+        heap, locks = self._heap, self._locks
+        while len(heap) > 0:
+            ts, _, place = heap[0]
+            is_current = place.ts == ts and place in self.places
+            if is_current and not place.is_fixed:
+                return None
+            heappop(heap)
+            if not is_current:
+                continue
+            self._note_tie(place)
+            if not place.keeps_locks and (locks.is_empty() or not locks.is_blocked(place.locks())):
+                return place
+            if locks.try_lock(place, place.locks()):
+                place.has_locks = True
+                return place
+            locks.wait(place, place.locks())
+        return None
+
+    def _note_tie(self, place: Place) -> None:
+        """Proposals can be equal while a leader does not know of a new shard, and with more shards than the stride."""
+        last = self._last
+        if len(last) > 0 and last[0].ts == place.ts:
+            place.is_tied = any(each.overlaps(place) for each in last)
+        else:
+            last.clear()
+        last.append(place)
+
+    # -- what others have to know
+
+    def closable_ts(self, last_ts: int) -> int:
+        """The highest timestamp up to `last_ts` at or below which no record will follow."""
+        for place in self.places:
+            if place.may_log and place.ts <= last_ts:
+                last_ts = place.ts - 1
+        return last_ts
+
+    def row_ts(self, written_ts: int, name: Name) -> int:
+        """The same for one key, whose last write has at most this timestamp."""
+        for place in self.places:
+            if place.may_log and place.ts <= written_ts and place.covers([name]):
+                written_ts = place.ts - 1
+        return written_ts
+
+    def covers(self, names: Sequence[Name]) -> bool:
+        """Whether a place touches one of these keys."""
+        if len(self.places) == 0:
+            return False
+        named = self._named
+        if named is None:
+            named = self._named = set()
+            for place in self.places:
+                named |= place.keys()
+        return not named.isdisjoint(names) or _any_in(self._areas, names)
+
+    def conflicts(self, locks: Sequence[KeyLock]) -> bool:
+        """Whether a newcomer with these locks needs a place."""
+        if len(self.places) == 0:
+            return False
+        return any(lock.key is None for lock in locks) or self.covers(key_names(locks))
+
+    def overlapping(self, newcomer: Place) -> list[Place]:
+        return [place for place in self.places if place.overlaps(newcomer)]
+
+    def taken(self, names: Sequence[Name]) -> list[Name]:
+        """Those of some keys that the transaction which is running, or would run now, must not touch."""
+        turn = self.turn
+        if turn is not None:
+            return self._taken(turn, names)
+        return [name for name in names if self.covers([name])] if self.covers(names) else []
+
+    def _taken(self, own: Place, names: Sequence[Name]) -> list[Name]:
+        """A place may touch a further key unless an earlier place wants it, or a later transaction has used it."""
+        further = [name for name in names if not own.covers([name])]
+        if len(further) == 0:
+            return further
+        others = [each for each in self.places if each is not own and (each.ts <= own.ts or each.has_locks)]
+        others += [each for each in self._used if each.ts >= own.ts]
+        return [name for name in further if any(each.covers([name]) for each in others)]
+
+    def note_used(self, names: list[Name], locks: list[KeyLock], ts: int) -> None:
+        """A transaction has run on these keys, and its record or its reply has at most this timestamp."""
+        if len(self.places) == 0:
+            return
+        used, lowest_ts = self._used, min([place.ts for place in self.places])
+        while used and used[0].ts < lowest_ts:
+            used.popleft()
+        if ts > lowest_ts:
+            stand_in = Place(names, locks, _nothing)
+            stand_in.ts = ts
+            used.append(stand_in)
+
+
+def key_names(locks: Sequence[KeyLock]) -> list[Name]:
+    """The keys of those locks that are on one key."""
+    names: list[Name] = []
+    for lock in locks:
+        key = lock.key
+        if key is not None:
+            names.append((lock.db, key))
+    return names
+
+
+def _any_in(areas: list[KeyLock], names: Sequence[Name]) -> bool:
+    return len(areas) > 0 and any(area.covers(name[0], name[1]) for area in areas for name in names)
+
+
+def _nothing() -> None:
+    """The turn of a stand-in."""
