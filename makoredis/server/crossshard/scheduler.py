@@ -16,7 +16,7 @@ from typing import Final
 from makoredis.cluster.net.batch_messages import Stop
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
-from makoredis.server.crossshard.at_shards import Division, place
+from makoredis.server.crossshard.at_shards import Division, is_independent_request, place
 from makoredis.server.crossshard.contention import Contention
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.server.crossshard.member import NAMES_MAX, Group, Member
@@ -115,6 +115,7 @@ class Scheduler:
             parts, has_combine = self.fetching.parts(group), not (is_alone and group.is_read_only)
         else:
             division = self._divisions[group] = Division(group, is_notifying=self._is_notifying())
+            is_independent = self.coordinator.agrees_on_order and is_independent_request(first.request)
             parts = division.parts(self.scripting, self.scripting.clock.now_ms, is_independent=is_independent)
             has_combine = True
         self.coordinator.begin(
