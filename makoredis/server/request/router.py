@@ -1,9 +1,9 @@
 """Chooses where a request runs, and finishes it when it has its result.
 
 A request runs at one leader, on this node or another; over several shards, through the scheduler; at the metadata
-group's leader; or on this node's snapshot. The choice depends on its commands and its session, never on how the
-commands arrived. A request of which nothing has run is routed again: under a new id, since a leader may have logged
-that its keys are elsewhere.
+group's leader; or on this node's snapshot (`paths`). The choice depends on its commands and its session, never on
+how the commands arrived. A request of which nothing has run is routed again: under a new id, since a leader may have
+logged that its keys are elsewhere.
 
 Every request ends in `Router.finish`.
 """
@@ -13,46 +13,40 @@ from functools import partial
 from typing import Final
 
 from makoredis.base.errors import ClientError
-from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.ids import NodeId
+from makoredis.base.levels import AGREED_ORDER
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.net.batch_messages import BatchAnswered, BatchRecorded, Stop
 from makoredis.cluster.node import Node
 from makoredis.cluster.shards import ANY_ATTEMPT, Logged, Ticket
-from makoredis.data.slots import slot_of
 from makoredis.server.crossshard.member import Group, Member
 from makoredis.server.crossshard.scheduler import Scheduler
-from makoredis.server.execute.bounds import needs_caller
 from makoredis.server.execute.leader import Batch, Leader
 from makoredis.server.execute.limits import COMMANDS_MAX
+from makoredis.server.execute.operations import AWAIT_TRIES
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.lookup.keys import names_of
 from makoredis.server.lookup.reach import (
     BLOCKING,
-    CENSUS,
     EXEC,
-    GUARD,
     MULTI,
-    OPEN,
-    OTHER,
     SCRIPT,
     SELECT,
-    TIED,
     UNWATCH,
     WATCH,
-    Reach,
 )
 from makoredis.server.lookup.routes import Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.in_flight import Requests
 from makoredis.server.request.metadata import Metadata
+from makoredis.server.request.paths import ANYWHERE, Path, Paths
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import ALONE, FETCHED, PARKED, SHARED, SIGNED, WHOLE, Request
 from makoredis.server.sessions.session import Errand, Session, State
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
-from makoredis.server.state.topology import moved
-from makoredis.txn.commit.coordinator import Finished, Verdict
+from makoredis.txn.commit.coordinated import Finished, Verdict
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
@@ -67,10 +61,7 @@ CAREFUL_SECONDS: Final = 1.0
 """For this long after a script was declined in a batch, its client's scripts run alone. They would most likely fare the
 same."""
 
-_ANYWHERE: Final = OPEN | CENSUS | OTHER
-"""The kinds that a leader can run only if it has all slots."""
-_UNNAMED: Final = _ANYWHERE | SCRIPT | TIED
-"""Those that may touch keys which they do not name."""
+_WAYS: Final = {Path.BATCH: SHARED, Path.SIGNED: SIGNED, Path.ALONE: ALONE, Path.WHOLE: WHOLE}
 _ON_CONNECTION: Final = SELECT | WATCH | UNWATCH
 
 
@@ -103,6 +94,7 @@ class Router:
         self.shards = node.shards
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
+        self.paths = Paths(node, conditions, self.scripting, snapshot)
         self._redirects_all = node.settings.redirects
         self._later: list[tuple[Session, Callable[[], None]]] = []
         """Requests that were redirected too often, and how each starts over."""
@@ -116,10 +108,12 @@ class Router:
         self.requests.begin(session)
         is_rare = session.is_special or session.is_cluster_client or self._redirects_all or session.needs_caller
         kinds = session.kinds
-        if is_rare or kinds & _ANYWHERE or session.way or (kinds & SCRIPT and self._is_careful(session)):
-            self._start_rare(session)
+        if is_rare or kinds & ANYWHERE or session.way or (kinds & SCRIPT and self.paths.is_careful(session)):
+            if session.reads_here and kinds & BLOCKING and len(session.routes) == 1:
+                session.is_write = True  # a snapshot may lack what its leader has woken it for
+            self._take_path(session, self.paths.choose(session))
             return
-        table = self.slots.table
+        table = self.slots.table  # nothing but BATCH and AT_SHARDS is left to choose from
         shard = table.sole_shard or session.shard_in(table)
         if shard:
             self.requests.queue(session, shard)
@@ -132,47 +126,27 @@ class Router:
         session.is_shown = True
         self.start(session)
 
-    def _is_careful(self, session: Session) -> bool:
-        return session.careful_until > self.shards.turn_began or len(self.conditions.monitors.sessions) > 0
-
-    def _start_rare(self, session: Session) -> None:
-        """The same for a request that may have to run elsewhere than in its leader's batch."""
-        if self._is_for_metadata(session):
+    def _take_path(self, session: Session, path: Path) -> None:
+        if path is Path.METADATA:
             self.metadata.run(session)
-            return
-        refusal = None if session.then is not None else self.refusal(session, session.routes[0], session.commands[0])
-        if refusal is not None:
-            self._refuse(session, refusal)
-            return
-        if self.conditions.redirects(session) and self._redirect(session):
-            return
-        if session.reads_here and self._read_snapshot(session):
-            return
-        table, kinds = self.slots.table, session.kinds
-        is_here = session.needs_caller or (kinds & (SCRIPT | OPEN) != 0 and needs_caller(self.scripting, session))
-        shard = table.sole_shard or (0 if kinds & _ANYWHERE else session.shard_in(table))
-        if is_here and not (self._leads(shard) and (table.sole_shard or not kinds & _UNNAMED)):
+        elif path is Path.REFUSAL:
+            self._refuse(session)
+        elif path is Path.FIRST_SHARD:
+            self._cut_to_one_shard(session)
+        elif path is Path.SNAPSHOT:
+            self._read_snapshot(session)
+        elif path is Path.FIRST_STEP:
+            _cut_reads(session, session.step_end(0))
+            self._take_path(session, self.paths.choose(session))
+        elif path is Path.FETCH:
             session.way = FETCHED
-        elif session.way < ALONE and (is_here or kinds & _ANYWHERE or (kinds & SCRIPT and self._is_careful(session))):
-            session.way = ALONE
-        elif session.way == SHARED and session.tracking is not None:
-            session.way = SIGNED
-        if session.way in (ALONE, WHOLE):
-            session.way = WHOLE if table.sole_shard and kinds & _UNNAMED else ALONE
-        if shard and session.way != FETCHED:
-            self._note_reads(session)
-            self.requests.queue(session, shard)
+            self._schedule(session, must_fetch=True)
+        elif path is Path.AT_SHARDS:
+            self._schedule(session, must_fetch=False)
         else:
-            self._schedule(session, must_fetch=session.way == FETCHED)
-
-    def _leads(self, shard: int) -> bool:
-        return shard != 0 and self.shards.leaders.of(ShardId(shard))[0] == self.shards.node
-
-    def _is_for_metadata(self, session: Session) -> bool:
-        """Whether a request is about nothing but function libraries and index definitions."""
-        if session.kinds & (OTHER | GUARD) != OTHER or session.watches:
-            return False
-        return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.routes)
+            session.way = _WAYS[path]
+            self._note_reads(session)
+            self.requests.queue(session, self.paths.shard_of(session))
 
     def _note_reads(self, session: Session) -> None:
         """Tells the tracking table what a client is about to read, once it is known which commands are its request."""
@@ -186,8 +160,9 @@ class Router:
         is_pipeline = session.step_end(0) < len(session.routes)
         if is_pipeline and (session.watches or session.kinds & (WATCH | BLOCKING)) and self._cut_to_one_shard(session):
             return
-        # The notifications of one transaction would be announced shard by shard.
-        must_fetch = must_fetch or self.conditions.config.data.notify_events != 0
+        # At the shards a read logs no misses, and below level 3 notifications would be announced shard by shard.
+        is_unordered = self.conditions.config.data.notify_events != 0 and not self.shards.coordinator.agrees_on_order
+        must_fetch = must_fetch or is_unordered or self.conditions.notes_misses
         if not must_fetch and self.scheduler.add(session, must_fetch=False):
             self._note_reads(session)
             return
@@ -216,65 +191,27 @@ class Router:
                 shards.update([table.shard_of(key) for _, key in names_of(route, argv, 0)])
             if request.routes[at].kind == MULTI:
                 shards.update([table.shard_of(watch.key) for watch in request.watches])
-            if len(shards) > 1 or request.routes[at].kind & _ANYWHERE:
+            if len(shards) > 1 or request.routes[at].kind & ANYWHERE:
                 break
             count = at = end
         return count
 
     def refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
-        """Why a command is not run here: MOVED for a client that follows redirections, STALE for a READONLY one."""
-        if session.reads_here:
-            return self.snapshot.refusal(route, argv) if "readonly" in route.row.flags else None
-        if not self.conditions.redirects(session) or session.is_internal or route.kind == WATCH:
-            return None
-        if session.is_at_replica_port and "readonly" in route.row.flags:  # Sentinel clients send no READONLY
-            return None
-        keys = [key for _, key in names_of(route, argv, session.database)]
-        shard = self.slots.table.shard_of_all(keys)
-        if not shard or self.shards.leaders.of(ShardId(shard))[0] in (0, self.shards.node):
-            return None
-        return moved(self.node, session, slot_of(keys[0]))
+        """See `Paths.refusal`."""
+        return self.paths.refusal(session, route, argv)
 
-    def _redirect(self, session: Session) -> bool:
-        """Shortens the pipeline of a client that follows redirections, unless all of it is for shards led here."""
-        table = self.slots.table
-        shards = {table.shard_of(key) for _, key in session.names()} or {table.sole_shard}
-        if session.reads_here or session.is_internal or all(map(self._leads, shards)):
-            return False
-        return self._cut_to_one_shard(session)
+    def _read_snapshot(self, session: Session) -> None:
+        shard, count = self.paths.snapshot_prefix(session)
+        _cut_reads(session, count)
+        self._note_reads(session)
+        self.snapshot.read(shard, session)
+        self.note_ts(session, self.shards.snapshot.ts)
+        self.requests.end(session)
 
-    def _read_snapshot(self, session: Session) -> bool:
-        """For a READONLY session. Returns whether it has answered the request, or its first commands."""
-        snapshot, routes = self.snapshot, session.routes
-        if session.kinds & BLOCKING and len(routes) == 1:  # a snapshot may lack what its leader has woken it for
-            session.is_write = True
-        if session.watches or session.needs_caller:
-            return False
-        shard = count = 0
-        cut_max = session.cut_max if session.is_write else 0
-        for route, argv in zip(routes, session.commands):
-            keys = route.keys(argv)
-            own = 0 if route.kind or route.may_change else self.slots.table.shard_of_all(keys)
-            if not own or (own != shard if shard else not snapshot.may_read(session)):
-                break
-            if not snapshot.has([(session.database, key) for key in keys]):
-                break
-            shard, count = own, count + 1
-        if count:
-            session.hand_back(count)
-            self._note_reads(session)
-            snapshot.read(shard, session)
-            self.note_ts(session, self.shards.snapshot.ts)
-            self.requests.end(session)
-        elif not any(route.may_change or route.kind & (WATCH | BLOCKING) for route in routes[: session.step_end(0)]):
-            session.hand_back(session.step_end(0))
-            if snapshot.may_read(session) and snapshot.has(session.names()):
-                session.way = FETCHED  # in a workspace, on the snapshot's values
-        session.cut_max = cut_max or session.cut_max  # the writes behind these reads stay one request
-        return count > 0
-
-    def _refuse(self, session: Session, error: ClientError) -> None:
+    def _refuse(self, session: Session) -> None:
         """Answers a request's first command with an error, in place of running it."""
+        error = self.paths.refusal(session, session.routes[0], session.commands[0])
+        assert error is not None
         session.hand_back(1)
         session.fail(encode(self.accounts.stats.error_reply(error), session.protocol))
         session.is_refused = True
@@ -307,7 +244,7 @@ class Router:
         self.note_ts(session, ts)
         if session.observe is not None:
             session.observe(self.node.now() - session.waits_since)
-        if session.notes is not None and self.metadata.follows_up(session):
+        if session.notes is not None and (self.metadata.follows_up(session) or self._awaits_tries(session)):
             return
         then = session.then
         if then is not None:
@@ -327,6 +264,19 @@ class Router:
         if count:
             session.judge_answers(len(replies), count)
         self.clients.reply(session, replies, self._now)
+
+    def _awaits_tries(self, session: Session) -> bool:
+        """Has a request wait until the clients that it may have woken have tried their commands, as a leader's batch
+        does by itself. Returns whether there are any; the request ends again then."""
+        names, table = session.own_notes().awaited, self.slots.table
+        is_try = session.routes[0].kind == BLOCKING  # it would wait for itself
+        if not names or is_try or self.node.levels.active < AGREED_ORDER:
+            return False
+        shard, end = table.shard_of(names[0][1]), partial(self.requests.end, session)
+        part = Part(AWAIT_TRIES, [], names=[name for name in names if table.shard_of(name[1]) == shard])
+        names[:] = [name for name in names if table.shard_of(name[1]) != shard]
+        self.requests.ask(session, shard, part, lambda reply: end(), end, follows_commit=True)
+        return True
 
     def note_ts(self, session: Session, ts: int) -> None:
         """What a session is answered is as of this timestamp."""
@@ -546,3 +496,10 @@ class Router:
         self.scheduler.tick()
         self.requests.fast_path.tick()
         self.leader.tick()
+
+
+def _cut_reads(session: Session, count: int) -> None:
+    """Cuts a READONLY session's request behind its first reads. The writes behind them stay one request."""
+    cut_max = session.cut_max if session.is_write else 0
+    session.hand_back(count)
+    session.cut_max = cut_max or session.cut_max

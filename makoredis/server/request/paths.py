@@ -1,0 +1,171 @@
+"""The choice of where a request runs. docs/architecture.md has the table; the `router` does what it says."""
+
+from enum import Enum
+from typing import Final
+
+from makoredis.base.errors import ClientError
+from makoredis.base.ids import ShardId
+from makoredis.cluster.node import Node
+from makoredis.data.slots import slot_of
+from makoredis.server.execute.bounds import needs_caller
+from makoredis.server.execute.snapshot_reads import SnapshotReads
+from makoredis.server.lookup.keys import names_of
+from makoredis.server.lookup.reach import BLOCKING, CENSUS, EXEC, GUARD, MULTI, OPEN, OTHER, SCRIPT, TIED, WATCH, Reach
+from makoredis.server.lookup.routes import Route
+from makoredis.server.scripts.scripting import Scripting
+from makoredis.server.sessions.request import ALONE, FETCHED, SIGNED
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from makoredis.server.state.topology import moved
+
+ANYWHERE: Final = OPEN | CENSUS | OTHER
+"""The kinds that a leader can run only if it has all slots."""
+_UNNAMED: Final = ANYWHERE | SCRIPT | TIED
+"""Those that may touch keys which they do not name."""
+
+
+class Path(Enum):
+    """Where a request goes, in the order in which `Paths.choose` considers them."""
+
+    METADATA = 0
+    """To the leader of the metadata group."""
+    REFUSAL = 1
+    """Nowhere: its first command gets MOVED or STALE."""
+    FIRST_SHARD = 2
+    """It is cut to its first steps that are for one shard, and chosen for again."""
+    SNAPSHOT = 3
+    """Its first commands are read from this node's snapshot."""
+    FIRST_STEP = 4
+    """It is cut to its first step, and chosen for again."""
+    FETCH = 5
+    """To the scheduler; it runs here, on the values of its keys."""
+    AT_SHARDS = 6
+    """To the scheduler; each leader runs its commands, if they can be divided."""
+    WHOLE = 7
+    """To the only shard's leader, under a lock on all keys."""
+    ALONE = 8
+    """To its leader, as a transaction of its own."""
+    SIGNED = 9
+    """Into its leader's batch, with a record that names the client."""
+    BATCH = 10
+
+
+class Paths:
+    """Looks at requests, and changes nothing."""
+
+    def __init__(self, node: Node, conditions: Conditions, scripting: Scripting, snapshot: SnapshotReads) -> None:
+        self._node = node
+        self._shards = node.shards
+        self._slots = node.shards.slots
+        self._conditions = conditions
+        self._scripting = scripting
+        self._snapshot = snapshot
+
+    def choose(self, session: Session) -> Path:
+        """The first path whose condition holds. `Session.way` is the least that an earlier attempt has asked for."""
+        if self._is_for_metadata(session):
+            return Path.METADATA
+        if session.then is None and self.refusal(session, session.routes[0], session.commands[0]) is not None:
+            return Path.REFUSAL
+        if self._is_redirected_pipeline(session):
+            return Path.FIRST_SHARD
+        if self.snapshot_prefix(session)[1]:
+            return Path.SNAPSHOT
+        if self._begins_with_snapshot_read(session) and _is_pipeline(session):
+            return Path.FIRST_STEP
+        shard, needs_caller_ = self.shard_of(session), self._needs_caller(session)
+        if session.way == FETCHED or self._is_in_snapshot(session) or (needs_caller_ and not self._is_here(session)):
+            return Path.FETCH
+        if not shard:
+            return Path.AT_SHARDS
+        if session.way >= ALONE or needs_caller_ or session.kinds & ANYWHERE or self.is_careful(session):
+            return Path.WHOLE if self._slots.table.sole_shard and session.kinds & _UNNAMED else Path.ALONE
+        return Path.SIGNED if session.way == SIGNED or session.tracking is not None else Path.BATCH
+
+    def shard_of(self, session: Session) -> int:
+        """The one shard that has all that a request may touch; 0 if there is none."""
+        table = self._slots.table
+        return table.sole_shard or (0 if session.kinds & ANYWHERE else session.shard_in(table))
+
+    def is_careful(self, session: Session) -> bool:
+        """Whether a request has scripts that had better not run in a batch."""
+        if not session.kinds & SCRIPT:
+            return False
+        return session.careful_until > self._shards.turn_began or len(self._conditions.monitors.sessions) > 0
+
+    def refusal(self, session: Session, route: Route, argv: list[bytes]) -> ClientError | None:
+        """Why a command is not run here: MOVED for a client that follows redirections, STALE for a READONLY one."""
+        if session.reads_here:
+            return self._snapshot.refusal(route, argv) if "readonly" in route.row.flags else None
+        if not self._conditions.redirects(session) or session.is_internal or route.kind == WATCH:
+            return None
+        if session.is_at_replica_port and "readonly" in route.row.flags:  # Sentinel clients send no READONLY
+            return None
+        keys = [key for _, key in names_of(route, argv, session.database)]
+        shard = self._slots.table.shard_of_all(keys)
+        if not shard or self._shards.leaders.of(ShardId(shard))[0] in (0, self._shards.node):
+            return None
+        return moved(self._node, session, slot_of(keys[0]))
+
+    def snapshot_prefix(self, session: Session) -> tuple[int, int]:
+        """For a READONLY session: a shard, and how many first commands are plain reads that its snapshot answers."""
+        snapshot, shard, count = self._snapshot, 0, 0
+        if not _may_use_snapshot(session):
+            return 0, 0
+        for route, argv in zip(session.routes, session.commands):
+            keys = route.keys(argv)
+            own = 0 if route.kind or route.may_change else self._slots.table.shard_of_all(keys)
+            if not own or (own != shard if shard else not snapshot.may_read(session)):
+                break
+            if not snapshot.has([(session.database, key) for key in keys]):
+                break
+            shard, count = own, count + 1
+        return shard, count
+
+    @staticmethod
+    def _begins_with_snapshot_read(session: Session) -> bool:
+        if not _may_use_snapshot(session):
+            return False
+        first = session.routes[: session.step_end(0)]
+        return not any(route.may_change or route.kind & (WATCH | BLOCKING) for route in first)
+
+    def _is_in_snapshot(self, session: Session) -> bool:
+        """Whether a workspace can be filled from the snapshot for a request of one step."""
+        snapshot = self._snapshot
+        return self._begins_with_snapshot_read(session) and snapshot.may_read(session) and snapshot.has(session.names())
+
+    @staticmethod
+    def _is_for_metadata(session: Session) -> bool:
+        """Whether a request is about nothing but function libraries and index definitions."""
+        if session.kinds & (OTHER | GUARD) != OTHER or session.watches:
+            return False
+        return all(route.reach is Reach.DEFINITIONS or route.kind & (MULTI | EXEC) for route in session.routes)
+
+    def _is_redirected_pipeline(self, session: Session) -> bool:
+        """Whether a client that follows redirections has sent several steps that are not all for shards led here."""
+        if not self._conditions.redirects(session) or session.reads_here or session.is_internal:
+            return False
+        table = self._slots.table
+        shards = {table.shard_of(key) for _, key in session.names()} or {table.sole_shard}
+        return _is_pipeline(session) and not all(self._leads(shard) for shard in shards)
+
+    def _needs_caller(self, session: Session) -> bool:
+        """Whether a request has to run on its client's node."""
+        has_scripts = session.kinds & (SCRIPT | OPEN) != 0
+        return session.needs_caller or (has_scripts and needs_caller(self._scripting, session))
+
+    def _is_here(self, session: Session) -> bool:
+        """Whether this node leads all that a request may touch."""
+        is_bounded = self._slots.table.sole_shard != 0 or not session.kinds & _UNNAMED
+        return is_bounded and self._leads(self.shard_of(session))
+
+    def _leads(self, shard: int) -> bool:
+        return shard != 0 and self._shards.leaders.of(ShardId(shard))[0] == self._shards.node
+
+
+def _is_pipeline(session: Session) -> bool:
+    return session.step_end(0) < len(session.routes)
+
+
+def _may_use_snapshot(session: Session) -> bool:
+    return session.reads_here and not session.watches and not session.needs_caller
