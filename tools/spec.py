@@ -34,6 +34,14 @@ class Run(NamedTuple):
     """The theorem that TLC must find violated."""
     walks: int = 0
     """If given, TLC takes so many random ways instead of all: for what has too many states."""
+    clocks: str = "EqualClocks"
+    resolves: bool = True
+    """Whether coordinators may fall silent."""
+
+
+def _unresolved(workload: str, rule: str, fails: str) -> Run:
+    """A run without failures, in which the first shard's clock is ahead."""
+    return Run(workload, "Leaders11", rule, fails, clocks="FirstAhead", resolves=False)
 
 
 RUNS = {
@@ -45,6 +53,13 @@ RUNS = {
     "bystander": Run("WriteAB_WriteA", "Leaders12"),
     "skew": Run("Skew", "Leaders12"),
     "random": Run("Four", "Leaders33", walks=3_000),
+    "run": Run("RunAB", "Leaders12"),
+    "run-twice": Run("RunAB_RunAB", "Leaders11", resolves=False),
+    "run-and-lock": Run("RunAB_LockAB", "Leaders11", resolves=False),
+    "run-and-try": Run("RunAB_TryAB", "Leaders11", resolves=False),
+    "run-and-read": Run("RunAB_ReadAB", "Leaders12"),
+    "inversion": Run("Inversion", "Leaders11", clocks="FirstAhead", resolves=False),
+    "random-order": Run("AllWays", "Leaders22", walks=1_000, clocks="FirstAhead"),
     # One rule broken.
     "answer-before-chosen": Run("WriteA", "Leaders11", "MayAnswerSingle <- Always1", "AcknowledgedIsDurable"),
     "answer-before-watermark": Run("WriteAB", "Leaders12", "MayAnswerSeveral <- Committed", "AcknowledgedIsDurable"),
@@ -64,6 +79,16 @@ RUNS = {
     "lose-vectors": Run("WriteAB_WriteA", "Leaders12", "SeenVector <- NothingSeen", "NoReplyIsDirty"),
     "absorb-older-epoch": Run("WriteAB_WriteAB", "Leaders12", "Join <- LatestEpochOnly", "ReplicasAgree"),
     "facts-not-logged": Run("WriteAB_WriteA", "Leaders22", "Inherited <- NothingInherited", "NoReplyIsDirty"),
+    "pass-places": Run("RunAB", "Leaders12", "Holding <- OnlyVotes", "AcknowledgedIsDurable"),
+    "run-when-frozen": Run("RunAB", "Leaders11", "MayFix <- Always3", "ParticipantsAgree"),
+    "run-out-of-order": _unresolved("RunAB_RunAB", "IsFirst <- Always3", "StrictlySerializable"),
+    "place-past-locks": _unresolved("RunAB_TryAB", "IsUnlocked <- Always3", "StrictlySerializable"),
+    "in-place-past-places": _unresolved("RunAB_WriteB", "IsUnqueued <- Always3", "SnapshotIsConsistent"),
+    "read-new-keys": _unresolved("RunAB_ReadAB", "IsOld <- Always3", "NoReplyIsDirty"),
+    "run-uncovered": Run("RunAC_RunAB", "Leaders111", "IsCovered <- Always3", "NoReplyIsDirty", resolves=False),
+    "invert-timestamps": _unresolved("Inversion", "Readers <- NothingSeen", "StrictlySerializable"),
+    "invert-by-read": _unresolved("InversionByRead", "MustLog <- Never3", "StrictlySerializable"),
+    "release-early": _unresolved("InversionByLockedRead", "MayRelease <- Always1", "StrictlySerializable"),
 }
 
 
@@ -73,6 +98,7 @@ def check(jar: Path, name: str, run: Run, reports: Path = REPORTS) -> tuple[str,
     Raises: RuntimeError if it did not come to an end.
     """
     constants = ["Home <- KeyPerShard", f"Leaders <- {run.leaders}", f"Workload <- {run.workload}", run.rule]
+    constants += [f"Wall <- {run.clocks}", "" if run.resolves else "Resolve <- Never3"]
     reports.mkdir(parents=True, exist_ok=True)
     config, report = reports / f"{name}.cfg", reports / f"{name}.txt"
     config.write_text("SPECIFICATION Spec\nCONSTANTS\n  " + "\n  ".join(constants) + THEOREMS, encoding="utf-8")

@@ -2,18 +2,22 @@
 (* What TLC is given (tools/spec.py): who does what, and each rule of the protocol broken on purpose. *)
 EXTENDS Mako
 
-KeyPerShard == [a |-> 1, b |-> 2, c |-> 3]
+KeyPerShard == [a |-> 1, b |-> 2, c |-> 3, d |-> 1]
+EqualClocks == <<0, 0, 0>>
+FirstAhead == <<6, 0, 0>>
 Leaders11 == <<1, 1>>
 Leaders12 == <<1, 2>>
 Leaders13 == <<1, 3>>
 Leaders21 == <<2, 1>>
 Leaders22 == <<2, 2>>
 Leaders33 == <<3, 3>>
+Leaders111 == <<1, 1, 1>>
 Leaders112 == <<1, 1, 2>>
 
-R(keys) == [reads |-> keys, writes |-> {}]
-W(keys) == [reads |-> {}, writes |-> keys]
-Cross(read, written) == [reads |-> {read}, writes |-> {written}]
+R(keys) == [reads |-> keys, writes |-> {}, way |-> "try"]
+W(keys) == [reads |-> {}, writes |-> keys, way |-> "try"]
+Cross(read, written) == [reads |-> {read}, writes |-> {written}, way |-> "try"]
+By(way, txn) == [txn EXCEPT !.way = way]
 
 WriteA == [t |-> W({"a"})]
 WriteAB == [t |-> W({"a", "b"})]
@@ -26,12 +30,31 @@ WriteAB_WriteAB == [t |-> W({"a", "b"}), u |-> W({"a", "b"})]
 Skew == [t |-> Cross("a", "b"), u |-> Cross("b", "a")]
 Four == [t |-> W({"a", "b"}), u |-> Cross("a", "b"), v |-> W({"a"}), w |-> R({"a", "b"})]
 
+RunAB == [t |-> By("run", W({"a", "b"}))]
+RunAB_RunAB == [t |-> By("run", W({"a", "b"})), u |-> By("run", W({"a", "b"}))]
+RunAB_LockAB == [t |-> By("run", W({"a", "b"})), u |-> By("lock", Cross("a", "b"))]
+RunAB_TryAB == [t |-> By("run", W({"a", "b"})), u |-> W({"a", "b"})]
+RunAB_WriteB == [t |-> By("run", W({"a", "b"})), u |-> W({"b"})]
+RunAB_ReadAB == [t |-> By("run", W({"a", "b"})), u |-> By("read", R({"a", "b"}))]
+RunAC_RunAB == [t |-> By("run", W({"a", "c"})), u |-> By("run", W({"a", "b"}))]
+\* Timestamp inversion: t has run on the first shard, v is answered, and then w is ordered ahead of t on the second.
+Inversion == [t |-> By("run", Cross("a", "b")), v |-> W({"a"}), w |-> By("run", W({"b"}))]
+\* The same by way of a reader u, which has seen t.
+InversionBy(u) == [t |-> By("run", W({"a", "b"})), u |-> u, v |-> W({"d"}), w |-> By("run", W({"b"}))]
+InversionByRead == InversionBy(R({"a", "d"}))
+InversionByLockedRead == InversionBy(By("lock", R({"a", "d"})))
+AllWays ==
+  [t |-> By("run", Cross("a", "b")), u |-> By("lock", W({"a", "b"})), v |-> W({"a"}), w |-> By("read", R({"a", "b"})),
+   x |-> By("run", W({"b"}))]
+
 --------------------------------------------------------------------------------
 (* Broken rules. Each takes the place of the definition that tools/spec.py names with it. *)
 
 Always1(x) == TRUE
 Always2(x, y) == TRUE
 Always3(x, y, z) == TRUE
+Never3(x, y, z) == FALSE
+OnlyVotes(s, e, undecided) == Proposals(s, e, undecided)
 EndedTooHigh(l) == Last(l).closed + 1
 NothingInherited(l) == {}
 LatestEpochOnly(vector) ==

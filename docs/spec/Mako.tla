@@ -12,16 +12,22 @@ EXTENDS Integers, Sequences, FiniteSets
 CONSTANTS
   Leaders,    \* Shard, a number from 1 -> how many leaders it has, one after the other.
   Home,       \* Key -> its shard.
-  Workload    \* Transaction -> [reads, writes], sets of keys. To write is to append one's name to the key's value.
+  Wall,       \* Shard -> its wall clock, which stands still. Proposals are above it.
+  Workload    \* Transaction -> [reads, writes, way]. To write a key is to append one's name to its value. The ways:
+              \* "try": it runs, or locks and votes, as soon as no other transaction wants its keys;
+              \* "lock": it gets a place in each shard's order, and locks and votes at its turn;
+              \* "run": it gets places too, and is run and logged at its turn, without a vote;
+              \* "read": each shard answers at once, if its keys are older than the transaction.
 
 VARIABLES
   log,        \* log[s][e]: the log of the leader of shard s in epoch e.
   chosen,     \* chosen[s]: how many entries of the latest of them are on a majority's disks.
-  begun,      \* begun[t]: [epochs, after], the epochs that its participants must have, and who was answered before.
+  begun,      \* begun[t]: the epochs that its participants must have, who was answered before, and W by then.
+  places,     \* places[t]: what leaders have proposed when they queued it: [shard, epoch, ts, vector].
   votes,      \* votes[t]: what leaders have executed, or prepared: [shard, epoch, ts, vector, saw].
-  said        \* said[t]: what became of it there: <<shard, epoch, "frozen" or "committed" or "aborted">>.
+  said        \* said[t]: what became of it there: <<shard, epoch, "fixed", "frozen", "committed" or "aborted">>.
 
-vars == <<log, chosen, begun, votes, said>>
+vars == <<log, chosen, begun, places, votes, said>>
 
 Shards == DOMAIN Leaders
 Txns == DOMAIN Workload
@@ -29,8 +35,10 @@ Writes == [t \in Txns |-> Workload[t].writes]
 Keys == [t \in Txns |-> Workload[t].reads \union Writes[t]]
 Parts == [t \in Txns |-> {Home[k] : k \in Keys[t]}]
 Here == [s \in Shards |-> [t \in Txns |-> {k \in Keys[t] : Home[k] = s}]]
-ReadOnly == {t \in Txns : Writes[t] = {}}
-Single == {t \in Txns : Cardinality(Parts[t]) = 1}
+Way == [t \in Txns |-> Workload[t].way]
+Independent == {t \in Txns : Way[t] = "run"}
+ReadOnly == {t \in Txns \ Independent : Writes[t] = {}}
+Single == {t \in Txns : Cardinality(Parts[t]) = 1 /\ Way[t] = "try"}
 
 Max(S) == CHOOSE x \in S : \A y \in S : y <= x
 Min(S) == CHOOSE x \in S : \A y \in S : x <= y
@@ -67,7 +75,7 @@ IsFinal(s, t) == \E r \in Range(Chosen(s)) : r.txn = t /\ IsSatisfied(r.vector)
 Choose(s) ==
   /\ chosen[s] < Len(log[s][Epoch(s)])
   /\ chosen' = [chosen EXCEPT ![s] = @ + 1]
-  /\ UNCHANGED <<log, begun, votes, said>>
+  /\ UNCHANGED <<log, begun, places, votes, said>>
 
 \* A new leader has all that is chosen, and any part of the rest of some log. Its first entry closes the earlier epochs.
 FinalTs(l) == Last(l).closed
@@ -82,16 +90,21 @@ Elect(s) ==
            first == [epoch |-> Epoch(s) + 1, closed |-> clock, facts |-> facts, txn |-> "", ts |-> 0, vector |-> {}]
        IN  /\ SubSeq(kept, 1, chosen[s]) = Chosen(s)
            /\ log' = [log EXCEPT ![s] = Append(@, Append(kept, first))]
-  /\ UNCHANGED <<chosen, begun, votes, said>>
+  /\ UNCHANGED <<chosen, begun, places, votes, said>>
 
 --------------------------------------------------------------------------------
-(* Decisions and replies. All of a decision follows from the votes. *)
+(* Decisions and replies. All of a decision follows from the promises: the votes, or an independent transaction's
+   proposals. *)
 
-HasAllVotes(t) == {v.shard : v \in votes[t]} = Parts[t]
-DecidedTs(t) == Max({v.ts : v \in votes[t]})
+HasAllPlaces(t) == {p.shard : p \in places[t]} = Parts[t]
+AgreedTs(t) == Max({p.ts : p \in places[t]})
+
+Promises(t) == IF t \in Independent THEN places[t] ELSE votes[t]
+HasAllPromises(t) == {v.shard : v \in Promises(t)} = Parts[t]
+DecidedTs(t) == Max({v.ts : v \in Promises(t)})
 DecidedVector(t) ==
-  Join(UNION {v.vector : v \in votes[t]} \union
-       IF t \in ReadOnly THEN {} ELSE {[shard |-> v.shard, epoch |-> v.epoch, ts |-> DecidedTs(t)] : v \in votes[t]})
+  Join(UNION {v.vector : v \in Promises(t)} \union
+       IF t \in ReadOnly THEN {} ELSE {[shard |-> v.shard, epoch |-> v.epoch, ts |-> DecidedTs(t)] : v \in Promises(t)})
 
 Has(s, e, t, what) == <<s, e, what>> \in said[t]
 HasSome(s, t, what) == \E e \in 1..Epoch(s) : Has(s, e, t, what)
@@ -102,15 +115,15 @@ MayAnswerSingle(t) ==
     LET shown == IF t \in ReadOnly THEN {Last(v.saw[k]) : k \in {k \in DOMAIN v.saw : v.saw[k] # <<>>}} ELSE {t}
     IN  \A u \in shown : IsFinal(v.shard, u)
 
-\* Several: one has committed, or all have released what was only read; and the vector is satisfied.
+\* Several: one has committed, or all have run it or released what was only read; and the vector is satisfied.
 MayAnswerSeveral(t) ==
   LET committed == {s \in Parts[t] : HasSome(s, t, "committed")}
-  IN  /\ IF t \in ReadOnly THEN committed = Parts[t] ELSE committed # {}
+  IN  /\ IF t \in ReadOnly \union Independent THEN committed = Parts[t] ELSE committed # {}
       /\ IsSatisfied(DecidedVector(t))
 
-HasBegun(t) == votes[t] # {}
+HasBegun(t) == votes[t] # {} \/ places[t] # {}
 Answered == {t \in Txns : HasBegun(t) /\ IF t \in Single THEN MayAnswerSingle(t) ELSE MayAnswerSeveral(t)}
-Begin(t, epochs) == begun' = [begun EXCEPT ![t] = [epochs |-> epochs, after |-> Answered]]
+Begin(t, epochs) == begun' = [begun EXCEPT ![t] = [epochs |-> epochs, after |-> Answered, w |-> GlobalWatermark]]
 
 --------------------------------------------------------------------------------
 (* The leader of shard s in epoch e. It serves when its first entry is chosen. Its keyspace is its log without what is
@@ -131,15 +144,27 @@ HasDecided(s, e, t) == Has(s, e, t, "committed") \/ Has(s, e, t, "aborted")
 Prepared(s, e) == {t \in Txns : HasVoted(s, e, t) /\ ~ HasDecided(s, e, t)}
 Proposals(s, e, them) == UNION {{v.ts : v \in {v \in votes[t] : v.shard = s /\ v.epoch = e}} : t \in them}
 
-\* Whether no prepared transaction holds a lock that t needs.
-IsFree(s, e, t) ==
-  \A u \in Prepared(s, e) : Here[s][t] \intersect Writes[u] = {} /\ Here[s][u] \intersect Writes[t] = {}
+\* A place has its shard's proposal until it is fixed at the agreed timestamp.
+Placed(s, e) == {t \in Txns : \E p \in places[t] : p.shard = s /\ p.epoch = e}
+Queued(s, e) == {t \in Placed(s, e) : ~ HasDecided(s, e, t)}
+PlaceTs(s, e, t) == IF Has(s, e, t, "fixed") THEN AgreedTs(t) ELSE (CHOOSE p \in places[t] : p.shard = s).ts
+Undecided(s, e) == Prepared(s, e) \union Queued(s, e)
+Stamps(s, e, them) == Proposals(s, e, them) \union {PlaceTs(s, e, t) : t \in them \intersect Placed(s, e)}
 
-Clock(s, e) == Max({Last(log[s][e]).closed} \union {r.ts : r \in Range(log[s][e])} \union Proposals(s, e, Txns))
+\* Whether no transaction without a place holds a lock that t needs; and whether no place has one of its keys either.
+IsUnlocked(s, e, t) ==
+  \A u \in Prepared(s, e) \ Placed(s, e) :
+    Here[s][t] \intersect Writes[u] = {} /\ Here[s][u] \intersect Writes[t] = {}
+Shares(s, t, u) == Here[s][t] \intersect Here[s][u] # {}
+IsUnqueued(s, e, t) == \A u \in Queued(s, e) : ~ Shares(s, t, u)
+IsFree(s, e, t) == IsUnlocked(s, e, t) /\ IsUnqueued(s, e, t)
 
-\* The closed timestamp of the next entry: the clock, but below the proposals of all who are undecided.
+Clock(s, e) == Max({Last(log[s][e]).closed} \union {r.ts : r \in Range(log[s][e])} \union Stamps(s, e, Txns))
+
+\* The closed timestamp of the next entry: the clock, but below all that is undecided and may be logged.
+Holding(s, e, undecided) == Stamps(s, e, undecided \ ReadOnly)
 Closable(s, e, clock, undecided) ==
-  Max({Last(log[s][e]).closed, Min({clock} \union {ts - 1 : ts \in Proposals(s, e, undecided)})})
+  Max({Last(log[s][e]).closed, Min({clock} \union {ts - 1 : ts \in Holding(s, e, undecided)})})
 
 Log(s, e, closed, facts, t, ts, vector) ==
   LET entry == [epoch |-> e, closed |-> closed, facts |-> facts, txn |-> t, ts |-> ts, vector |-> vector]
@@ -147,53 +172,103 @@ Log(s, e, closed, facts, t, ts, vector) ==
 
 \* The last writers of what t touches, and what they depend on.
 SeenBy(s, e, t) == {Last(Writers(s, e, k)) : k \in {k \in Here[s][t] : Writers(s, e, k) # <<>>}}
-SeenVector(s, e, t) == UNION {r.vector : r \in SeenBy(s, e, t)}
+\* A writer also follows the logged readers of its keys.
+Readers(s, e, t) ==
+  {r \in Range(log[s][e]) :
+     r.txn # "" /\ Keys[r.txn] \intersect Here[s][t] \intersect Writes[t] # {} /\ ~ IsBroken(r.vector, Known(s, e))}
+SeenVector(s, e, t) == UNION {r.vector : r \in SeenBy(s, e, t) \union Readers(s, e, t)}
 
 Vote(s, e, t, ts, vector) ==
   LET saw == [k \in Here[s][t] |-> Value(s, e, k)]
       vote == [shard |-> s, epoch |-> e, ts |-> ts, vector |-> Open(vector), saw |-> saw]
   IN  votes' = [votes EXCEPT ![t] = @ \union {vote}]
 
-\* A transaction of this shard alone is executed at once, and logged if it writes.
+\* A transaction of this shard alone is executed at once, and logged if it writes, or shows several keys and what
+\* waits for other shards.
+MustLog(s, e, t) == Cardinality(Keys[t]) > 1 /\ Open(SeenVector(s, e, t)) # {}
 Run(s, e, t) ==
-  /\ Parts[t] = {s} /\ ~ HasBegun(t)
+  /\ t \in Single /\ Parts[t] = {s} /\ ~ HasBegun(t)
   /\ Serves(s, e) /\ IsFree(s, e, t)
   /\ t \in ReadOnly => HasLease(s, e)
   /\ Begin(t, [p \in {s} |-> e])
   /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "committed">>}]
-  /\ IF t \in ReadOnly
+  /\ IF t \in ReadOnly /\ ~ MustLog(s, e, t)
      THEN Vote(s, e, t, 0, {}) /\ UNCHANGED log
      ELSE LET ts == Clock(s, e) + 1
           IN  /\ Vote(s, e, t, ts, SeenVector(s, e, t))
-              /\ Log(s, e, Closable(s, e, ts, Prepared(s, e)), Known(s, e), t, ts, Open(SeenVector(s, e, t)))
-  /\ UNCHANGED chosen
+              /\ Log(s, e, Closable(s, e, ts, Undecided(s, e)), Known(s, e), t, ts, Open(SeenVector(s, e, t)))
+  /\ UNCHANGED <<chosen, places>>
 
 \* An entry without a transaction follows the others' watermarks, and has the facts that came with these. A deposed
 \* leader makes none unless somebody may inherit it.
 Advance(s, e) ==
   /\ Serves(s, e) /\ (e = Epoch(s) \/ Epoch(s) < Leaders[s])
   /\ LET clock == Max({Clock(s, e)} \union {Watermark(o).closed : o \in Shards})
-         closed == Closable(s, e, clock, Prepared(s, e))
+         closed == Closable(s, e, clock, Undecided(s, e))
          facts == Known(s, e) \union {f \in Announced : f.shard # s}
      IN  /\ closed > Last(log[s][e]).closed \/ facts # Known(s, e)
          /\ Log(s, e, closed, facts, "", 0, {})
-  /\ UNCHANGED <<chosen, begun, votes, said>>
+  /\ UNCHANGED <<chosen, begun, places, votes, said>>
 
 --------------------------------------------------------------------------------
-(* Its part in transactions over several shards: speculative two-phase commit. *)
+(* Its part in transactions over several shards: the agreed order, and speculative two-phase commit. *)
 
 \* A prepare names the epochs of all participants, as far as its coordinator has heard. Another epoch refuses it.
 Named(t) == {epochs \in [Parts[t] -> 1..Max({Leaders[s] : s \in Shards})] : \A s \in Parts[t] : epochs[s] <= Epoch(s)}
 Accepts(s, e, t) == begun[t].epochs[s] = e
 
-Prepare(s, e, t) ==
-  /\ t \notin Single /\ s \in Parts[t] /\ ~ HasVoted(s, e, t) /\ ~ HasDecided(s, e, t)
-  /\ Serves(s, e) /\ IsFree(s, e, t)
+Arrives(s, e, t) ==
+  /\ t \notin Single /\ s \in Parts[t] /\ Serves(s, e)
+  /\ t \notin Placed(s, e) /\ ~ HasVoted(s, e, t) /\ ~ HasDecided(s, e, t)
   /\ IF HasBegun(t) THEN Accepts(s, e, t) /\ UNCHANGED begun
      ELSE \E epochs \in Named(t) : epochs[s] = e /\ Begin(t, epochs)
-  /\ Vote(s, e, t, Clock(s, e) + 1,
-          SeenVector(s, e, t) \union {[shard |-> s, epoch |-> e, ts |-> r.ts] : r \in SeenBy(s, e, t)})
-  /\ UNCHANGED <<log, chosen, said>>
+
+LockedVector(s, e, t) == SeenVector(s, e, t) \union {[shard |-> s, epoch |-> e, ts |-> r.ts] : r \in SeenBy(s, e, t)}
+
+Try(s, e, t) ==
+  /\ Way[t] = "try" /\ Arrives(s, e, t) /\ IsFree(s, e, t)
+  /\ Vote(s, e, t, Clock(s, e) + 1, LockedVector(s, e, t))
+  /\ UNCHANGED <<log, chosen, places, said>>
+
+\* A read in one round: no key was written after the global watermark with which it began.
+IsOld(s, e, t) == \A r \in SeenBy(s, e, t) : r.ts <= begun'[t].w /\ IsFinal(s, r.txn)
+Read(s, e, t) ==
+  /\ Way[t] = "read" /\ Arrives(s, e, t) /\ HasLease(s, e) /\ IsOld(s, e, t)
+  /\ Vote(s, e, t, 0, {})
+  /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "committed">>}]
+  /\ UNCHANGED <<log, chosen, places>>
+
+\* No two shards propose the same timestamp.
+Propose(s, e) ==
+  LET floor == Max({Clock(s, e), Wall[s]})
+      n == Cardinality(Shards)
+  IN  CHOOSE ts \in floor + 1..floor + n : ts % n = s % n
+Enqueue(s, e, t) ==
+  /\ Way[t] \in {"lock", "run"} /\ Arrives(s, e, t) /\ IsUnlocked(s, e, t)
+  /\ LET vector == IF t \in Independent THEN Open(SeenVector(s, e, t)) ELSE {}
+     IN  places' = [places EXCEPT ![t] = @ \union {[shard |-> s, epoch |-> e, ts |-> Propose(s, e), vector |-> vector]}]
+  /\ UNCHANGED <<log, chosen, votes, said>>
+
+\* For an independent transaction the agreed timestamp is the commit. A frozen shard takes it only from another one.
+MayFix(s, e, t) == Has(s, e, t, "frozen") => \E o \in Parts[t] \ {s} : HasSome(o, t, "fixed")
+Fix(s, e, t) ==
+  /\ t \in Queued(s, e) /\ HasAllPlaces(t) /\ ~ Has(s, e, t, "fixed") /\ MayFix(s, e, t)
+  /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "fixed">>}]
+  /\ UNCHANGED <<log, chosen, begun, places, votes>>
+
+IsFirst(s, e, t) == \A u \in Queued(s, e) \ {t} : Shares(s, t, u) => PlaceTs(s, e, u) > AgreedTs(t)
+\* Its vector was fixed before it ran, so it waits for whatever else it would depend on.
+IsCovered(s, e, t) ==
+  \A d \in Open(SeenVector(s, e, t)) : \E o \in DecidedVector(t) : o.shard = d.shard /\ o.epoch = d.epoch /\ o.ts >= d.ts
+Turn(s, e, t) ==
+  /\ t \in Queued(s, e) /\ Has(s, e, t, "fixed") /\ ~ HasVoted(s, e, t) /\ IsFirst(s, e, t)
+  /\ IF t \in Independent
+     THEN /\ IsCovered(s, e, t) /\ ~ IsBroken(DecidedVector(t), Known(s, e))
+          /\ Vote(s, e, t, AgreedTs(t), {})
+          /\ Log(s, e, Closable(s, e, Clock(s, e), Undecided(s, e) \ {t}), Known(s, e), t, AgreedTs(t), DecidedVector(t))
+          /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "committed">>}]
+     ELSE Vote(s, e, t, AgreedTs(t), LockedVector(s, e, t)) /\ UNCHANGED <<log, said>>
+  /\ UNCHANGED <<chosen, begun, places>>
 
 \* A shard logs only its own effects. Those of a transaction that reads and writes are computed by its coordinator, and
 \* other shards have them only in the memory of a leader that has committed. A later leader knows just the outcome.
@@ -215,30 +290,35 @@ Applied(s, e, t) ==
 \* Who takes part logs a record, also one that only reads there.
 IsLogged(s, t) == t \notin ReadOnly
 
+\* A reader has no record, so it keeps its locks until what it saw of transactions over several shards is final.
+MayRelease(t) == \A v \in votes[t] : IsSatisfied({d \in v.vector : d.shard # v.shard})
+
 Commit(s, e, t) ==
   /\ HasVoted(s, e, t) /\ t \notin Single /\ ~ HasDecided(s, e, t)
-  /\ HasAllVotes(t) /\ MayCommit(s, e, t)
+  /\ HasAllPromises(t) /\ MayCommit(s, e, t)
   /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "committed">>}]
-  /\ IF t \in ReadOnly THEN HasLease(s, e) /\ UNCHANGED log
+  /\ IF t \in ReadOnly THEN HasLease(s, e) /\ MayRelease(t) /\ UNCHANGED log
      ELSE LET ts == DecidedTs(t)
-              others == Prepared(s, e) \ {t}
+              others == Undecided(s, e) \ {t}
           IN  /\ ~ IsBroken(DecidedVector(t), Known(s, e))
               /\ IF IsLogged(s, t)
                  THEN \E u \in Applied(s, e, t) :
                         Log(s, e, Closable(s, e, Max({Clock(s, e), ts}), others), Known(s, e), u, ts, DecidedVector(t))
                  ELSE UNCHANGED log
-  /\ UNCHANGED <<chosen, begun, votes>>
+  /\ UNCHANGED <<chosen, begun, places, votes>>
 
-\* Who hears nothing from the coordinator asks the others. Who asks, or is asked, freezes its vote.
+\* Who hears nothing from the coordinator asks the others. Who asks, or is asked, freezes its promise.
+HasPromised(s, e, t) == IF t \in Independent THEN t \in Placed(s, e) ELSE HasVoted(s, e, t)
+IsRunning(s, e, t) == t \in Independent /\ Has(s, e, t, "fixed")
 Freeze(s, e, t) ==
-  /\ HasVoted(s, e, t) /\ t \notin Single /\ ~ HasDecided(s, e, t)
+  /\ HasPromised(s, e, t) /\ t \notin Single /\ ~ HasDecided(s, e, t) /\ ~ IsRunning(s, e, t)
   /\ t \notin ReadOnly /\ ~ Has(s, e, t, "frozen")
   /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "frozen">>}]
-  /\ UNCHANGED <<log, chosen, begun, votes>>
+  /\ UNCHANGED <<log, chosen, begun, places, votes>>
 
 \* Whether shard s may say that t has no effect there, and never will: a leader that has refused it or given it up, a
 \* later one whose log does not have it, or one that has forgotten it.
-HasForgotten(t) == HasAllVotes(t) /\ DecidedTs(t) <= GlobalWatermark
+HasForgotten(t) == HasAllPromises(t) /\ DecidedTs(t) <= GlobalWatermark
 Denies(s, t) ==
   \/ HasSome(s, t, "aborted")
   \/ \E e \in begun[t].epochs[s] + 1..Epoch(s) : Serves(s, e) /\ ~ \E r \in Range(log[s][e]) : r.txn = t
@@ -246,30 +326,36 @@ Denies(s, t) ==
 
 MayAbort(s, e, t) ==
   \/ IsBroken(DecidedVector(t), Known(s, e))
-  \/ /\ Has(s, e, t, "frozen")
+  \/ /\ Has(s, e, t, "frozen") /\ ~ IsRunning(s, e, t)
      /\ (\E o \in Parts[t] \ {s} : Denies(o, t)) \/ \A o \in Parts[t] : HasSome(o, t, "frozen")
 
-\* Who has not voted, and is asked, says no.
+\* A shard without a promise says no when it is asked, or gives up a place.
 Abort(s, e, t) ==
   /\ HasBegun(t) /\ t \notin Single /\ t \notin ReadOnly
   /\ s \in Parts[t] /\ begun[t].epochs[s] = e /\ ~ HasDecided(s, e, t)
-  /\ IF HasVoted(s, e, t) THEN MayAbort(s, e, t) ELSE \E o \in Parts[t] : HasSome(o, t, "frozen")
+  /\ IF HasPromised(s, e, t) THEN MayAbort(s, e, t)
+     ELSE t \in Placed(s, e) \/ \E o \in Parts[t] : HasSome(o, t, "frozen")
   /\ said' = [said EXCEPT ![t] = @ \union {<<s, e, "aborted">>}]
-  /\ UNCHANGED <<log, chosen, begun, votes>>
+  /\ UNCHANGED <<log, chosen, begun, places, votes>>
 
 --------------------------------------------------------------------------------
 
 Init ==
   /\ log = [s \in Shards |-> <<<<[epoch |-> 1, closed |-> 0, facts |-> {}, txn |-> "", ts |-> 0, vector |-> {}]>>>>]
   /\ chosen = [s \in Shards |-> 1]
-  /\ begun = [t \in Txns |-> [epochs |-> <<>>, after |-> {}]]
+  /\ begun = [t \in Txns |-> [epochs |-> <<>>, after |-> {}, w |-> 0]]
+  /\ places = [t \in Txns |-> {}]
   /\ votes = [t \in Txns |-> {}]
   /\ said = [t \in Txns |-> {}]
+
+Resolve(s, e, t) == Freeze(s, e, t) \/ Abort(s, e, t)
 
 Next ==
   \/ \E s \in Shards : Choose(s) \/ Elect(s) \/ \E e \in 1..Leaders[s] :
        \/ Advance(s, e)
-       \/ \E t \in Txns : Run(s, e, t) \/ Prepare(s, e, t) \/ Commit(s, e, t) \/ Freeze(s, e, t) \/ Abort(s, e, t)
+       \/ \E t \in Txns :
+            \/ Run(s, e, t) \/ Try(s, e, t) \/ Read(s, e, t) \/ Enqueue(s, e, t) \/ Fix(s, e, t) \/ Turn(s, e, t)
+            \/ Commit(s, e, t) \/ Resolve(s, e, t)
 
 Spec == Init /\ [][Next]_vars
 
