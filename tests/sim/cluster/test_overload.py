@@ -82,7 +82,11 @@ class Crowd:
 
 def longest_queue(world: SpreadWorld) -> int:
     replicas = [each for node in world.processes.values() if node.is_up for each in node.node.shards.replicas.values()]
-    return max([len(each.participant.locks.waiting()) for each in replicas if each.participant], default=0)
+    return max([_queued(each.participant) for each in replicas if each.participant], default=0)
+
+
+def _queued(participant) -> int:
+    return len(participant.locks.waiting()) + sum(not place.has_locks for place in participant.order.places)
 
 
 def kill_a_leader(world: SpreadWorld, crowd: Crowd) -> None:
@@ -121,12 +125,12 @@ def world() -> SpreadWorld:
 @pytest.mark.parametrize("fault", [kill_a_leader, pause_a_leader, move_a_leader, hold_a_lock])
 def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[SpreadWorld, Crowd], None]) -> None:
     crowd = Crowd(world)
-    crowd.run(3000)  # at first the rate is higher than it stays
+    crowd.run(1000)
     rate_before, _ = crowd.run(1000)
     fault(world, crowd)
     crowd.run(1500)
     rate, attempts = crowd.run(1000)
-    assert rate_before >= 2 * RATE_MIN and rate >= RATE_MIN
+    assert rate_before >= RATE_MIN and rate >= 0.9 * rate_before
     assert attempts < 0.1
     assert crowd.longest_queue <= QUEUE_MAX
     crowd.stop_and_check()

@@ -1,0 +1,1 @@
+"""Transcripts of the agreed order and of rounds."""
