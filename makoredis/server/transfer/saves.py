@@ -18,7 +18,7 @@ from typing import NoReturn
 
 from makoredis.base import console
 from makoredis.base.errors import StorageError
-from makoredis.base.files import sync_directory
+from makoredis.base.files import copy_access, sync_directory
 from makoredis.cluster.node import Node
 from makoredis.data.keyspace import Cold
 from makoredis.data.rdb.encode import type_of
@@ -210,6 +210,8 @@ class Saves:
         dump, new, data = self._dump(), self._temporary(), Path(self.config.directory)
         assert dump is not None
         fingerprints = [fingerprint(new)]
+        with suppress(FileNotFoundError):
+            copy_access(dump, new)
         if dump.exists() and not keep_unless_own(data, dump):
             fingerprints.append(fingerprint(dump))
         write_known(data, {**read_known(data), dump.name: fingerprints})
