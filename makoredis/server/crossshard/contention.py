@@ -153,7 +153,7 @@ class Contention:
     def ran_out_of_time(self, group: Group, count: int, rest: list[Member]) -> None:
         """A group had time for only so many of its requests. The rest are older than those that wait."""
         rounds = group.rounds
-        if rounds is None:
+        if rounds is None or rounds not in self._rounds.values():  # it may have outlasted them
             self._ready[:0] = rest
         else:
             rounds.waiting[:0] = rest
