@@ -3,7 +3,7 @@
     dispatch ─▶ cutter ─▶ router ─▶ in_flight ─▶ a leader, or the scheduler ─▶ router.finish ─▶ reply
 
 * `dispatch` admits commands, and `cutter` makes a request of those that can run together
-* `router` chooses where it runs, and finishes it; `in_flight` sends and retries it; `accounts` counts it
+* `paths` chooses where it runs; `router` starts and finishes it; `in_flight` sends and retries it; `accounts` counts it
 * `transactions` has the EXEC of a queued block, `waiting` the blocking commands, and `fast_path` the votes of Jetpack
 * `all_keys` and `shares` (a cluster client's part) have the commands on all keys, and `metadata` those for the
   metadata group

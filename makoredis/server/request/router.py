@@ -270,7 +270,8 @@ class Router:
         does by itself. Returns whether there are any; the request ends again then."""
         names, table = session.own_notes().awaited, self.slots.table
         is_try = session.routes[0].kind == BLOCKING  # it would wait for itself
-        if not names or is_try or self.node.levels.active < AGREED_ORDER:
+        is_in_block = session.then is not None  # clients are served behind its last command
+        if not names or is_try or is_in_block or self.node.levels.active < AGREED_ORDER:
             return False
         shard, end = table.shard_of(names[0][1]), partial(self.requests.end, session)
         part = Part(AWAIT_TRIES, [], names=[name for name in names if table.shard_of(name[1]) == shard])
