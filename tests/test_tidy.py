@@ -72,6 +72,7 @@ SET_LATER = {
     "bounds": "the bounds of one run",
     "handler": "a decorator of the FUNCTION commands",
     "batch": "the batch that one request is in",
+    "rounds": "the rounds that one group commit is in",
     "on_event": "the handler of one socket",
 }
 """Attributes that may be given a callback from outside their object, each with its reason."""

@@ -31,7 +31,7 @@ from makoredis.data.values.time_series import Rule, Settings
 from makoredis.data.values.vector_set import Vector, VectorSet
 from makoredis.storage import layout, log, state
 from makoredis.storage.directory import Identity
-from makoredis.txn.commit.messages import Fate, Refusal
+from makoredis.txn.commit.messages import Fate, Refusal, Way
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.storage.conftest import open_test_store
 
@@ -40,7 +40,7 @@ RELEASED_LEVEL = 2
 
 OTHER_FORMS = [
     *(Identity, Member, joining.Request, joining.Offer, joining.Roster, joining.Search, joining.Found),
-    *(backup.FrameKind, Refusal, Fate),
+    *(backup.FrameKind, Refusal, Fate, Way),
 ]
 """JSON records, and enumerations that are stored as numbers. `Wire` records are found by themselves."""
 

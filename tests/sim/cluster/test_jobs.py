@@ -34,7 +34,12 @@ def test_a_defect_rolls_back_its_whole_block_and_no_other_step(world: World, oth
     client = world.send(1, "INCR a", "MULTI", "INCR a", f"APPEND {other} x", "EXEC", "COPY a {a}3", "GET {a}3")
     world.run(300)
     *first, failed, copied, value = replies(client)
-    assert (first, copied, value) == ([1, "OK", "QUEUED", "QUEUED"], 1, "1")
+    shard_of = world.node(1).node.shards.slots.shard_of
+    if shard_of(b"a") != shard_of(other.encode()):  # it runs once: only the command fails, as with any error
+        assert (first, failed[0], copied, value) == ([1, "OK", "QUEUED", "QUEUED"], 2, 1, "2")
+        failed = failed[1]
+    else:
+        assert (first, copied, value) == ([1, "OK", "QUEUED", "QUEUED"], 1, "1")
     assert str(failed).startswith("ERR internal error") and sum("RuntimeError" in text for text in logged) == 1
 
 

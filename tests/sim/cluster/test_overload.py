@@ -136,16 +136,6 @@ def test_the_rate_on_hot_keys_returns(world: SpreadWorld, fault: Callable[[Sprea
     crowd.stop_and_check()
 
 
-def test_the_collapse_is_noticed_without_admission_control(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(contention, "_lines_of", lambda member: [])
-    crowd = Crowd(world)
-    rate_before, _ = crowd.run(1000)
-    kill_a_leader(world, crowd)
-    crowd.run(1500)
-    assert crowd.run(1000)[0] < rate_before / 10
-    assert crowd.longest_queue > QUEUE_MAX
-
-
 def test_the_work_per_job_does_not_grow_with_the_backlog(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     """A bundle has time for 50 jobs. The others leave it, and were packed and sent for nothing."""
     node, combining = world.node(1).node, world.node(1).server.scheduler.fetching

@@ -13,6 +13,7 @@ from makoredis.cluster.net.messages import ShardSetNews
 from makoredis.cluster.shards import Shards
 from makoredis.consensus.types import Configuration
 from makoredis.txn.shard.locks import elsewhere
+from makoredis.txn.shard.order import key_names
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
@@ -155,7 +156,7 @@ MUTATIONS: dict[str, tuple[Scenario, type, str, object]] = {
         count_keys_with_an_old_set,
         Participant,
         "misrouted",
-        lambda self, prepare: elsewhere(self.space, self.shard, prepare.part.locks),
+        lambda self, sent: elsewhere(self.space, self.shard, sent.part.names or key_names(sent.part.locks)),
     ),
     "watermark-of-old-set": (read_a_snapshot_with_an_old_set, Knowledge, "is_outdated", False),
     "snapshot-below-floor": (

@@ -20,6 +20,7 @@ def test_a_restarted_node_refuses_reads_until_it_has_heard_every_leader() -> Non
     assert ask(world, restarted, "READONLY / GET key") == b"+OK\r\n" + foretold.STALE
     world.heal()
     world.until(lambda: foretold.has_caught_up(restarted))
+    world.run(300)  # an idle shard's watermark follows
     assert world.ask(restarted.id, "READONLY", "GET key") == "new"
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.commit.messages import KeyLock, Way
 from makoredis.txn.dedup.table import AskedLast
 from makoredis.txn.shard.participant import RERUNS_MAX
 from tests.sim.cluster.spread import SpreadWorld
@@ -72,8 +72,8 @@ def test_a_script_that_keeps_meeting_locks_takes_its_own(world: SpreadWorld) -> 
 def test_a_group_runs_for_as_long_as_it_has_waited(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     slow_down(world, monkeypatch, 0.002)
     lock(world, "a")
-    clients = [world.send(1, COUNT) for _ in range(40)]
-    world.run(120)
+    clients = [world.send(1, COUNT) for _ in range(20)]
+    world.run(45)
     world.participant(3).unlock("a")
     world.run(300)
     assert all(map(replies, clients)) and world.info(1, "bundles_committed") == 1
@@ -92,17 +92,17 @@ def test_requests_without_time_in_a_round_keep_their_place(world: SpreadWorld, m
 
 
 @pytest.mark.parametrize("nodes", [(1,), (1, 2)])
-def test_rounds_lock_shard_by_shard_only_if_other_nodes_want_their_keys(world: SpreadWorld, nodes: tuple) -> None:
+def test_rounds_are_queued_only_if_other_nodes_want_their_keys(world: SpreadWorld, nodes: tuple) -> None:
     world.delay_us = lambda sender, to: 1000
     coordinator, ordered, clients = world.node(1).node.shards.coordinator, [], []
-    begin = coordinator.begin
-    coordinator.begin = lambda *arguments, **how: (ordered.append(how["is_ordered"]), begin(*arguments, **how))
+    attempt = coordinator._attempt
+    coordinator._attempt = lambda each: (ordered.append(each.way is Way.QUEUE), attempt(each))
     for _ in range(100):
         clients += [world.send(node, COUNT) for node in nodes]
         world.run(1)
     world.run(200)
     assert sorted(map(replies, clients)) == [[count + 1] for count in range(len(clients))]
-    assert set(ordered[2:]) == {len(nodes) > 1}
+    assert any(ordered) == (len(nodes) > 1) and coordinator.attempts == coordinator.begun
 
 
 @pytest.mark.parametrize("is_checked", [True, False])

@@ -47,8 +47,9 @@ from tests.sim.rows import Rows
 from tests.sim.txn.disk import SimulatedDisk
 from tests.sim.txn.in_place import ask_again
 from tests.sim.txn.keepers import EarlyCheckpointer, Keeper, open_table, sweep
+from tests.sim.txn.machines import Machines
 from tests.sim.txn.workload import contents, program
-from tests.sim.txn.world import EPOCH_US, Machines, Options, Violation, World
+from tests.sim.txn.world import EPOCH_US, Options, Violation, World
 
 CLIENTS_INCARNATION = 1
 """See `Client._request`."""

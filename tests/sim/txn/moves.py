@@ -18,8 +18,9 @@ from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.shard.slot_migration import aim
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
 from tests.sim.txn.cluster import ClusterWorld, Process
+from tests.sim.txn.machines import Machines
 from tests.sim.txn.workload import contents
-from tests.sim.txn.world import Machines, Options, Violation
+from tests.sim.txn.world import Options, Violation
 
 KEYS = [b"list:%d" % number for number in range(24)]
 CLIENTS = 6

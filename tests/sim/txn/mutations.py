@@ -21,7 +21,7 @@ from makoredis.txn.shard.pending import PendingList
 from makoredis.txn.shard.recovery import recover
 from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.watermark.tracker import Knowledge
-from tests.sim.txn.world import Machines
+from tests.sim.txn.machines import Machines
 
 
 class AnswersBeforeChosen(Held):

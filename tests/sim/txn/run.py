@@ -17,6 +17,7 @@ from makoredis.txn.shard.output import Reply
 from makoredis.txn.state import replica
 from tests.sim.txn.checkers import check
 from tests.sim.txn.cluster import ClusterWorld
+from tests.sim.txn.machines import Machines
 from tests.sim.txn.registers import check_registers
 from tests.sim.txn.workload import (
     Event,
@@ -31,7 +32,7 @@ from tests.sim.txn.workload import (
     shard_of,
     transfer,
 )
-from tests.sim.txn.world import Machines, Node, Options, Violation, World
+from tests.sim.txn.world import Node, Options, Violation, World
 
 CLIENTS = 8
 PATIENCE_US = 400_000

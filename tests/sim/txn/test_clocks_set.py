@@ -9,8 +9,9 @@ from makoredis.cluster.shards import Ticket
 from makoredis.txn.commit.messages import KeyLock, Part, WatchedKey
 from makoredis.txn.shard.output import Reply
 from tests.sim.txn.cluster import ClusterWorld, Process
+from tests.sim.txn.machines import Machines
 from tests.sim.txn.workload import parts_of
-from tests.sim.txn.world import Machines, Options
+from tests.sim.txn.world import Options
 
 MINUTES_US = 600_000_000
 SOON_US = 2_000_000

@@ -1,7 +1,8 @@
 """Clusters that nobody uses."""
 
 from tests.sim.txn.cluster import ClusterWorld
-from tests.sim.txn.world import Machines, Options
+from tests.sim.txn.machines import Machines
+from tests.sim.txn.world import Options
 
 
 def test_every_node_hears_of_every_shard_though_nothing_happens() -> None:

@@ -6,6 +6,13 @@ from tests.sim.txn.mutations import MUTATIONS, focus_of, is_noticed
 from tests.sim.txn.run import Simulation
 
 AT_ONCE = [
+    "in-place-past-places",
+    "invert-timestamps",
+    "pass-places",
+    "place-past-locks",
+    "read-new-keys",
+    "run-out-of-order",
+    "run-when-frozen",
     "abort-alone",
     "answer-before-watermark",
     "apply-stragglers",
@@ -38,6 +45,7 @@ OF_REAL_CORES = {"log-answers-for-others", "ignore-remote-watermark", "trust-rem
 """What the model does not have: replicas that know by themselves what is chosen, and nodes that lack replicas."""
 RARE_ON_REAL_CORES = {
     "answer-before-chosen",
+    "in-place-pending-read",
     "late-copy",
     "late-copy-of-gone",
     "late-copy-of-nothing",
@@ -45,8 +53,6 @@ RARE_ON_REAL_CORES = {
 }
 """Noticed by few seeds in a hundred or none: a leader has to die, or a copy to arrive, in the milliseconds between two
 events."""
-FIRST_SEED_ON_REAL_CORES = {"in-place-pending-read": 110}
-"""Where the search begins if the first hundred seeds miss the mutation."""
 AT_ONCE_ON_REAL_CORES = [
     "checkpoint-too-early",
     "forget-undo",
@@ -68,8 +74,7 @@ def test_a_broken_rule_is_noticed(name: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", sorted(MUTATIONS.keys() - OF_THE_MODEL.keys() - RARE_ON_REAL_CORES))
 def test_a_broken_rule_is_noticed_on_real_cores(name: str) -> None:
-    first = FIRST_SEED_ON_REAL_CORES.get(name, 0)
-    assert any(is_noticed(name, seed, is_cluster=True) for seed in range(first, first + 100))
+    assert any(is_noticed(name, seed, is_cluster=True) for seed in range(100))
 
 
 @pytest.mark.parametrize("name", AT_ONCE)

@@ -10,10 +10,11 @@ from makoredis.txn.commit.messages import Commit
 from makoredis.txn.commit.two_phase import TwoPhaseCommit
 from makoredis.txn.shard.participant import Participant
 from tests.sim.txn.cluster import ClusterWorld, Replica
+from tests.sim.txn.machines import Machines
 from tests.sim.txn.run import Simulation
 from tests.sim.txn.test_clocks_set import leader_and_other
 from tests.sim.txn.workload import parts_of
-from tests.sim.txn.world import EPOCH_US, Machines, Options
+from tests.sim.txn.world import EPOCH_US, Options
 
 TICKS_US = 100
 """A simulated turn takes no time, so its timestamps count up beyond the wall clock."""

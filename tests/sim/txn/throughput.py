@@ -22,8 +22,9 @@ from makoredis.txn.commit.messages import Part
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.entries import decode_payload
 from makoredis.txn.shard.output import Reply
+from tests.sim.txn.machines import Group, Machines
 from tests.sim.txn.workload import Operation, parts_of
-from tests.sim.txn.world import Group, Machines, Node, Options, World
+from tests.sim.txn.world import Node, Options, World
 
 SHARDS = 3
 CLIENTS = 300

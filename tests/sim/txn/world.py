@@ -7,13 +7,11 @@ the next election. A leader that is cut off goes on believing in itself without 
 
 import heapq
 from collections.abc import Callable, Hashable
-from dataclasses import dataclass, field
 from random import Random
 from typing import Any
 
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.txn.commit.coordinated import Finished
-from makoredis.txn.commit.coordinator import Coordinator
 from makoredis.txn.commit.messages import Aborted, Commit, Committed, Message, Part, Prepared, Proposed, Refused
 from makoredis.txn.dedup.records import RequestRecord
 from makoredis.txn.dedup.sessions import Interval, Intervals
@@ -21,12 +19,11 @@ from makoredis.txn.entries import decode_payload
 from makoredis.txn.gate import Gate
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.participant import RESOLVE_AFTER_US, Participant
-from makoredis.txn.shard.recovery import recover
-from makoredis.txn.state.follower import Snapshot
 from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from tests.sim.txn.checkpoints import Capture, Saved
 from tests.sim.txn.in_place import Waiter, ask_again, is_alone, run_elsewhere, run_in_place, run_together, wait_at
+from tests.sim.txn.machines import Group, Machines
 from tests.sim.txn.options import Options
 from tests.sim.txn.workload import contents, independent, is_ring_whole, program, total
 
@@ -45,34 +42,6 @@ Gathered = tuple[Hashable, Part, RequestRecord]
 
 class Violation(Exception):
     """The protocol broke a promise."""
-
-
-@dataclass(slots=True)
-class Group:
-    """One shard's log as its majority has it."""
-
-    shard: int
-    term: int = 0
-    leader: int | None = None
-    log: list[bytes] = field(default_factory=list)
-    chosen: int = 0
-    cut_since_us: int | None = None
-    last_chosen_us: int = 0
-
-
-@dataclass(slots=True)
-class Machines:
-    """The classes under test; a mutation replaces one by a broken subclass."""
-
-    knowledge: type[Knowledge] = Knowledge
-    participant: type[Participant] = Participant
-    coordinator: type[Coordinator] = Coordinator
-    snapshot: type[Snapshot] = Snapshot
-    recover: Callable[..., Participant] = recover
-    is_checkpoint_early: bool = False
-    """Whether rows are written that may still be void."""
-    is_log_enough: bool = False
-    """Whether a log answers by itself what depends on others."""
 
 
 class Node:

@@ -15,7 +15,7 @@ APPEND = "redis.call('rpush', {0}, 'x') return redis.call('llen', {0})"
 @pytest.fixture(params=["in a batch", "alone"])
 def client(server_with_shards: Server, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Client:
     if request.param == "alone":
-        monkeypatch.setattr(server_with_shards.router, "_is_careful", lambda session: True)
+        monkeypatch.setattr(server_with_shards.router.paths, "is_careful", lambda session: True)
     return Client(server_with_shards)
 
 
