@@ -62,7 +62,10 @@ class SimulatedDisk(DiskThread[Any]):
 
     def write(self, ops: Ops, token: Any) -> bool:
         if self.is_quick:
-            return super().write(ops, token)
+            is_written = super().write(ops, token)
+            if is_written and ops:
+                self.process.synced()
+            return is_written
         self.submit(ops, token)
         return False
 

@@ -189,6 +189,9 @@ class Process:
             if isinstance(file, SimulatedDisk):
                 file.finish()
 
+    def synced(self) -> None:
+        """The loop has written to the disk by itself. That takes no time here."""
+
     def log(self, level: str, text: str) -> None:
         self.lines.append(f"{self.world.clock.now / 1e6:.3f} {level}: {text}")
         if level == "error" and self.error is None:

@@ -33,6 +33,7 @@ def in_turn(size: int, **labels: str | list[str]) -> dict[NodeId, Labels]:
 class Network:
     """Nodes that are not started yet. It ends the simulation before it."""
 
+    process_class = Process
     message_us = 100
     window_bytes = 1 << 30
     """What may be in flight on a connection."""
@@ -50,7 +51,7 @@ class Network:
         self.slow: dict[tuple[int, int], int] = {}
         """The same where it takes so much longer."""
         self.members = members = tuple(map(NodeId, range(1, size + 1)))
-        self.processes = {node: Process(self, settings_for(node, members, **settings)) for node in members}
+        self.processes = {node: self.process_class(self, settings_for(node, members, **settings)) for node in members}
         self.dead: dict[NodeId, Process] = {}
         """Nodes that never return. They are in neither `members` nor `processes`."""
         self.strangers: dict[NodeId, Process] = {}

@@ -1,0 +1,209 @@
+"""A cluster whose turns take simulated time, and the loads that `tests.sim.virtual` measures on it."""
+
+import time
+from collections import Counter, deque
+from functools import cache, partial
+from itertools import accumulate, cycle, islice
+from random import Random
+from statistics import median
+
+import hiredis
+
+from resp.encode import encode_command
+from tests.sim.cluster.node import Process
+from tests.sim.cluster.sockets import ClientSocket
+from tests.sim.cluster.world import Connection, World
+
+CALL_US = 5
+SYNC_CPU_US = 50
+REFERENCE_US = 150
+"""What `Cluster.calibrate` takes on a simulated core."""
+KEYS = 100_000
+TRANSFER = "local left = redis.call('DECRBY', KEYS[1], 5) redis.call('INCRBY', KEYS[2], 5) return left"
+
+
+def cpu_us():
+    return time.clock_gettime(time.CLOCK_THREAD_CPUTIME_ID) * 1e6
+
+
+def _app(rng, number):
+    value, some = "v" * rng.randint(20, 200), rng.randrange(KEYS)
+    return rng.choice([
+        *[["GET", f"k:{number}"]] * 3, ["SET", f"s:{number}", value, "EX", 600], ["INCR", f"c:{number}"],
+        ["HSET", f"h:{number}", f"f{some % 8}", value], ["HGETALL", f"h:{number}"], ["EXPIRE", f"h:{number}", 600],
+        ["ZADD", f"z:{number % 100}", some, f"m{some % 500}"], ["ZRANGE", f"z:{number % 100}", 0, 9],
+        ["SADD", f"t:{number}", some % 20], ["EXISTS", f"s:{number}"],
+    ])  # fmt: skip
+
+
+@cache
+def requests_of(load):
+    """Each with its first key, its number of replies and its bytes."""
+    rng, found = Random(1), []
+    hot = iter(rng.choices(range(KEYS), cum_weights=list(accumulate(n**-0.99 for n in range(1, KEYS + 1))), k=KEYS))
+    for _ in range(KEYS // 3):
+        kind = ("transfer" if rng.random() < 0.1 else "app") if load == "mix" else load
+        first, second = (f"a:{next(hot) if 'zipf' in kind else rng.randrange(KEYS)}" for _ in range(2))
+        if kind == "app":
+            commands = [_app(rng, next(hot))]
+            first = commands[0][1]
+        else:
+            block = [["MULTI"], ["DECRBY", first, 5], ["INCRBY", second, 5], ["EXEC"]]
+            commands = {
+                "transfer": block,
+                "zipf": block,
+                "script-zipf": [["EVAL", TRANSFER, 2, first, second]],
+                "mget": [["MGET", first, *(f"a:{rng.randrange(KEYS)}" for _ in range(9))]],
+            }[kind]
+        data = b"".join(encode_command([str(word).encode() for word in command]) for command in commands)
+        found.append((first.encode(), len(commands), data))
+    return found
+
+
+class Core(Process):
+    """Within a turn its clocks are ahead of the world's by the time used. The next turn begins after that."""
+
+    def start(self):
+        self.counts, self.free_at, self._mark = Counter(), 0, None
+        self.turn_us, self.disk_us = (0, 0), (self.world.sync_us, self.world.sync_us)
+        super().start()
+        disk = self.node.disk
+        disk.is_quick, disk.average_write_seconds = True, self.world.sync_us / 1e6
+
+    def charge(self, fixed_us):
+        """Returns how far the turn has got."""
+        if self._mark is None:
+            return 0
+        now = cpu_us()
+        used, self._mark = round((now - self._mark) * self.world.scale) + fixed_us, now
+        self.stalled_us += used
+        self.counts["cpu"] += used
+        return self.stalled_us
+
+    def synced(self):
+        self.charge(SYNC_CPU_US)
+        if self._mark is not None:
+            self.stalled_us += self.world.sync_us - SYNC_CPU_US
+            self.counts["disk"] += self.world.sync_us - SYNC_CPU_US
+
+    def turn(self):
+        self.world.calibrate()
+        self.counts["turns"] += 1
+        reads = len(self.epoll.ready())
+        self._mark = cpu_us()
+        self.charge(CALL_US * (1 + reads))
+        super().turn()
+
+    def _turn_after(self, delay_us):
+        now = self.world.clock.now
+        if self._mark is not None:
+            self.free_at = now + self.charge(0)
+            self._mark, self.stalled_us = None, 0
+        super()._turn_after(max(0, self.free_at - now) + delay_us)
+
+    def figures(self):
+        shards, scheduler = self.node.shards, self.server.scheduler
+        return self.counts + Counter(
+            attempts=shards.coordinator.attempts,
+            conflicts=shards.coordinator.conflicts,
+            entries=sum(each.core.state.log.last_index for each in shards.replicas.values() if each.is_leader),
+            groups=scheduler.committed_groups,
+            grouped=scheduler.committed_requests,
+        )
+
+
+class Loop(Connection):
+    """A client that sends again when it has all replies."""
+
+    def __init__(self, process, supply, depth):
+        super().__init__(ClientSocket(process, self._on_data))
+        self.world, self.supply, self.depth = process.world, supply, depth
+        self.reader, self.due, self.rounds, self.sent_us = hiredis.Reader(), 0, 0, 0
+        self.world.clock.after(self.world.rng.randrange(5000), self._send)
+
+    def _send(self):
+        chosen, clock = list(islice(self.supply, self.depth)), self.world.clock
+        self.due, self.sent_us = sum(count for _, count, _ in chosen), clock.now
+        if chosen:
+            clock.after(self.world.message_us, partial(self.socket.feed, b"".join(data for _, _, data in chosen)))
+
+    def _on_data(self, data):
+        self.world.clock.after(self.process.charge(CALL_US) + self.world.message_us, partial(self._receive, data))
+
+    def _receive(self, data):
+        self.reader.feed(data)
+        while (reply := self.reader.gets()) is not False:
+            assert not isinstance(reply, hiredis.ReplyError), reply
+            self.due -= 1
+        if not self.due:
+            self.world.latencies.append(self.world.clock.now - self.sent_us)
+            self.rounds += 1
+            self._send()
+
+
+class Cluster(World):
+    process_class = Core
+
+    def __init__(self, size, speed=1.0, network_us=100, sync_us=300):
+        self.shards, self.speed, self.message_us, self.sync_us = size, speed, network_us, sync_us
+        self.latencies, self.scale, self._samples, self._sampled_us = [], 1.0, deque(maxlen=15), 0.0
+        super().__init__(size=max(size, 3), replication_factor=3, spreads_leaders=True)
+        for _ in range(300):
+            self.run(100)
+            if self.is_led() and len({self.leader(shard) for shard in range(1, size + 1)}) == size:
+                break
+        self.run(1500)  # the wall clocks pass those of the new leaders
+
+    def calibrate(self):
+        """Times a fixed loop now and then, so that a busy machine does not slow the simulated cores."""
+        began = cpu_us()
+        if began > self._sampled_us + 10_000:
+            table = {}
+            for number in range(500):
+                table[b"k:%d" % number] = [number, (number, table.get(b"k:1"))]
+            self._sampled_us = cpu_us()
+            self._samples.append(self._sampled_us - began)
+            self.scale = REFERENCE_US / median(self._samples) / self.speed
+
+    def delay_us(self, sender, to):
+        process = self.node(sender)
+        process.counts["frames"] += 1
+        return process.charge(CALL_US) + self.message_us
+
+    def measure(self, load, count, rounds):
+        """Returns the cells of a row, from `k/s` on."""
+        load, _, is_routed = load.partition("@")
+        load, _, depth = load.partition("/")
+        depth, every, shard_of = int(depth or 1), requests_of(load), self.node(1).node.shards.slots.shard_of
+        leaders, shared, clients = {n: self.leader(n) for n in range(1, self.shards + 1)}, cycle(every), []
+        for shard, process in leaders.items():
+            supply = cycle([each for each in every if shard_of(each[0]) == shard]) if is_routed else shared
+            clients += [Loop(process, supply, depth) for _ in range(count)]
+        self._run_rounds(rounds / 3, len(clients))
+        before = sum((each.figures() for each in leaders.values()), Counter())
+        starts = [(client.rounds, client.sent_us) for client in clients]
+        core_us = self._run_rounds(rounds, len(clients)) * self.shards
+        used, times = sum((each.figures() for each in leaders.values()), Counter()) - before, sorted(self.latencies)
+        # Clients move in lockstep, so each one's rate is taken between two of its own replies.
+        rate = sum((c.rounds - n) / (c.sent_us - us) for c, (n, us) in zip(clients, starts) if c.rounds > n) * depth
+        for client in clients:
+            client.supply = ()
+        self.until(lambda: not any(client.due for client in clients))
+        for client in clients:
+            client.close()
+        self.run(200)
+        done = len(times) * depth
+        return [
+            *(f"{each:.1f}" for each in (rate * 1e3, median(times) / 1e3, times[len(times) * 99 // 100] / 1e3)),
+            *(f"{used[name] / core_us:.0%}" for name in ("cpu", "disk")),
+            f"{used['cpu'] / done:.0f}",
+            *(f"{used[name] / done:.3f}" for name in ("frames", "turns", "entries")),
+            f"{used['grouped'] / max(used['groups'], 1):.0f}",
+            f"{used['conflicts'] / max(used['attempts'], 1):.0%}",
+        ]
+
+    def _run_rounds(self, rounds, client_count):
+        began, self.latencies = self.clock.now, []
+        while len(self.latencies) < rounds * client_count or self.clock.now - began < rounds * 5000:
+            self.run(5)
+        return self.clock.now - began
