@@ -2,3 +2,6 @@
 
 Reading order: `values` → `keyspace` → `effects` → `access`.
 """
+
+# Compiled modules load `effects` with their shared library. Reached from `values`, that would be an import cycle.
+import makoredis.data.effects  # noqa: F401

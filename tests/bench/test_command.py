@@ -208,7 +208,7 @@ def test_the_page_shows_measured_figures_and_names_what_failed(measured, tmp_pat
     values = Page(tmp_path, tmp_path / "docs").write()
     assert values["tpcc_ratios"] == "0.25 on one node, 0.25 on three replicas, – on three shards"
     page = (tmp_path / "docs/performance.md").read_text()
-    for text in ("**4.5 times**", "keeps **0.90**", "micro: stopped", "bound by CPU time", "70% of the two-phase"):
+    for text in ("**4.5 times**", "**0.90 times**", "micro: stopped", "bound by CPU time", "70% of the two-phase"):
         assert text in page
     assert "synchronous execution did not keep up with 800 clients" in page
     assert all((tmp_path / "docs" / link).exists() for link in re.findall(r"\((\S+\.png)\)", page))
