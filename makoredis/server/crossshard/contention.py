@@ -142,12 +142,12 @@ class Contention:
     def has_votes(self, group: Group) -> None:
         """A group's commit or abort reaches the leaders ahead of whatever begins now."""
         if self._is_far:
-            self._leave_round(group, is_answered=False)
+            self._leave_round(group, is_answered=False, has_failed=False)
 
-    def _leave_round(self, group: Group, *, is_answered: bool) -> None:
+    def _leave_round(self, group: Group, *, is_answered: bool, has_failed: bool) -> None:
         rounds = group.rounds
         if rounds is not None:
-            rounds.leave(group, self._node.now(), is_answered=is_answered)
+            rounds.leave(group, self._node.now(), is_answered=is_answered, has_failed=has_failed)
             self._has_changed = self._has_changed or len(rounds.waiting) > 0
 
     def ran_out_of_time(self, group: Group, count: int, rest: list[Member]) -> None:
@@ -199,7 +199,7 @@ class Contention:
 
     def ended(self, group: Group, *, is_answered: bool) -> None:
         """A transaction has its verdict. Its round, or the lines that it kept busy, move on."""
-        self._leave_round(group, is_answered=is_answered)
+        self._leave_round(group, is_answered=is_answered, has_failed=not is_answered)
         for name in group.lines:
             line = self._lines[name]
             line.running -= 1

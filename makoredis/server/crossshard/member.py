@@ -87,6 +87,10 @@ class Member:
         assert self.needs is not None
         return self.needs
 
+    def blocked_shards(self) -> list[int]:
+        blocked = set(self.blocked)
+        return [shard for shard, names in self.divided.items() if not blocked.isdisjoint(names)] if blocked else []
+
     def can_share(self) -> bool:
         """Whether the shards need to know nothing of it but its keys, and nobody who it was that changed them."""
         needs, request = self.needs, self.request

@@ -42,7 +42,7 @@ class Rounds:
         self._groups.add(group)
         group.rounds = self
 
-    def leave(self, group: Group, now: float, *, is_answered: bool) -> None:
+    def leave(self, group: Group, now: float, *, is_answered: bool, has_failed: bool) -> None:
         """The next round need not wait for a group any longer."""
         if group not in self._groups:
             return
@@ -51,9 +51,10 @@ class Rounds:
             self._answered += [(member.session, member.request.sequence) for member in group.members]
         if self._groups:
             return
-        seconds = now - self._began
-        usual = self._seconds or seconds
-        self._seconds = usual + (min(seconds, PATIENCE * usual) - usual) / AVERAGED_ROUNDS  # one slow round says little
+        if not has_failed:  # a timeout says nothing of the network and the disks, and one slow round says little
+            seconds = now - self._began
+            usual = self._seconds or seconds
+            self._seconds = usual + (min(seconds, PATIENCE * usual) - usual) / AVERAGED_ROUNDS
         if self._answered:
             self._expected = len(self._answered) + len(self.waiting)
             self._delay.seconds = self._seconds / 2

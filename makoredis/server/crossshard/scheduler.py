@@ -130,6 +130,7 @@ class Scheduler:
             combine_us=self.fetching.expected_us(first) if is_alone and group.is_fetched else 0,
             since_us=first.since_us if is_alone else 0,
             author=first.session.id if is_alone else 0,
+            blocked=first.blocked_shards() if is_alone else (),
         )
 
     def _is_notifying(self) -> bool:

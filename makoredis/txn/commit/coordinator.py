@@ -158,6 +158,7 @@ class Coordinator:
         since_us: int = 0,
         author: int = 0,
         is_mixed: bool = False,
+        blocked: Iterable[int] = (),
     ) -> None:
         """Starts a transaction. `Finished` with this ticket follows, in bounded time.
 
@@ -168,6 +169,7 @@ class Coordinator:
             since_us: when its time limit began, if it has waited elsewhere; 0: now.
             author: the session of the one client that it stands for, if there is one (`authors`).
             is_mixed: whether a tentative one is declined as soon as a response is late: some clients can do without.
+            blocked: the shards at which it will probably wait for a lock. The others are asked after them.
             is_tentative: whether it is declined if the first attempt fails, for whatever reason, or would wait for a
                 shard that is not heard: it is that of several clients, of whom only some may have to.
             replaces: the attempt whose `combine` is running (`combined`), and will decline it; see `Prepare`.
@@ -183,6 +185,7 @@ class Coordinator:
         transaction.is_tentative, transaction.is_mixed, transaction.author = is_tentative, is_mixed, author
         transaction.is_independent, transaction.replaces = is_independent, replaces
         transaction.set_version = self.knowledge.set_version
+        transaction.withheld = {shard: [] for shard in blocked}
         if is_independent and not is_read_only:
             transaction.session = self._take_session()
         self._choose_way(transaction)

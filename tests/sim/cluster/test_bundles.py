@@ -55,10 +55,10 @@ def test_who_waits_for_a_hot_key_goes_with_all_who_come_meanwhile(
 
 @pytest.mark.parametrize(("command", "reply"), [("MSETNX", 1), ("MSET", "OK")])
 def test_nobody_waits_for_a_key_that_another_wants(world: SpreadWorld, command: str, reply) -> None:
-    """A group that is held up for two heartbeats goes again without the client of that key."""
+    """A group that is held up for two heartbeats goes again without the client of that key, and not behind it."""
     assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
     clients = [world.send(1, f"{command} {{a}}{number} x {{c}}{number} x") for number in range(4)]
-    world.run(150)
+    world.run(110)
     assert [replies(client) for client in clients] == [[], [reply], [reply], [reply]]
     later = [world.send(1, f"{command} {{a}}{number} y {{c}}{number} y") for number in (0, 4)]
     world.run(20)
