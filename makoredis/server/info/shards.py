@@ -86,7 +86,7 @@ def _replica(replica: ShardReplica) -> str:
         f"lag={max(lags, default=0)},log_bytes={replica.log_size.bytes},elections_won={replica.elections_won},"
         f"prepared={len(participant.two_phase.prepared) if participant else 0},"
         f"voided={participant.voided_count if participant else 0},"
-        f"sessions={len(replica.snapshot.local[replica.shard].requests)}"
+        f"sessions={replica.snapshot.local[replica.shard].requests.client_count()}"
     )
 
 

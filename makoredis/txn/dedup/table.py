@@ -50,6 +50,10 @@ class RequestTable:
         """How many sessions are remembered."""
         return len(self.sessions)
 
+    def client_count(self) -> int:
+        """How many of them are clients'. A coordinator has a few, which it uses again and again until it ends."""
+        return len([session for _, session in self.sessions if session < COORDINATOR_SESSIONS])
+
     def find(self, incarnation: int, session: int, sequence: int) -> bytes | None:
         """The answer that was given, None if the request was not executed."""
         last = self.latest.get(incarnation, {}).get(session)
