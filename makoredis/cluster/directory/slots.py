@@ -25,6 +25,7 @@ class SlotMap:
             divided_among: how many shards, from the first on, have slots in the beginning; 0: all.
         """
         self.set = first_set(shard_count, divided_among)
+        self.is_changing = self.set.is_changing
         self.shards: tuple[ShardId, ...] = tuple(ShardId(number) for number in self.set.shards)
         """Those that may have keys. The map names no others."""
         self.first_table = SlotTable.divided(self.set.first)
@@ -41,7 +42,7 @@ class SlotMap:
         if new.first != self.set.first:  # the file of a node that joins need not be right
             self.table = self.first_table = SlotTable.divided(new.first)
             self._seen = {}
-        self.set = new
+        self.set, self.is_changing = new, new.is_changing
         self.shards = tuple(ShardId(number) for number in new.shards)
         self._seen = {shard: table for shard, table in self._seen.items() if shard in new.shards}
         self._forwarding = {

@@ -93,7 +93,7 @@ class Contention:
         shards, coordinator, now = self._shards, self._coordinator, self._node.now()
         self._is_far = any(replica.knows_early for replica in shards.replicas.values())
         may_mix = not self._is_far and coordinator.is_prompt() and coordinator.hears(shards.slots.shards)
-        coordinator.may_widen = may_mix and not shards.slots.set.is_changing
+        coordinator.may_widen = may_mix and not shards.slots.is_changing
         ready, self._ready, self._has_changed = self._ready, [], False
         self._assign(ready, may_mix=may_mix)
         is_delayed = False

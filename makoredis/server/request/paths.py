@@ -1,6 +1,6 @@
 """The choice of where a request runs. docs/architecture.md has the table; the `router` does what it says."""
 
-from enum import Enum
+from enum import IntEnum
 from typing import Final
 
 from makoredis.base.errors import ClientError
@@ -24,7 +24,7 @@ _UNNAMED: Final = ANYWHERE | SCRIPT | TIED
 """Those that may touch keys which they do not name."""
 
 
-class Path(Enum):
+class Path(IntEnum):
     """Where a request goes, in the order in which `Paths.choose` considers them."""
 
     METADATA = 0
