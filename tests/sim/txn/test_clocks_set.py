@@ -104,10 +104,12 @@ def test_watch_holds_over_a_change_of_leaders(world: ClusterWorld, by_us: int) -
     leader, other = leader_and_other(world, 1)
     for ticket in range(10, 20):  # reads over several shards take timestamps, and log nothing
         world.tickets[ticket] = lambda answer: None
-        other.begin(ticket, parts_of([["r", "1:j", None], ["r", "2:j", None]], {}), is_read_only=True)
+        parts = parts_of([["r", "1:j", None], ["r", "2:j", None]], {})
+        other.begin(ticket, parts, is_read_only=True, is_independent=False)
         world.run_until(world.now_us + 5_000)
     key = b"1:k"
     watched = ask(world, 1, Part(b"[]", [KeyLock(0, key, False)]))
+    leader.shards.stir()
     leader.deliver(lambda: leader.shards.replicas[ShardId(1)].transfer_leadership(NodeId(other.id)))
     while not other.shards.replicas[ShardId(1)].is_serving():
         world.run_until(world.now_us + 1_000)

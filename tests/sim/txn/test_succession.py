@@ -65,7 +65,7 @@ def read_and_lose_leader(*, is_crash: bool) -> tuple[int, int]:
     leader.skew_us = SKEW_US
     answers: list[Any] = []
     world.tickets[1] = answers.append
-    other.begin(1, parts_of([["r", "1:k", None], ["r", "2:k", None]], {}), is_read_only=True)
+    other.begin(1, parts_of([["r", "1:k", None], ["r", "2:k", None]], {}), is_read_only=True, is_independent=False)
     while not answers:
         world.run_until(world.now_us + 100)
     promised_us = world.now_us
