@@ -27,7 +27,7 @@ def check(events: list[Event], skew_us: int = 0) -> list[str]:
         skew_us: how much two nodes' clocks can differ.
     """
     problems = _check(events, skew_us)
-    if not problems and skew_us and any(event.is_stale for event in events):
+    if not problems and skew_us:
         problems = _check([event for event in events if not event.is_stale], 0)
     return problems
 
