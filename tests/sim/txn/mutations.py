@@ -53,14 +53,7 @@ def holding(kind: type[Held]) -> Machines:
 class CoordinatorAnswersAtOnce(Coordinator):
     """Answers a transaction over several shards when it is committed, before its vector is satisfied."""
 
-    def _settle(self, transaction: Any) -> None:
-        known, self.knowledge = self.knowledge, _Believer(self.knowledge.shards)
-        super()._settle(transaction)
-        self.knowledge = known
-
-
-class _Believer(Knowledge):
-    def is_satisfied(self, vector: Any) -> bool:
+    def _is_satisfied(self, transaction: Any) -> bool:
         return True
 
 
@@ -585,19 +578,16 @@ _FAILOVERS = {"crash_every_us": 100_000, "cut_every_us": 150_000, "loss": 0.0, "
 _PLACED = _FAILOVERS | {"nodes": 5, "factor": 3, "shards": 4, "patience_seconds": 2.0, "is_synchronous": False}
 _PASSING = _FAILOVERS | {"shards": 3, "patience_seconds": 0.005, "checkpoints": 0.2, "is_synchronous": False}
 _ORDERED = {"shards": 3, "ordered_from_us": 0, "is_synchronous": False, "refusals": 0.0, "chosen_us": 1000}
-_CALM = _ORDERED | {"crash_every_us": 0, "cut_every_us": 0, "deafen_every_us": 0, "slow_us": 0, "delay_us": 300}
-_INVERTING = _CALM | {"shards": 2, "loss": 0.0, "skew_us": 20_000, "commit_delay_us": 15_000, "gathers": 0.0}
+CALM = _ORDERED | {"crash_every_us": 0, "cut_every_us": 0, "deafen_every_us": 0, "slow_us": 0, "delay_us": 300}
+_INVERTING = CALM | {"shards": 2, "loss": 0.0, "skew_us": 20_000, "commit_delay_us": 15_000, "gathers": 0.0}
 FOCUS: dict[str, dict[str, Any]] = {
     # A shard whose clock is behind has to hear of a decision late, while clients go on at the other one.
     "invert-timestamps": _INVERTING,
-    "invert-by-read": _INVERTING,
-    "release-early": _INVERTING | {"refusals": 0.3},
-    **dict.fromkeys(["commit-after-turn", "run-out-of-order", "in-place-past-places"], _CALM),
-    **dict.fromkeys(["place-past-locks", "read-new-keys"], _CALM),
+    **dict.fromkeys(["commit-after-turn", "run-out-of-order", "in-place-past-places"], CALM),
+    **dict.fromkeys(["place-past-locks", "read-new-keys"], CALM),
     "pass-places": _ORDERED | _FAILOVERS,
-    "run-uncovered": _ORDERED | _FAILOVERS | {"widens": False, "shards": 4, "chosen_us": 10_000},
     # Participants have to ask each other while the decision is on its way.
-    "run-when-frozen": _CALM | {"loss": 0.2, "resolve_after_us": 10_000, "commit_delay_us": 15_000},
+    "run-when-frozen": CALM | {"loss": 0.2, "resolve_after_us": 10_000, "commit_delay_us": 15_000},
     # A shard has to lose what another one has committed, on a node that holds only the other one.
     "ignore-remote-watermark": _PLACED,
     "trust-remote-shard": _PLACED,
@@ -670,7 +660,7 @@ def focus_of(name: str, *, is_cluster: bool = False) -> dict[str, Any]:
     """The options for a run with a mutation. Clients end their sessions only where it is about that; lists and accounts
     are enough to notice it."""
     is_general = is_cluster and name not in ("late-copy-of-gone", "log-answers-for-others")
-    is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING, _CALM)
+    is_general = is_general and FOCUS.get(name) not in (_PLACED, _PASSING, CALM)
     return {"hang_up": 0.0, "others": 0} | ({} if is_general else FOCUS.get(name, {}))
 
 

@@ -357,8 +357,8 @@ class World:
         coordinator.agrees_on_order = self.now_us >= self.options.ordered_from_us * (1 + node.id / 10)
         coordinator.may_widen = self.options.widens
         needs_votes = "combine" in options or any(part.watches for part in parts.values())
-        is_open = "is_independent" not in options
-        if coordinator.agrees_on_order and is_open and not needs_votes and self.choices.random() < 0.8:
+        may_be = coordinator.agrees_on_order and not needs_votes
+        if options["is_independent"] if "is_independent" in options else may_be and self.choices.random() < 0.8:
             parts = {shard: independent(part) for shard, part in parts.items()}
             options |= {"is_independent": True, "is_mixed": options.get("is_tentative", False)}
         coordinator.begin(ticket, parts, **options)
