@@ -13,10 +13,18 @@ from typing import Any
 
 import pytest
 
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.storage.layout import FORMAT_VERSION
 from tests.cluster.every_type import READS, differences, read_all, write_round
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, Node, wait_for
-from tests.cluster.release import RELEASE, SECOND_RELEASE, UpgradableCluster, extract_release, run_python
+from tests.cluster.release import (
+    RELEASE,
+    SECOND_RELEASE,
+    THIRD_RELEASE,
+    UpgradableCluster,
+    extract_release,
+    run_python,
+)
 from tests.cluster.shards_chaos import SETTINGS, check_end, check_history, has_done_enough, start_clients
 from tests.cluster.shards_workload import Workload, close_ring, open_accounts
 from tools.ports import free_ports
@@ -27,6 +35,7 @@ DEPLOYMENTS = {
     "format2-three-shards": (RELEASE, 3, 3),
     "format3-single-node": (SECOND_RELEASE, 1, 1),
     "format3-three-shards": (SECOND_RELEASE, 3, 3),
+    "format4-three-shards": (THIRD_RELEASE, 3, 3),
 }
 """The commit, nodes and shards."""
 ROUNDS = 4
@@ -62,6 +71,7 @@ for module in [resp, *(importlib.import_module(each.name) for each in pkgutil.it
 class Released:
     """What the release has left behind, and what it showed while it ran."""
 
+    commit: str
     sources: Path
     cluster: UpgradableCluster
     backup: Path
@@ -74,7 +84,7 @@ def sources_of(commit: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return extract_release(tmp_path_factory.getbasetemp() / f"release-{commit[:8]}", commit)
 
 
-@pytest.fixture(scope="module", params=[RELEASE, SECOND_RELEASE], ids=["format2", "format3"])
+@pytest.fixture(scope="module", params=[RELEASE, SECOND_RELEASE, THIRD_RELEASE], ids=["format2", "format3", "format4"])
 def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return sources_of(request.param, tmp_path_factory)
 
@@ -106,7 +116,7 @@ def released(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         data = read_all(leader)
         backup_fields = set(key_paths(makoctl(release, leader, "backup", folder / "backup"), ""))
     assert {reply for name, reply in data.items() if name[-1] == "TYPE"} == set(READS)
-    return Released(release, cluster.use(None), folder / "backup", data, interfaces, backup_fields)
+    return Released(commit, release, cluster.use(None), folder / "backup", data, interfaces, backup_fields)
 
 
 def makoctl(tree: Path, node: Node, *words: object) -> Any:
@@ -179,10 +189,14 @@ def test_directories_open_whole_and_interfaces_remain(released: Released) -> Non
         assert_every_node_has(cluster.start(), expected)
 
         # The release refuses what the present code has used.
+        refusal = f"format version {FORMAT_VERSION}, this makoredis reads"
+        if released.commit == THIRD_RELEASE:  # the format is the same
+            makoctl(ROOT, cluster[1], "finalize")
+            refusal = f"feature level {LEVEL_MAX}"
         node = cluster.use(released.sources)[1]
         node.kill()
         assert node.start().process.wait(WAIT_SECONDS) == 1
-        assert f"format version {FORMAT_VERSION}, this makoredis reads" in node.output().splitlines()[-1]
+        assert refusal in node.output().splitlines()[-1]
 
 
 def test_transactions_in_flight_in_format_3_end_whole(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:

@@ -1,4 +1,4 @@
-"""A cluster is upgraded from `ROLLING_FROM` while it serves, as docs/operations.md describes it."""
+"""A cluster is upgraded from earlier versions while it serves, as docs/operations.md describes it."""
 
 import json
 import time
@@ -18,7 +18,7 @@ from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.version import VERSION
 from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.processes import WAIT_SECONDS, Node, wait_for
-from tests.cluster.release import ROLLING_FROM, UpgradableCluster, extract_release, run_python
+from tests.cluster.release import ROLLING_FROM, THIRD_RELEASE, UpgradableCluster, extract_release, run_python
 from tests.cluster.shards_chaos import SETTINGS, SHORT_LOGS, check_end, check_history, has_done_enough
 from tests.cluster.shards_workload import (
     Workload,
@@ -33,7 +33,7 @@ from tests.cluster.shards_workload import (
     use_register,
 )
 from tests.cluster.test_operator import with_http
-from tests.cluster.test_release import fetch
+from tests.cluster.test_release import fetch, sources_of
 
 STEPS = (append, transfer, use_register, exchange, look_at_sum, look_at_ring)
 NEW_COMMANDS = [
@@ -222,3 +222,22 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
     waits = ", ".join(f"{seconds:.2f} s during {action}" for action, seconds in work.waits.items())
     with capsys.disabled():
         print(f"\nrolling upgrade: {sum(work.done.values()):,} transactions; other nodes' clients waited up to {waits}")
+
+
+def test_the_agreed_order_begins_under_cross_shard_load(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old = sources_of(THIRD_RELEASE, tmp_path_factory)
+    with UpgradableCluster(tmp_path, **SETTINGS).use(old).start().wait_spread() as cluster:
+        open_accounts(cluster)
+        close_ring(cluster)
+        with Bystanders(cluster) as work:
+            operator = Operator(work, capsys)
+            for id in (1, 2, 3):
+                operator.restart(id, None)
+            assert f"from 2 to {LEVEL_MAX}" in operator.makoctl("finalize")
+            work.wait_for_more()
+            wait_for(lambda: has_done_enough(work), "there is something to be checked")
+        assert not work.failures, work.failures[:3]
+        check_end(cluster, work)
+    check_history(work)
