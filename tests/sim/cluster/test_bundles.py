@@ -3,6 +3,7 @@
 import pytest
 
 from makoredis.txn.commit.messages import KeyLock
+from makoredis.txn.shard.locks import LockTable
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import replies
 
@@ -77,6 +78,30 @@ def test_a_script_gets_no_key_that_its_bundle_lacks(world: SpreadWorld) -> None:
     world.participant(3).unlock("somebody")
     world.run(200)
     assert sorted([replies(clients[0])[-1][0], *replies(clients[1])]) == [1, 2]
+
+
+def test_the_mutation_inherit_others_locks_is_noticed(world: SpreadWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    def inherit_all(table, owner, wanted, holder):
+        table._grant(table._claim(owner, wanted))
+        return True
+
+    monkeypatch.setattr(LockTable, "try_inherit", inherit_all)
+    with pytest.raises(AssertionError):
+        a_script_grows_to_a_locked_key(world)
+
+
+def a_script_grows_to_a_locked_key(world: SpreadWorld) -> None:
+    assert world.participant(3).locks.try_lock("somebody", [KeyLock(0, b"{a}0", True)])
+    client = world.send(1, ["EVAL", "return redis.call('INCR', '{a}0')", "2", "a", "c"])
+    world.run(100)
+    assert not replies(client)
+    world.participant(3).unlock("somebody")
+    world.run(200)
+    assert replies(client) == [1]
+
+
+def test_a_group_that_grows_inherits_only_its_own_locks(world: SpreadWorld) -> None:
+    a_script_grows_to_a_locked_key(world)
 
 
 @pytest.mark.parametrize("node", [1, 3])

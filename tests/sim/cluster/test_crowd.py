@@ -70,11 +70,6 @@ def _apply_twice(
     return sound(borrowing, values, shard, row, since)
 
 
-def _inherit_all(table: LockTable, owner: Any, wanted: Any, holder: Any) -> bool:
-    table._grant(table._claim(owner, wanted))
-    return True
-
-
 def _answer_at_once(scheduler: Scheduler, group: Any, results: Any, sound: Any = Scheduler._combine) -> Any:
     effects = sound(scheduler, group, results)
     if effects is not None:
@@ -119,7 +114,6 @@ MUTATIONS = {
     "keep-borrowed-changes": (Scratch, "close", _nothing),
     "miss-changes": (History, "note", _nothing),
     "apply-changes-twice": (Borrowing, "_borrow", _apply_twice),
-    "inherit-others-locks": (LockTable, "try_inherit", _inherit_all),
     "shards-disagree-on-order": (Division, "__init__", _run_in_another_order),
     "answer-bundle-early": (Scheduler, "_combine", _answer_at_once),
 }
@@ -136,14 +130,13 @@ OF_BATCHES = {
     "hand-back-unasked": (Requests, "queue", _retry_under_a_new_id),
 }
 FIRST_SEEDS = {
-    "inherit-others-locks": 3,
     "answer-part-early": 2,
     "series-past-locks": 2,
-    "forget-void-part": 10,
-    "watch-past-the-series": 6,
-    "forget-watches-when-handed-back": 10,
-    "unnamed-keys-past-locks": 7,
-    "hand-back-unasked": 23,
+    "forget-void-part": 16,
+    "watch-past-the-series": 7,
+    "forget-watches-when-handed-back": 14,
+    "unnamed-keys-past-locks": 16,
+    "hand-back-unasked": 24,
 }
 """Seeds that catch a mutation, where 0 does not. They only save time; `pytest -s` prints the present ones."""
 
