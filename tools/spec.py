@@ -37,11 +37,13 @@ class Run(NamedTuple):
     clocks: str = "EqualClocks"
     resolves: bool = True
     """Whether coordinators may fall silent."""
+    lags: bool = True
+    """Whether entries may stay unchosen while other things happen."""
 
 
-def _unresolved(workload: str, rule: str, fails: str) -> Run:
-    """A run without failures, in which the first shard's clock is ahead."""
-    return Run(workload, "Leaders11", rule, fails, clocks="FirstAhead", resolves=False)
+def _calm(workload: str, rule: str = "", fails: str = "", leaders: str = "Leaders11") -> Run:
+    """A run without failures or replication lag, in which the first shard's clock is ahead."""
+    return Run(workload, leaders, rule, fails, clocks="FirstAhead", resolves=False, lags=False)
 
 
 RUNS = {
@@ -54,11 +56,11 @@ RUNS = {
     "skew": Run("Skew", "Leaders12"),
     "random": Run("Four", "Leaders33", walks=3_000),
     "run": Run("RunAB", "Leaders12"),
-    "run-twice": Run("RunAB_RunAB", "Leaders11", resolves=False),
-    "run-and-lock": Run("RunAB_LockAB", "Leaders11", resolves=False),
-    "run-and-try": Run("RunAB_TryAB", "Leaders11", resolves=False),
+    "run-twice": _calm("RunAB_RunAB"),
+    "run-and-lock": _calm("RunAB_LockAB"),
+    "run-and-try": _calm("RunAB_TryAB"),
     "run-and-read": Run("RunAB_ReadAB", "Leaders12"),
-    "inversion": Run("Inversion", "Leaders11", clocks="FirstAhead", resolves=False),
+    "inversion": _calm("Inversion"),
     "random-order": Run("AllWays", "Leaders22", walks=1_000, clocks="FirstAhead"),
     # One rule broken.
     "answer-before-chosen": Run("WriteA", "Leaders11", "MayAnswerSingle <- Always1", "AcknowledgedIsDurable"),
@@ -81,14 +83,14 @@ RUNS = {
     "facts-not-logged": Run("WriteAB_WriteA", "Leaders22", "Inherited <- NothingInherited", "NoReplyIsDirty"),
     "pass-places": Run("RunAB", "Leaders12", "Holding <- OnlyVotes", "NoReplyIsDirty"),
     "run-when-frozen": Run("RunAB", "Leaders11", "MayFix <- Always3", "NoReplyIsDirty"),
-    "run-out-of-order": _unresolved("RunAB_RunAB", "IsFirst <- Always3", "StrictlySerializable"),
-    "place-past-locks": _unresolved("RunAB_TryAB", "IsUnlocked <- Always3", "ReplicasAgree"),
-    "in-place-past-places": _unresolved("RunAB_WriteB", "IsUnqueued <- Always3", "SnapshotIsConsistent"),
-    "read-new-keys": _unresolved("RunAB_ReadAB", "IsOld <- Always3", "NoReplyIsDirty"),
-    "run-uncovered": Run("RunAC_RunAB", "Leaders111", "IsCovered <- Always3", "NoReplyIsDirty", resolves=False),
-    "invert-timestamps": _unresolved("Inversion", "Readers <- NothingSeen", "StrictlySerializable"),
-    "invert-by-read": _unresolved("InversionByRead", "MustLog <- Never3", "StrictlySerializable"),
-    "release-early": _unresolved("InversionByLockedRead", "MayRelease <- Always1", "StrictlySerializable"),
+    "run-out-of-order": _calm("RunAB_LockAB", "IsFirst <- Always3", "ReplicasAgree"),
+    "place-past-locks": _calm("RunAB_TryAB", "IsUnlocked <- Always3", "ReplicasAgree"),
+    "in-place-past-places": _calm("RunAB_WriteB", "IsUnqueued <- Always3", "SnapshotIsConsistent"),
+    "read-new-keys": _calm("RunAB_ReadAB", "IsOld <- Always3", "NoReplyIsDirty"),
+    "run-uncovered": _calm("RunAC_RunAB", "IsCovered <- Always3", "NoReplyIsDirty", "Leaders111"),
+    "invert-timestamps": _calm("Inversion", "Readers <- NothingSeen", "StrictlySerializable"),
+    "invert-by-read": _calm("InversionByRead", "MustLog <- Never3", "StrictlySerializable"),
+    "release-early": _calm("InversionByLockedRead", "MayRelease <- Always1", "StrictlySerializable"),
 }
 
 
@@ -101,8 +103,9 @@ def check(jar: Path, name: str, run: Run, reports: Path = REPORTS) -> tuple[str,
     constants += [f"Wall <- {run.clocks}", "" if run.resolves else "Resolve <- Never3"]
     reports.mkdir(parents=True, exist_ok=True)
     config, report = reports / f"{name}.cfg", reports / f"{name}.txt"
-    config.write_text("SPECIFICATION Spec\nCONSTANTS\n  " + "\n  ".join(constants) + THEOREMS, encoding="utf-8")
-    java = ["java", "-Xmx3g", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", str(jar.resolve()), "tlc2.TLC"]
+    checks = THEOREMS + ("" if run.lags else "ACTION_CONSTRAINT ChosenAtOnce\nVIEW WithoutPast\n")
+    config.write_text("SPECIFICATION Spec\nCONSTANTS\n  " + "\n  ".join(constants) + checks, encoding="utf-8")
+    java = ["java", "-Xmx3g", "-XX:+UseSerialGC", "-cp", str(jar.resolve()), "tlc2.TLC"]
     options = ["-deadlock", "-cleanup", "-metadir", str(reports / f"{name}.states"), "-config", str(config.resolve())]
     if run.walks:
         options += ["-simulate", f"num={run.walks}", "-depth", "60"]

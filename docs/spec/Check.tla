@@ -47,6 +47,14 @@ AllWays ==
   [t |-> By("run", Cross("a", "b")), u |-> By("lock", W({"a", "b"})), v |-> W({"a"}), w |-> By("read", R({"a", "b"})),
    x |-> By("run", W({"b"}))]
 
+\* For workloads with too many states: leaders stay, and every entry is chosen before anything else happens. Then no
+\* action and no theorem looks at the closed timestamps of older entries.
+ChosenAtOnce == (\E s \in Shards : chosen[s] < Len(log[s][Epoch(s)])) => chosen' # chosen
+Records(l) == LET kept == SelectSeq(l, LAMBDA r : r.txn # "") IN [i \in DOMAIN kept |-> [kept[i] EXCEPT !.closed = 0]]
+WithoutPast ==
+  <<[s \in Shards |-> <<Records(log[s][1]), Len(Records(Chosen(s))), Last(log[s][1]).closed, Watermark(s).closed,
+                        Len(log[s][1]) - chosen[s]>>], begun, places, votes, said>>
+
 --------------------------------------------------------------------------------
 (* Broken rules. Each takes the place of the definition that tools/spec.py names with it. *)
 
