@@ -251,6 +251,20 @@ def test_compiled_modules_declare_nothing_that_is_decoded() -> None:
     assert not wire
 
 
+def _used(statements: list[ast.stmt], context: type) -> set[str]:
+    found = (node for each in statements for node in ast.walk(each) if isinstance(node, ast.Name | ast.Attribute))
+    return {ast.unparse(node) for node in found if isinstance(node.ctx, context)}
+
+
+def test_compiled_finally_reads_only_flags_of_its_try() -> None:
+    """There mypyc expects the type that a variable has at the end of the `try`, also after an exception."""
+    for path in hot_files():
+        for node in ast.walk(_tree(path)):
+            if isinstance(node, ast.Try):
+                names = _used(node.body, ast.Store) & _used(node.finalbody, ast.Load)
+                assert all(name.startswith("is_") for name in names), f"{_name(path)}:{node.lineno}: {names}"
+
+
 def test_nothing_is_left_to_do() -> None:
     wrong = []
     for path in _files(*EVERYTHING):

@@ -375,12 +375,13 @@ class Execution:
             bounds = self._bounds = Bounds(self.handlers.scripting, self.leader(), access, is_shared=self.is_shared)
             self.unnamed = bounds.added
         was_replica, access.is_replica = access.is_replica, not self.is_write
-        found: list[bytes] | None = None
+        is_void = True
         bounds.begin(request)
         try:
             found = self._calls(request, first, end, nanos)
+            is_void = False
         finally:
-            counts = bounds.end(is_void=found is None)
+            counts = bounds.end(is_void=is_void)
             access.is_replica = was_replica
             self._select(request, end - 1)
         return found if counts else None
