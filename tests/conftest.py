@@ -3,6 +3,7 @@
 import gc
 import os
 import shutil
+import sys
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -34,6 +35,14 @@ def pytest_collection() -> Iterator[None]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+@pytest.fixture(autouse=True)
+def real_system_afterwards() -> Iterator[None]:
+    """A simulation replaces the operating system for the whole process, in whichever folder its test is."""
+    yield
+    if (module := sys.modules.get("tests.sim.cluster.system")) is not None:
+        module.System.shut_down()
 
 
 @pytest.fixture(scope="session")

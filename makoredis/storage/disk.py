@@ -219,7 +219,7 @@ class DiskThread(Generic[T]):
         self._submitted_count += 1
         self._submitted_bytes += submission.size
         self._queue.put(submission)
-        os.eventfd_write(self.wakeup_fd, 1)
+        self._wake()
 
     def take_completed(self) -> list[T]:
         """The tokens completed since the last call, in order. Resets `wakeup_fd`."""

@@ -6,17 +6,13 @@ import pytest
 
 from tests.golden.order import rounds, shards
 from tests.golden.stories import check_story
-from tests.sim.cluster.system import System
 
 STORIES = sorted(Path(__file__).parent.glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
 def test_story(path: Path) -> None:
-    try:
-        check_story(path, rounds.Story() if path.stem.startswith("rounds") else shards.Story())
-    finally:
-        System.shut_down()
+    check_story(path, rounds.Story() if path.stem.startswith("rounds") else shards.Story())
 
 
 def test_there_are_stories() -> None:

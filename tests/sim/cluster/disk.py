@@ -85,6 +85,9 @@ class SimulatedDisk(DiskThread[Any]):
             self._turn(self._poll())
             self._begin()
 
+    def close(self) -> None:
+        raise AssertionError("a real node was opened in a simulation; its descriptor would close another's file")
+
     def crash(self) -> None:
         """The write under way reaches the disk or not."""
         if self.process.rng.random() < 0.5:

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.sim.cluster.conftest import real_system_afterwards  # noqa: F401 - a fixture
 from tests.sim.cluster.test_topology import placed
 
 

@@ -1,1 +1,0 @@
-from tests.sim.cluster.conftest import real_system_afterwards  # noqa: F401
