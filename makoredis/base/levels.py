@@ -24,6 +24,8 @@ RESTORE: Final = 3
 """What a restore and an archiver need of a node beyond level 2."""
 CHANGE_FEED: Final = 3
 """Consumers of the change feed."""
+COLD_VALUES: Final = 3
+"""A leader says why it cannot send a value."""
 
 LEVEL_MAX: Final = 3
 """CONTRIBUTING.md says how to add a level."""

@@ -10,6 +10,7 @@ Whatever is in the way, on either side, the value is sent whole instead.
 
 from collections.abc import Callable, Collection, Container, Mapping
 
+from makoredis.base.errors import Unreadable
 from makoredis.cluster.node import Node
 from makoredis.data.effects import Effect
 from makoredis.data.encoding import decode_value, weight
@@ -101,7 +102,10 @@ class Borrowing:
         if not self._has_base(shard, since.epoch, since.base_ts):
             return False
         name, known_ts = (row.database, row.key), self.known_ts(shard)
-        stored = stored_in(self.shards.snapshot.local[shard].space, name)
+        try:
+            stored = stored_in(self.shards.snapshot.local[shard].space, name)
+        except Unreadable:
+            return False
         if stored is not None:
             values.rows[name] = stored
         values.changes += [effect for ts, effect in since.changes if ts > known_ts]

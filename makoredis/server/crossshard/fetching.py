@@ -12,8 +12,8 @@ from random import Random
 from typing import Final
 
 from makoredis.base import console
-from makoredis.base.errors import ClientError, Fatal
-from makoredis.base.record import wire_encode
+from makoredis.base.errors import ClientError, Fatal, Unreadable
+from makoredis.base.record import from_wire_text, wire_encode
 from makoredis.cluster.full_disk import refusal_for
 from makoredis.cluster.node import Node
 from makoredis.commands.search.questions import QUESTIONS
@@ -108,17 +108,22 @@ class Fetching:
             return False
         is_read = not request.is_write and not request.watches and snapshot.may_read(member.session)
         if is_read and snapshot.has(names) and (needs.walks is None or snapshot.has_all()):
-            self._try([member], names, self._of_snapshot(needs, names), lambda scratch: self.run(member, scratch))
-            member.ts = self.shards.snapshot.ts
-            return False
+            values = self._of_snapshot(needs, names)
+            if values is not None:
+                self._try([member], names, values, lambda scratch: self.run(member, scratch))
+                member.ts = self.shards.snapshot.ts
+                return False
         divided, member.table = divide(slots, names), slots.table
         member.divided = divided if needs.walks is None else {each: divided.get(each, []) for each in slots.shards}
         return True
 
-    def _of_snapshot(self, needs: Needs, names: list[Name]) -> Values:
-        """What a request reads. It must not be changed."""
+    def _of_snapshot(self, needs: Needs, names: list[Name]) -> Values | None:
+        """What a request reads. It must not be changed. None: a row is damaged here, so the leaders are asked."""
         snapshot = self.snapshot
-        values = Values({name: stored for name in names if (stored := snapshot.guess(name)) is not None})
+        try:
+            values = Values({name: stored for name in names if (stored := snapshot.value(name)) is not None})
+        except Unreadable:
+            return None
         if needs.walks is not None:
             views = [snapshot.view(shard) for shard in self.shards.snapshot.local]
             values.surveys = [survey(view, needs.walks, [*needs.ranges]) for view in views]
@@ -189,6 +194,9 @@ class Fetching:
         if b"" in results.values():
             return self._fail(group, None)
         first, surveys = group.members[0], {shard: decode_surveyed(results[shard]) for shard in sorted(results)}
+        for found in surveys.values():
+            if found.error:
+                return self._fail(group, ClientError(from_wire_text(found.error)))
         refusals = sorted({each.refusal for each in surveys.values() if each.refusal is not None})
         refusal = next(iter(refusals), None)
         if len(refusals) == 1:

@@ -171,8 +171,11 @@ class Execution:
     def _call_decided(self, request: Request, at: int, nanos: list[int]) -> bytes | None:
         access = self.access
         effect_count, undo_count, notice_count = len(access.effects), len(access.undo), len(access.notices)
+        error = INTERNAL_ERROR
         try:
             return self._call(request, at, nanos)
+        except Unreadable as damage:
+            error = reply_of(ClientError(f"ERR {damage}"), request.own_notes().errors)
         except (Fatal, ServerStops):
             raise
         except Exception:  # noqa: BLE001 - a command ends here: what it ran into must not end the node
@@ -181,7 +184,7 @@ class Execution:
         del access.notices[notice_count:], nanos[at:]
         nanos.append(0)
         self._select(request, at)
-        return encode(INTERNAL_ERROR, access.protocol)
+        return encode(error, access.protocol)
 
     def _begin(self, request: Request) -> list[int]:
         """Returns the list for the times of the request's commands."""

@@ -189,6 +189,8 @@ class Surveyed(Wire):
     delta: Delta | None = None
     ranges: list[Rows] = field(default_factory=list)
     """For each of `Fetch.ranges`."""
+    error: str = ""
+    """In place of all that: why a value on disk cannot be read."""
 
 
 Operation = RunPart | RunOnDefinitions | Fetch | Look | Expire | Nothing | Log | Administer

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from makoredis.base import console
 from makoredis.base.errors import ClientError, Fatal, Unreadable
+from makoredis.base.levels import COLD_VALUES
 from makoredis.base.record import changed, to_wire_text, wire_encode
 from makoredis.cluster.net.batch_messages import Result, Stop
 from makoredis.cluster.node import Node
@@ -115,6 +116,9 @@ class Performer:
             return results
         except Unreadable as damage:
             console.log("error", str(damage))
+            if type(operation) is Fetch and self.node.levels.active >= COLD_VALUES:
+                access.rollback()
+                return wire_encode(Surveyed([], error=to_wire_text(f"ERR {damage}")))
             error = self.handlers.stats.error_reply(ClientError(f"ERR {damage}"))
         except Fatal:
             raise
@@ -274,6 +278,8 @@ def look(handlers: Handlers, access: Access, operation: Look) -> Looked:
         looked = _look(handlers, access, operation)
     except ClientError as error:
         looked = Looked([], 0, to_wire_text(as_sent(error, operation.words).text))
+    except Unreadable as damage:
+        looked = Looked([], 0, to_wire_text(f"ERR {damage}"))
     return changed(looked, micros=int((perf_counter() - started) * 1e6))
 
 

@@ -7,7 +7,7 @@ session that has seen something newer, by a write or by a read at a leader, unti
 
 from collections.abc import Iterable
 
-from makoredis.base.errors import ClientError
+from makoredis.base.errors import ClientError, Unreadable
 from makoredis.cluster.node import Node
 from makoredis.data.access import Access
 from makoredis.server.execute.handlers import Handlers
@@ -89,6 +89,13 @@ class SnapshotReads:
         )
 
     def guess(self, name: Name) -> Stored | None:
+        """Like `value`, but nothing is known of one that cannot be read."""
+        try:
+            return self.value(name)
+        except Unreadable:
+            return None
+
+    def value(self, name: Name) -> Stored | None:
         """The value that a key had here of late, and its deadline. It has to be left as it is."""
         local = self.shards.snapshot.local.get(self.shards.slots.shard_of(name[1]))
         return None if local is None else stored_in(local.space, name)
