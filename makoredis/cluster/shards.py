@@ -191,6 +191,8 @@ class Shards:
         """What replicas that are gone have added to `version`."""
         self.resolve_after_us = RESOLVE_AFTER_US
         """For the participants of this node."""
+        self.hold: Callable[[Participant, Prepare], bool] | None = None
+        """While values may be on disk: whether a transaction has to wait for some, until `deliver`."""
         self.turn_began = 0.0
         """Monotonic seconds."""
         self._started_us = 0
@@ -467,8 +469,12 @@ class Shards:
         }
 
     def _to_shard(self, sender: NodeId, message: ToShard) -> None:
+        self.deliver(ShardId(message.shard), decode_shard_message(message.encoded))
+
+    def deliver(self, shard: ShardId, message: ShardMessage) -> None:
+        """A message for a shard's leader, of another node or one that was held."""
         self._is_stirred = True
-        self._for_shard(ShardId(message.shard), decode_shard_message(message.encoded))
+        self._for_shard(shard, message)
 
     def _from_shard(self, sender: NodeId, message: ToCoordinator) -> None:
         self.coordinator.step(decode_coordinator_message(message.encoded))
@@ -730,6 +736,9 @@ class Shards:
         replica = self.replicas.get(shard)
         participant = None if replica is None else replica.participant
         if replica is not None and participant is not None:
+            hold = self.hold
+            if hold is not None and type(message) is Prepare and hold(participant, message):
+                return
             self._refresh(replica)
             self._activate(replica)  # now, so that its entry is written together with those of the other participants
             if type(message) is Prepare and message.is_independent:

@@ -223,7 +223,7 @@ class Server(Stages):
         self.indexing = Indexing(node, self.clock, self.stats)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
         self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, clients)
-        self.prefetch = Prefetch(node, conditions, self.leader, self.reactor)
+        self.prefetch = Prefetch(node, conditions, self.router, self.reactor)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
         self.archives = Archives(node, self.reclaimer.request)

@@ -1,4 +1,7 @@
-"""Keeps a request at its leader while threads read its values from disk, so that other clients do not wait for that.
+"""Keeps work back while threads read its values from disk, so that other clients do not wait for that.
+
+What waits is a request at its leader, a READONLY request at its node, the `Prepare` of a transaction over several
+shards, as if the network had delayed it, and the snapshot before a transaction that a follower has to apply.
 
 Any command can read a value by itself (`Database.get`), so nothing depends on this for being right. Where rows come
 from the page cache that is several times cheaper, and it is done until a read is slow.
@@ -8,31 +11,44 @@ Writes of other nodes' clients wait here too while this node `holds_writes`.
 
 import os
 import select
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from operator import attrgetter
 from queue import SimpleQueue
 from threading import Thread
 from time import perf_counter
 
+from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.cold_rows import SHORT_BYTES_MAX, ColdRows
 from makoredis.commands.table import COMPARISONS
+from makoredis.data.effects import REPLACES_VALUE, Effect, MoveValue
 from makoredis.data.keyspace import Cold, Database, Keyspace
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import Value
-from makoredis.server.execute.leader import Batch, Leader
+from makoredis.server.execute.leader import Batch
+from makoredis.server.execute.operations import Fetch, RunPart, decode_operation
+from makoredis.server.execute.wire import requests_in
 from makoredis.server.lookup.keys import Name, names_of
 from makoredis.server.lookup.reach import EXEC, MULTI
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.request.pause import adds_data
+from makoredis.server.request.router import Router
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import Session, State
 from makoredis.server.state.conditions import Conditions
+from makoredis.txn.commit.messages import Prepare
+from makoredis.txn.shard.participant import Participant
+from makoredis.txn.state.replica import Replica
 
 THREADS = 8
 REQUEST_BYTES_MAX = 8 << 20
 """No more is read ahead for one request: it may stop between two commands."""
+FOLLOWER_READS_MAX = 256
+"""While so many values are being read, a follower looks no further ahead."""
 SLOW_SECONDS_MIN = 0.002
 SLOW_SHARE = 500
 SLOW_PERIOD_SECONDS_MAX = 60.0
@@ -87,6 +103,17 @@ class ReadThreads:
             self._done.popleft()()
 
 
+Place = tuple[Database, bytes]
+
+
+class _Wait:
+    """For some values."""
+
+    def __init__(self, then: Callable[[], None]) -> None:
+        self.then = then
+        self.lacking = 0
+
+
 class _Held:
     """One attempt of a request."""
 
@@ -95,8 +122,6 @@ class _Held:
         self.request = request
         self.term = term
         self.attempt = (request.sequence, request.attempt)
-        self.lacking = 0
-        """Values that are being read."""
 
     def is_wanted(self) -> bool:
         """A session of this node is its own request, and may have gone on to another attempt. The leader recognises a
@@ -108,25 +133,34 @@ class _Held:
 
 
 class Prefetch:
-    """For the shards that this node leads."""
+    """Of one node."""
 
-    def __init__(self, node: Node, conditions: Conditions, leader: Leader, reactor: Reactor) -> None:
+    def __init__(self, node: Node, conditions: Conditions, router: Router, reactor: Reactor) -> None:
         self._node = node
         self._conditions = conditions
-        self._leader = leader
+        self._router = router
+        self._leader = router.leader
         self._threads = ReadThreads(reactor)
         self.is_eager = False
         """Whether threads read every value that a request names, for tests."""
         self._slow_until = 0.0
-        self._reading: dict[tuple[ColdRows, bytes], list[_Held]] = {}
-        self.ready: list[_Held] = []
+        self._reading: dict[tuple[ColdRows, bytes], list[_Wait]] = {}
+        self._over: list[_Wait] = []
         """For `release`."""
+        self._ready: list[_Held] = []
+        self._followed: dict[int, int] = {}
+        """By shard, up to which entry a follower has looked ahead."""
+        self._unapplied: list[int] = []
+        """The timestamps of a follower's transactions whose values are being read."""
         self.writers: list[_Held] = []
         self._is_releasing = False
 
     def configure(self, *, is_used: bool, is_eager: bool) -> None:
         self.is_eager = is_eager
         self._leader.hold = self._hold if is_used else None
+        self._router.hold = self._hold_read if is_used else None
+        self._node.shards.hold = self._hold_prepare if is_used else None
+        self._node.shards.snapshot.hold = self._hold_snapshot if is_used else None
 
     def reading_count(self) -> int:
         return len(self._reading)
@@ -142,48 +176,91 @@ class Prefetch:
         replica = self._node.shards.replicas.get(batch.shard)
         if self._is_releasing or replica is None or replica.participant is None:
             return batch
-        bytes_min = 0 if self.is_eager or self._is_disk_slow() else SHORT_BYTES_MAX
         space, holds_writes = replica.participant.space, self._conditions.holds_writes
-        if not holds_writes and not any(each.cold_count and each.cold_size_max >= bytes_min for each in space.by_id):
+        if not holds_writes and not self._needs_threads(space):
             return batch
-        rest: list[Request] = []
+        databases, rest = space.databases, list[Request]()
         for request in batch.requests:
             if holds_writes and batch.node != self._node.shards.node and any(map(adds_data, request.routes)):
                 self.writers.append(_Held(batch, request, replica.term))
-            elif not self._read_ahead(space, bytes_min, batch, request, replica.term):
+            elif not _has_cold(space, request.names()) or not self._read_ahead(
+                ((databases[number], key) for number, key in _names_read(request)),
+                partial(self._ready.append, _Held(batch, request, replica.term)),
+            ):
                 rest.append(request)
         return batch.of(rest)
 
-    def _is_disk_slow(self) -> bool:
+    def _hold_read(self, session: Session) -> bool:
+        """Returns whether a READONLY session's request has to wait."""
+        shards = self._node.shards
+        spaces = {shard: each.space for shard, each in shards.snapshot.local.items() if self._needs_threads(each.space)}
+        found = ((spaces.get(shards.slots.shard_of(key)), number, key) for number, key in _names_read(session))
+        places = ((space.databases[number], key) for space, number, key in found if space is not None)
+        return bool(spaces) and self._read_ahead(places, partial(self._router.resume, session, session.sequence))
+
+    def _hold_prepare(self, participant: Participant, message: Prepare) -> bool:
+        """Returns whether it has to wait."""
+        part, space = message.part, participant.space
+        if self._is_releasing or message.id in participant.two_phase.prepared or not self._needs_threads(space):
+            return False
+        names = part.names or [(each.db, each.key) for each in part.locks if each.key is not None]
+        if not _has_cold(space, [name for name in names if name[0] != SLOT_TABLE_DB]):
+            return False
+        operation, read = decode_operation(part.operation), list[Name]()
+        if type(operation) is Fetch:
+            read = operation.keys
+        elif type(operation) is RunPart:
+            read = list(_names_read(requests_in(self._router.scripting, operation.batch)[0]))
+        places = ((space.databases[number], key) for number, key in read)
+        return self._read_ahead(places, partial(self._node.shards.deliver, ShardId(participant.shard), message))
+
+    def _hold_snapshot(self, ts: int) -> int:
+        """Returns how far the snapshot may go on the way to a timestamp."""
+        for shard, local in self._node.shards.snapshot.local.items():
+            if not isinstance(local, Replica) or not local.undecided or not self._needs_threads(local.space):
+                continue
+            seen, waiting = self._followed.get(shard, 0), local.undecided
+            for each in waiting[bisect_right(waiting, seen, key=attrgetter("index")) :]:
+                if each.index > seen and len(self._reading) >= FOLLOWER_READS_MAX:
+                    break
+                self._followed[shard] = seen = each.index
+                record = each.record
+                if self._read_ahead(_changed(local.space, record.effects), partial(self._let_apply, record.ts)):
+                    self._unapplied.append(record.ts)
+        return min(ts, min(self._unapplied) - 1) if self._unapplied else ts
+
+    def _let_apply(self, ts: int) -> None:
+        self._unapplied.remove(ts)
+        self._node.shards.stir()
+
+    def _bytes_min(self) -> int:
+        """Of a value that is worth a thread."""
         reads, now = self._node.keepers.cold_reads, self._node.shards.turn_began
         if reads.slow_seconds >= SLOW_SECONDS_MIN:
             self._slow_until = now + min(SLOW_PERIOD_SECONDS_MAX, SLOW_SHARE * reads.slow_seconds)
             reads.slow_seconds = 0.0
-        return now < self._slow_until
+        return 0 if self.is_eager or now < self._slow_until else SHORT_BYTES_MAX
 
-    def _read_ahead(self, space: Keyspace, bytes_min: int, batch: Batch, request: Request, term: int) -> bool:
-        """Returns whether the request has to wait."""
-        databases = space.databases
-        for number, key in request.names():
-            if type(databases[number].stored(key)) is Cold:
-                break
-        else:
-            return False
-        held, size = _Held(batch, request, term), 0
-        for number, key in _names_read(request):
-            database = databases[number]
+    def _needs_threads(self, space: Keyspace) -> bool:
+        bytes_min = self._bytes_min()
+        return any(each.cold_count and each.cold_size_max >= bytes_min for each in space.by_id)
+
+    def _read_ahead(self, places: Iterable[Place], then: Callable[[], None]) -> bool:
+        """Returns whether threads read any of these values. If so, `then` is called when they are done."""
+        wait, size, bytes_min = _Wait(then), 0, self._bytes_min()
+        for database, key in places:
             marker, rows = database.stored(key), database.cold
             if not isinstance(marker, Cold) or marker.size < bytes_min or not isinstance(rows, ColdRows):
                 continue
             if key not in rows.reading:
                 rows.reading.add(key)
                 self._threads.submit(partial(self._read, database, rows, key, marker))
-            self._reading.setdefault((rows, key), []).append(held)
-            held.lacking += 1
+            self._reading.setdefault((rows, key), []).append(wait)
+            wait.lacking += 1
             size += marker.size
             if size > REQUEST_BYTES_MAX:
                 break
-        return held.lacking > 0
+        return wait.lacking > 0
 
     def _read(self, database: Database, rows: ColdRows, key: bytes, marker: Cold) -> Callable[[], None]:
         """In a thread. If it fails, the command reads the row itself and reports that."""
@@ -198,16 +275,27 @@ class Prefetch:
         if value is not None and database.cold is rows and isinstance(database.stored(key), Cold):
             database.put(key, value)
             rows.note_loaded(key, value, seconds)
-        for held in self._reading.pop((rows, key)):
-            held.lacking -= 1
-            if not held.lacking:
-                self.ready.append(held)
+        for wait in self._reading.pop((rows, key)):
+            wait.lacking -= 1
+            if not wait.lacking:
+                self._over.append(wait)
 
     def release(self) -> None:
-        """Runs the requests that wait no longer; those of one batch together."""
-        if not self.ready and not self.writers:
+        """Goes on with what waits no longer."""
+        if not self._over and not self.writers:
             return
-        ready, self.ready = self.ready, []
+        over, self._over, self._is_releasing = self._over, [], True
+        try:
+            for wait in over:
+                wait.then()
+            self._run_ready()
+        finally:
+            self._is_releasing = False
+
+    def _run_ready(self) -> None:
+        """The requests of one batch run together."""
+        ready = self._ready.copy()
+        self._ready.clear()
         if self.writers and not self._conditions.holds_writes:
             ready, self.writers = ready + self.writers, []
         by_batch: dict[Batch, list[_Held]] = {}
@@ -222,11 +310,21 @@ class Prefetch:
                 for request in requests:
                     self._node.shards.turn_away(batch.ticket(request))
             elif requests:
-                self._is_releasing = True
-                try:
-                    self._leader.run(batch)
-                finally:
-                    self._is_releasing = False
+                self._leader.run(batch)
+
+
+def _has_cold(space: Keyspace, names: list[Name]) -> bool:
+    databases = space.databases
+    return any(type(databases[number].stored(key)) is Cold for number, key in names)
+
+
+def _changed(space: Keyspace, effects: list[Effect]) -> Iterator[Place]:
+    """The keys whose values these effects need."""
+    for effect in effects:
+        if isinstance(effect, MoveValue):
+            yield space.by_id[effect.source_db], effect.source
+        elif effect.key is not None and effect.db != SLOT_TABLE_DB and type(effect) not in REPLACES_VALUE:
+            yield space.by_id[effect.db], effect.key
 
 
 def _names_read(request: Request) -> Iterator[Name]:

@@ -95,6 +95,8 @@ class Router:
         self.slots = node.shards.slots
         self.scripting = leader.handlers.scripting
         self.paths = Paths(node, conditions, self.scripting, snapshot)
+        self.hold: Callable[[Session], bool] | None = None
+        """While values may be on disk: whether a READONLY session has to wait for some, until `resume`."""
         self._redirects_all = node.settings.redirects
         self._later: list[tuple[Session, Callable[[], None]]] = []
         """Requests that were redirected too often, and how each starts over."""
@@ -111,7 +113,11 @@ class Router:
         if is_rare or kinds & ANYWHERE or session.way or (kinds & SCRIPT and self.paths.is_careful(session)):
             if session.reads_here and kinds & BLOCKING and len(session.routes) == 1:
                 session.is_write = True  # a snapshot may lack what its leader has woken it for
-            self._take_path(session, self.paths.choose(session))
+            hold = self.hold
+            if hold is not None and session.reads_here and not kinds & BLOCKING and hold(session):
+                session.state = State.SCHEDULED
+            else:
+                self._take_path(session, self.paths.choose(session))
             return
         table = self.slots.table  # nothing but BATCH and AT_SHARDS is left to choose from
         shard = table.sole_shard or session.shard_in(table)
@@ -119,6 +125,12 @@ class Router:
             self.requests.queue(session, shard)
         else:
             self._schedule(session, must_fetch=False)
+
+    def resume(self, session: Session, sequence: int) -> None:
+        """Routes a request that was held, if its client still waits for it."""
+        if session.state is State.SCHEDULED and session.sequence == sequence:
+            session.state = State.IDLE
+            self._take_path(session, self.paths.choose(session))
 
     def start_command(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Starts one command as a request. MONITOR has been shown it."""

@@ -15,7 +15,7 @@ decided, so that a shard that is down costs the others neither memory nor checkp
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.shard.participant import Participant
@@ -51,6 +51,8 @@ class Snapshot:
         """Before this, keys may have been in a shard that is removed by now."""
         self.is_behind = False
         """Whether `advance` had more to show than what goes into one step."""
+        self.hold: Callable[[int], int] | None = None
+        """While values may be on disk: how far `advance` can go towards a timestamp without waiting for one."""
         self.patience_seconds = PATIENCE_SECONDS
         self._marks: deque[tuple[float, dict[int, int]]] = deque()
         """When the logs here were complete up to where."""
@@ -94,6 +96,9 @@ class Snapshot:
             if local.ts >= self.ts and not (self.absent and shard in self.absent):
                 members.append(local)
                 ts = min(ts, local.complete_to)
+        hold = self.hold
+        if hold is not None:
+            ts = hold(ts)
         if ts <= self.ts:
             return False
         step = ts
