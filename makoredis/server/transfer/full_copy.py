@@ -19,6 +19,7 @@ from itertools import count
 from tempfile import TemporaryFile
 from typing import IO, TypeVar
 
+from makoredis.base.ids import ShardId
 from makoredis.cluster.shards import Shards
 from makoredis.commands.arguments import DATABASE_OUT_OF_RANGE
 from makoredis.data.config import DataConfig
@@ -28,6 +29,7 @@ from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
 from makoredis.server.transfer.client_thread import ClientThread, Connection, Ends, checked
 from makoredis.server.transfer.large_values import LargeValue, holder
+from makoredis.txn.shard.participant import Participant
 from resp.replies import Error, Reply
 
 COPIES_MAX = 2
@@ -118,7 +120,10 @@ class FullCopy(ClientThread):
         for source in _libraries(here):
             writer.library(source)
         try:
-            for db in () if self.functions_only else database_sizes(here.ask):
+            databases = () if self.functions_only else database_sizes(here.ask)
+            if databases and reads_replica:
+                self._catch_up(here)
+            for db in databases:
                 for keys in self._keys(here, db):
                     large = self._in_loop(partial(self._large_keys, db, keys)) if reads_replica else []
                     done = {key for key in large if self._put_large(writer, here, db, key)}
@@ -147,6 +152,18 @@ class FullCopy(ClientThread):
             yield keys
             if cursor == b"0":
                 return
+
+    def _catch_up(self, here: Connection) -> None:
+        """The replicas here tell which values are large, so they must have what was written before the copy."""
+        (own_id,) = checked(here.ask([(b"CLIENT", b"ID")]))
+        assert isinstance(own_id, int)
+
+        def is_current() -> bool:
+            own, shards = self.clients.by_id.get(own_id), self.shards
+            held = [local for local in shards.snapshot.local.values() if shards.holds(ShardId(local.shard))]
+            return own is None or all(isinstance(local, Participant) or local.ts >= own.seen_ts for local in held)
+
+        self._wait_for(is_current)
 
     def _large_keys(self, db: int, keys: list[bytes]) -> list[bytes]:
         return [key for key in keys if holder(self.shards, db, key) is not None]
