@@ -284,6 +284,17 @@ def interrupt_after_a_batch(monkeypatch, interrupt):
     monkeypatch.setattr(Load, "_create", interrupted)
 
 
+@pytest.fixture
+def default_signals():
+    """A shell starts a background job with SIGINT ignored, and the tool leaves it so."""
+    handlers = {signal.SIGINT: signal.default_int_handler, signal.SIGTERM: signal.SIG_DFL}
+    before = {number: signal.signal(number, handler) for number, handler in handlers.items()}
+    yield
+    for number, handler in before.items():
+        signal.signal(number, handler)
+
+
+@pytest.mark.usefixtures("default_signals")
 @pytest.mark.parametrize("cause", [signal.SIGINT, signal.SIGTERM, "kill"])
 def test_an_interrupted_restore_says_so_and_can_be_repeated(node, file, monkeypatch, cause):
     node.client().mset(KEYS)
