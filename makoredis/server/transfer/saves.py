@@ -255,7 +255,8 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
     """Raises: OSError, also when the server has exited."""
     data, definitions = config.data, node.definitions()
     hashes = (value for _, _, value, _ in _entries(node) if isinstance(value, Hash))
-    with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+    mode = 0o600 if RedisFiles(path.parent, config.table).dump.exists() else 0o666  # `_install` copies that one's
+    with open(path, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
         writer = FileWriter(file, data, any(type_of(value, data) == HASH_DEADLINES for value in hashes))
         writer.aux(b"redis-ver", config.redis_version.encode())
         writer.aux(b"makoredis-ver", VERSION.encode())
