@@ -205,6 +205,28 @@ def test_the_command_prints_json_and_resumes(tmp_path, node, client):
     assert "is not a position" in (tmp_path / "log").read_text()
 
 
+def test_an_output_file_has_each_change_once_wherever_the_command_was_killed(tmp_path, node, client):
+    def run(key):
+        """Until it has printed a new key."""
+        with output.open("ab") as stdout, makoctl(tmp_path / "log", *words, stdout=stdout):
+            wait_for(file.exists, "the snapshot is complete")
+            early = file.read_bytes()
+            client.set(key, 1)
+            wait_for(lambda: f'"{key}"' in output.read_text(), "the change is printed")
+        return early
+
+    file, output = tmp_path / "position", tmp_path / "output"
+    words = ("-p", node.port, "changes", "--position-file", file, "--snapshot")
+    client.set("old", 1)
+    output.write_text('{"position":null,"time":"","commands":[["SET","old","1"]]}\n{"posi')  # within the snapshot
+    file.write_bytes(run("first"))  # before the position was stored
+    with output.open("a") as stdout:
+        stdout.write('{"position":"17')  # within a line
+    run("second")
+    keys = [command[1] for line in output.read_text().splitlines() for command in json.loads(line)["commands"]]
+    assert keys == ["old", "first", "second"]
+
+
 def test_refusals(db, node, client, second):
     with db.changes() as feed, makoredis.connect(f"redis://127.0.0.1:{second.port}") as other:
         with pytest.raises(makoredis.PositionLost, match=r"another cluster.*snapshot"):

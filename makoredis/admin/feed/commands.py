@@ -1,13 +1,16 @@
 """makoctl's commands on the change feed: `changes` and `serve-replicas`."""
 
 import argparse
+import fcntl
 import os
 import signal
+import stat
 import sys
 from base64 import b64encode
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from math import inf
+from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from threading import Thread
 
@@ -26,6 +29,8 @@ COMMANDS = ("changes", "serve-replicas")
 PASSWORD_VARIABLE = "MAKOREDIS_REPLICA_PASSWORD"
 REPLICA_VERSIONS = ("7.0", "7.2", "7.4", "8.0")
 IDLE_MS = 5000
+_LINE = b'{"position":'
+"""How each line begins. A word cannot contain it, because its quotes are escaped."""
 
 
 def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
@@ -86,20 +91,63 @@ def run(address: Address, options: argparse.Namespace) -> Outcome:
 
 
 def _print_changes(feed: Feed, options: argparse.Namespace) -> None:
-    """The file follows the output, so a kill repeats lines and loses none."""
+    """The position file follows the output, so a kill loses no line. An output file tells which ones not to repeat."""
     path = None if options.position_file is None else Path(options.position_file)
     after = options.after if path is None else _stored(path)
-    feed.start(after)
-    if after is None:
-        _print(feed.snapshot_changes() if options.snapshot else [Change(feed.position, feed.ts, [])])
-    feed.patience_seconds = inf
-    is_new = True
-    while True:
-        if path is not None and is_new:
+    is_file = path is not None and _appends_to_file()
+
+    def store() -> None:
+        if is_file:
+            os.fsync(sys.stdout.fileno())
+        if path is not None:
             replace_file(path, f"{feed.position}\n".encode())
-        changes = feed.poll()
-        _print(changes)
-        is_new = bool(changes)
+
+    feed.start(_resume_output(after) if is_file else after)
+    if after is None and options.snapshot:
+        _print(each for each in feed.snapshot_changes() if each.position is None)
+    store()
+    if after is None:
+        _print([Change(feed.position, feed.ts, [])])
+    feed.patience_seconds = inf
+    while True:
+        if changes := feed.poll():
+            _print(changes)
+            store()
+
+
+def _appends_to_file() -> bool:
+    descriptor = sys.stdout.fileno()
+    status = os.fstat(descriptor)
+    return stat.S_ISREG(status.st_mode) and (
+        bool(fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_APPEND)
+        or os.lseek(descriptor, 0, os.SEEK_CUR) == status.st_size
+    )
+
+
+def _resume_output(stored: str | None) -> str | None:
+    """Cuts an unfinished line or snapshot off the output file, and returns the position behind what remains."""
+    descriptor = sys.stdout.fileno()
+    if not os.fstat(descriptor).st_size:
+        return stored
+    try:
+        with open(f"/dev/fd/{descriptor}", "rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as text:
+            size, end = len(text), text.rfind(b"\n") + 1
+            last = text.rfind(_LINE + b'"', 0, end)
+            printed = "" if last < 0 else text[last + len(_LINE) + 1 : text.find(b'",', last)].decode("latin-1")
+            if stored is None and (snapshot := text.find(_LINE + b"null", last + 1, end)) >= 0:
+                size = snapshot
+            elif _LINE.startswith(text[end : end + len(_LINE)]):
+                size = end
+    except OSError as error:
+        report("warning", f"the output file cannot be read, so lines may be repeated: {error.strerror}")
+        return stored
+    if size < os.fstat(descriptor).st_size:
+        os.ftruncate(descriptor, size)
+        os.lseek(descriptor, size, os.SEEK_SET)
+    with suppress(ValueError):
+        if stored is not None and parse_position(printed)[1].history == parse_position(stored)[1].history:
+            return max(stored.strip(), printed)
+    return stored
 
 
 def _stored(path: Path) -> str | None:
