@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from collections import Counter
 from contextlib import closing
 from functools import partial
 
@@ -15,6 +16,7 @@ from makoredis.admin.loader.load import Load
 from makoredis.admin.replay import Replay
 from makoredis.admin.wire import Address, Refused, Wire
 from makoredis.storage.space import DISK_FREE_BYTES_MIN
+from resp.replies import Error
 from tests.cluster import every_type
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.processes import Cluster, wait_for
@@ -131,6 +133,8 @@ def test_values_in_pieces_equal_the_originals(node, file, monkeypatch):
     assert restore(node, file, "--match", "*")["keys"] == 0, "no piece is added to a key that is kept"
     assert not every_type.differences(expected, every_type.read_all(node))
     assert "rpush" in refusal(node, file, "--replace", *user(client, "~*", "+@all", "-rpush"))
+    restore(node, file, "--replace", *user(client, "~*", "+@all", "-llen", "-xlen"))
+    assert not every_type.differences(expected, every_type.read_all(node))
 
 
 # -- routes, rights and settings
@@ -235,16 +239,24 @@ def test_a_full_node_takes_back_its_backup(node, file, command):
     assert client.config_get("maxmemory") == {"maxmemory": str(4 << 20)}
 
 
-def test_a_full_cache_is_not_restored_into_evictions(node, file):
+def test_a_full_cache_takes_back_its_backup_and_reports_evictions(node, file):
     client = node.client()
     client.config_set("maxmemory", "4mb", "maxmemory-policy", "allkeys-lru")
     fill_up(client)
     back_up(node, file)
-    assert "set maxmemory-policy to noeviction meanwhile" in refusal(node, file, "--replace")
-    client.config_set("maxmemory-policy", "noeviction")
+    outcome = restore(node, file, "--replace")
+    assert "could evict keys" in outcome["warnings"][0] and "left out" not in str(outcome["warnings"])
+    assert client.dbsize() > outcome["keys"] / 2 > 500
+
+    client.flushall()
+    client.set("live", 1)
+    assert "set maxmemory-policy to noeviction meanwhile" in refusal(node, file, "--match", "*")
+    client.config_set("maxmemory", "2mb")
+    assert "raise maxmemory to" in refusal(node, file, "--replace")
+    client.config_set("maxmemory", "4mb", "maxmemory-policy", "noeviction")
     outcome = restore(node, file, "--replace")
     assert outcome["keys"] == client.dbsize() > 1000
-    assert "maxmemory-policy is left out" in outcome["warnings"][1]
+    assert "maxmemory-policy is left out" in outcome["warnings"][-1]
 
 
 def test_a_parameter_that_would_stop_the_target_is_left_out(node, file):
@@ -321,6 +333,36 @@ def test_a_restore_outlasts_a_failover_and_a_closed_connection(tmp_path, file, m
         restore(node, file, "--replace")
         client.config_set("request-timeout-ms", 30_000)
         assert strings(client) == KEYS
+
+
+@pytest.mark.parametrize("words", [["--replace"], ["--match", "*"]])
+def test_pieces_are_written_once_whatever_their_outcome(node, file, monkeypatch, words):
+    """The first attempts of each write get no reply, and have or have not been executed."""
+    client, ask_all, attempts = node.client(), Wire.ask_all, Counter()
+    client.rpush("list", *range(60))
+    for number in range(1, 9):
+        client.xadd("stream", {"f": number}, id=number)
+    expected = (client.lrange("list", 0, -1), client.xrange("stream"))
+    back_up(node, file)
+    client.flushall()
+
+    def unreliable(wire, batch):
+        writes = tuple(each for each in batch if each[0] in (b"RPUSH", b"XADD") or b"ABSTTL" in each)
+        attempts[writes] += 1
+        if not writes or (b"DISCARD",) in batch or attempts[writes] > 2:
+            return ask_all(wire, batch)
+        if attempts[writes] == 1:
+            return [ask_all(wire, batch[:1])[0], *(Error(b"UNKNOWN the leader has changed") for _ in batch[1:])]
+        ask_all(wire, batch)
+        raise Refused("the server has closed the connection")
+
+    monkeypatch.setattr(Wire, "ask_all", unreliable)
+    monkeypatch.setattr("makoredis.admin.loader.target.RETRY_SECONDS", 0)
+    monkeypatch.setattr(load, "WHOLE_BYTES_MAX", 0)
+    monkeypatch.setattr(load, "BATCH_KEYS", 3)
+    monkeypatch.setattr(requests, "PIECE_BYTES", 50)
+    assert restore(node, file, *words)["keys"] == 2
+    assert (client.lrange("list", 0, -1), client.xrange("stream")) == expected
 
 
 def test_an_import_finds_a_library_of_the_same_name_first(node, file, capsys):

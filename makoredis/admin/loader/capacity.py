@@ -85,26 +85,31 @@ class Capacity:
             return info_of(wire)
         return {}
 
+    def has(self, parameters: dict[str, str]) -> bool:
+        """Whether all nodes have these fields of INFO already."""
+        return all(parameters.items() <= node.info.items() for node in self._nodes)
+
     def least(self, field: str) -> int:
         return min(node.number(field) for node in self._nodes)
 
-    def shortage(self, sizes: Sizes, parameters: dict[str, str], *, flushes: bool) -> str:
+    def shortage(self, sizes: Sizes, parameters: dict[str, str], *, flushes: bool, may_evict: bool = False) -> str:
         """Why keys do not fit, with the remedy; empty if they do.
 
         Args:
             parameters: fields of INFO to assume in place of the nodes' own.
+            may_evict: whether keys that about fill a cache count as fitting.
         """
         memory_bytes, total = sizes.memory_bytes(), sum(sizes.slot_bytes)
         for node in self._nodes:
             if share := sum(sum(sizes.slot_bytes[run.start : run.stop]) for run in node.slots):
                 assumed = replace(node, info=node.info | parameters)
                 added = (sizes.key_bytes if node.info.get("cold_values") == "yes" else memory_bytes) * share // total
-                lack = self._memory_shortage(assumed, added, sizes, flushes=flushes)
+                lack = self._memory_shortage(assumed, added, sizes, flushes=flushes, may_evict=may_evict)
                 if lack := lack or self._disk_shortage(node, share):
                     return f"{node.name}{self._hint} {lack}"
         return ""
 
-    def _memory_shortage(self, node: Node, added: int, sizes: Sizes, *, flushes: bool) -> str:
+    def _memory_shortage(self, node: Node, added: int, sizes: Sizes, *, flushes: bool, may_evict: bool) -> str:
         used = node.number("used_memory") - node.number("mem_not_counted_for_evict")
         kept = STARTUP_BYTES if flushes else used
         limit, policy = node.number("maxmemory"), node.info.get("maxmemory_policy", "")
@@ -118,7 +123,10 @@ class Capacity:
         lack = f"{needs}, and its maxmemory is {size_text(limit)}"
         if kept + added > OVERCOMMIT * max(limit, used if flushes else 0):
             return f"{lack}; {wanted}"
-        if policy.startswith("allkeys") or (policy.startswith("volatile") and (sizes.has_deadlines or not flushes)):
+        evicts_any = policy.startswith("allkeys")
+        if may_evict and evicts_any:
+            return ""
+        if not may_evict and (evicts_any or (policy.startswith("volatile") and (sizes.has_deadlines or not flushes))):
             return f"{lack}, so it could evict keys; {wanted}, or set maxmemory-policy to noeviction meanwhile"
         return "" if self._target.facts else f"{lack}; {wanted}, or {ORDINARY_REMEDY}"
 

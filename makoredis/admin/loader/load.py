@@ -10,9 +10,9 @@ from functools import cached_property
 from itertools import islice
 
 from makoredis.admin.loader.capacity import Capacity
-from makoredis.admin.loader.requests import NOT_REPEATABLE, content_bytes, requests_of
+from makoredis.admin.loader.requests import content_bytes, requests_of
 from makoredis.admin.loader.sizes import Sizes
-from makoredis.admin.loader.target import ORDINARY_REMEDY, Request, Target
+from makoredis.admin.loader.target import APPENDS, ORDINARY_REMEDY, Request, Target
 from makoredis.admin.progress import Progress
 from makoredis.admin.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
 from makoredis.data.rdb.file import Entry
@@ -53,6 +53,8 @@ class Load:
         self.first_present: Entry | None = None
         self.written = 0
         self.sizes = Sizes()
+        self.eviction_warning = ""
+        """Set by `check` if the keys fill a flushed cache, which may then evict some."""
         self._existing = existing
         self._is_restricted = bool(target.facts.get("is_restricted", True))
         self._databases: set[int] = set()
@@ -60,6 +62,8 @@ class Load:
         self._largest: Words = ()
         """The request; its words are kept only for an ordinary client."""
         self._largest_bytes = BATCH_BYTES
+        self._new_in_pieces: set[tuple[int, bytes]] = set()
+        """Keys that the target lacked. If one exists when its RESTORE is repeated, the first attempt has created it."""
         self._skipped: tuple[int, bytes] | None = None
         """The last key that was kept, whose pieces must not be added to it."""
 
@@ -97,6 +101,8 @@ class Load:
                     self.first_present = self.first_present or entry
                 else:
                     self.sizes.add(slot, entry.key, entry.value, entry.deadline_ms)
+                    if self._existing is Existing.KEPT and self._is_split(entry.value):
+                        self._new_in_pieces.add((entry.db, entry.key))
             self.total += len(batch)
 
     def _check_database(self, db: int) -> None:
@@ -141,8 +147,11 @@ class Load:
                 f"and client-query-buffer-limit above that, or {ORDINARY_REMEDY}"
             ) from None
         capacity = Capacity(target)
-        if shortage := capacity.shortage(self.sizes, {}, flushes=self._existing is Existing.FLUSHED):
-            raise Failed(shortage)
+        flushes = self._existing is Existing.FLUSHED
+        if shortage := capacity.shortage(self.sizes, {}, flushes=flushes):
+            if not flushes or capacity.shortage(self.sizes, {}, flushes=True, may_evict=True):
+                raise Failed(shortage)
+            self.eviction_warning = shortage
         self._probe_leaders(capacity)
         return capacity
 
@@ -165,7 +174,7 @@ class Load:
                 if batch[0][1][0] == b"RESTORE":
                     self._create(batch)
                 elif (batch[0][0], batch[0][1][1]) != self._skipped:
-                    send = self.target.send_once if batch[0][1][0] in NOT_REPEATABLE else self.target.send
+                    send = self.target.append if batch[0][1][0] in APPENDS else self.target.send
                     for request, reply in zip(batch, send(batch)):
                         self._check_reply(request, reply)
                 progress.show(self.written, f"{self.written:,} keys written")
@@ -178,10 +187,11 @@ class Load:
         replies = self.target.send([(db, (*words, b"REPLACE")) for db, words in batch] if replaces else batch)
         for (db, words), reply in zip(batch, replies):
             is_taken = isinstance(reply, Error) and reply.text.startswith(b"BUSYKEY")
-            if is_taken and self._existing is Existing.KEPT:
+            is_own = is_taken and self.target.retries > retries  # its first attempt has created it
+            if is_taken and self._existing is Existing.KEPT and not (is_own and (db, words[1]) in self._new_in_pieces):
                 self._skipped = (db, words[1])
                 continue
-            if not (is_taken and self.target.retries > retries):  # its first attempt has created it
+            if not is_own:
                 self._check_reply((db, words), reply)
             self.written += 1
 

@@ -16,7 +16,6 @@ from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Strea
 from makoredis.data.values.stream import id_text
 
 PIECE_BYTES = 256 << 10
-NOT_REPEATABLE = (b"RPUSH", b"XADD")
 _ELEMENT_BYTES = 8
 """About what framing adds to an element."""
 _CONFIG = DataConfig()

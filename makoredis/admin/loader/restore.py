@@ -144,6 +144,8 @@ class Restore:
         capacity = self._load.check([*self._before, *commands])
         if not capacity.is_known:
             self._warnings.append("the target's memory and disk space are not checked, because INFO was refused")
+        if self._load.eviction_warning:
+            self._warnings.append(self._load.eviction_warning)
         if commands:
             settings.check_transactions(self._target)
         for key, reason in settings.unsuitable(self._settings, capacity, self._load.sizes).items():
@@ -188,7 +190,11 @@ class Restore:
         for (number, minute), count in self._deadlines.items():
             lasting[number] += count if not minute or minute * MINUTE_MS > later_ms else 0
         if missing := (lasting - Counter(database_sizes(self._target.wire()))).total():
-            raise Failed(f"{missing:,} restored keys are gone: a client deleted them, or maxmemory is too low")
+            text = f"{missing:,} restored keys are gone: a client deleted them, or maxmemory is too low"
+            if not self._load.eviction_warning:
+                raise Failed(text)
+            self._warnings.append(text)
+            print(f"makoctl: warning: {text}", file=sys.stderr, flush=True)
 
     def outcome(self) -> dict[str, Any]:
         """The counts for `--json`."""

@@ -34,7 +34,7 @@ def unsuitable(entries: Entries, capacity: Capacity, sizes: Sizes) -> dict[bytes
     values = {key: value[0].decode("latin-1") for key, value in entries.items() if value and not key.startswith(USER)}
     reasons: dict[bytes, str] = {}
     memory = {field: values[key] for key, field in _OF_MEMORY.items() if key in values}
-    if memory and capacity.shortage(sizes, memory, flushes=True):
+    if not capacity.has(memory) and capacity.shortage(sizes, memory, flushes=True):
         reasons |= {key: "the restored keys might not fit" for key in _OF_MEMORY if key in values}
     if capacity.followers is not None and int(values.get(b"min-replicas-to-write", 0)) > capacity.followers:
         reasons[b"min-replicas-to-write"] = "the target has too few replicas"

@@ -7,7 +7,8 @@ first pass meet an ordinary client's limits.
 
 import time
 from collections.abc import Sequence
-from typing import Any
+from contextlib import suppress
+from typing import Any, cast
 
 from makoredis.admin.wire import Address, Failed, Refused, Wire, Words, ask_in_databases, error_text, plain
 from resp.replies import Error, Reply
@@ -16,6 +17,8 @@ PATIENCE_SECONDS = 30.0
 RETRY_SECONDS = 0.2
 _TRANSIENT = (b"CLUSTERDOWN", b"TRYAGAIN", b"UNKNOWN", b"LOADING", b"BUSY ", b"OOM")
 """Flushed keys count against `maxmemory` for a moment."""
+APPENDS = {b"RPUSH": b"LLEN", b"XADD": b"XLEN"}
+"""Commands that must not take effect twice, each with the one that tells whether it has."""
 ORDINARY_REMEDY = "use a user with +mako|restore on a current makoredis"
 
 Request = tuple[int, Words]
@@ -81,9 +84,38 @@ class Target:
                 replies[at] = reply
         return replies
 
-    def send_once(self, requests: list[Request]) -> list[Reply]:
-        """Sends commands that must not be repeated. Raises: Refused."""
-        return ask_in_databases(self._wire, requests)
+    def append(self, requests: list[Request]) -> list[Reply]:
+        """Sends `APPENDS` to one key, and repeats them after a failover unless its length shows that they arrived.
+
+        Each attempt is a transaction that watches the key, so of two that overlap only one takes effect. A user who
+        may not send that gets one plain attempt.
+
+        Returns: no replies if they were lost. Raises: Refused.
+        """
+        db, (name, key, *_) = requests[0]
+        added = len(requests) if name == b"XADD" else sum(len(words) - 2 for _, words in requests)
+        multi, execute = (db, (b"MULTI",)), (db, (b"EXEC",))
+        deadline, before = time.monotonic() + self._patience_seconds, None
+        while True:
+            looks = self._exchange([multi, execute, (db, (b"WATCH", key)), (db, (APPENDS[name], key))])
+            outcome = next((each for each in looks if isinstance(each, Error)), None)
+            if outcome is None and before in (None, looks[-1]):
+                before = looks[-1]
+                with suppress(Refused):  # the next look connects again
+                    *queued, outcome = ask_in_databases(self._wire, [multi, *requests, execute])
+                    outcome = next((each for each in queued if isinstance(each, Error)), outcome)
+                if isinstance(outcome, list):
+                    return outcome
+            elif not _is_transient(outcome):
+                self._exchange([multi, execute])  # it ends the watch
+                if before is None:
+                    return ask_in_databases(self._wire, requests)
+                if outcome is None:
+                    has_arrived = looks[-1] == cast(int, before) + added
+                    return [] if has_arrived else [Error(b"a client has changed it before it was complete")]
+            if time.monotonic() >= deadline or not (outcome is None or _is_transient(outcome)):
+                return [outcome or Error(b"UNKNOWN a piece of the value was not confirmed")]
+            time.sleep(RETRY_SECONDS)
 
     def ask(self, *words: bytes) -> Reply:
         """One command that may be repeated. Raises: Refused, also for an error reply."""
