@@ -98,7 +98,7 @@ class Target:
         deadline, before = time.monotonic() + self._patience_seconds, None
         while True:
             looks = self._exchange([multi, execute, (db, (b"WATCH", key)), (db, (APPENDS[name], key))])
-            outcome = next((each for each in looks if isinstance(each, Error)), None)
+            outcome: Reply = next((each for each in looks if isinstance(each, Error)), None)
             if outcome is None and before in (None, looks[-1]):
                 before = looks[-1]
                 with suppress(Refused):  # the next look connects again
