@@ -10,6 +10,7 @@ from random import Random
 import pytest
 import redis
 
+from makoredis.admin.feed.commands import REPLICA_VERSIONS
 from tests.certificates import Authority
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, mark
@@ -19,6 +20,7 @@ from tests.cluster.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.test_backup import LIBRARY
 from tests.compat.test_rdb_tool import real_server
 from tests.compat.test_replay_every_write import Maker, run_some, write_commands
+from tests.compat.versions import ON_THE_PATH
 from tools.ports import free_ports
 
 pytestmark = pytest.mark.redis
@@ -81,26 +83,31 @@ def run_random_commands(replica, node, seed, between=lambda: None, only=""):
 
 
 @pytest.fixture
-def without_field_deadlines(monkeypatch):
+def own_version(monkeypatch):
+    """The option for the Redis on the PATH. The commands have deadlines of fields only if that takes them."""
     from tests.compat import test_replay_every_write as module
 
-    monkeypatch.setattr(module, "START", [line for line in module.START if not line.startswith("HPEXPIRE")])
+    version = max(each for each in REPLICA_VERSIONS if each <= "{}.{}".format(*ON_THE_PATH))
+    if version < "7.4":
+        monkeypatch.setattr(module, "START", [line for line in module.START if not line.startswith("HPEXPIRE")])
+    return "--replica-version", version
 
 
-@pytest.mark.usefixtures("without_field_deadlines")
 @pytest.mark.parametrize(("seed", "only"), [(0, INDIRECT), *(pytest.param(n, "", marks=LONG) for n in (1, 2))])
-def test_every_write_command(tmp_path, node, seed, only):
-    with serving(tmp_path, node) as master, real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+def test_every_write_command(tmp_path, node, own_version, seed, only):
+    with (
+        serving(tmp_path, node, *own_version) as master,
+        real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica,
+    ):
         check_equal(replica, node)
         run_random_commands(replica, node, seed, only=only)
         assert master.output().count("full resynchronization") == 1
 
 
 @LONG
-@pytest.mark.usefixtures("without_field_deadlines")
-def test_every_write_command_under_kills_resharding_and_broken_links(tmp_path):
+def test_every_write_command_under_kills_resharding_and_broken_links(tmp_path, own_version):
     rng = Random(1)
-    with Cluster(tmp_path, **SETTINGS).start() as cluster, serving(tmp_path, cluster[2]) as master:
+    with Cluster(tmp_path, **SETTINGS).start() as cluster, serving(tmp_path, cluster[2], *own_version) as master:
         steps = iter([("add-shard",), ("reshard", 0, 9000, 4), ("remove-shard", 2)])
 
         def disturb():
@@ -207,3 +214,25 @@ def test_what_the_replica_cannot_take_is_never_skipped_in_silence(tmp_path, node
                 else:
                     assert master.wait(WAIT_SECONDS) == 1
                     assert re.search(r"b'(document|fields)': Redis 7.0 cannot take .*--skip-uns", master.output())
+
+
+@pytest.mark.skipif(ON_THE_PATH < (7, 4), reason="needs Redis 7.4 or later on the PATH")
+def test_a_newer_replica_gets_what_its_version_adds(tmp_path, node, own_version):
+    """Of the modules' types, every build of Redis 8 has vector sets."""
+
+    def write(key):
+        client.execute_command("HSETEX", key, "EX", 9999, "FIELDS", 2, "a", 1, "b", 2)
+        client.execute_command("HPERSIST", key, "FIELDS", 1, "b")
+        client.hincrby(key, "a", 1)
+        if ON_THE_PATH >= (8, 0):
+            client.execute_command("VADD", f"{key}:vectors", "VALUES", 3, 1, 2, 3, "a", "SETATTR", '{"x":1}')
+            client.execute_command("VADD", f"{key}:vectors", "VALUES", 3, 0.1, -2, 7, "b")
+            client.execute_command("VREM", f"{key}:vectors", "b")
+            client.copy(f"{key}:vectors", f"{key}:copy")
+
+    with node.client() as client, serving(tmp_path, node, *own_version) as master:
+        write("in the file")
+        with real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica:
+            check_equal(replica, node)
+            write("in the stream")
+            check_equal(replica, node)

@@ -19,7 +19,8 @@ def _program_on_the_path() -> str:
 
 
 _PROGRAM = _program_on_the_path()
-IS_OLDER = tuple(map(int, re.findall(r"v=(\d+)\.(\d+)", _PROGRAM)[0])) < MAKOREDIS
+ON_THE_PATH = tuple(map(int, re.findall(r"v=(\d+)\.(\d+)", _PROGRAM)[0]))
+IS_OLDER = ON_THE_PATH < MAKOREDIS
 
 _TEXTS = (
     (re.compile(rb"NOPERM [^\r\n]*"), b"NOPERM"),
