@@ -91,28 +91,49 @@ class TrackingTable:
 
     # -- what is read
 
+    def asks_request(self, session: Session) -> None:
+        """`asks` for a session's request, in which each step may have its own CLIENT CACHING."""
+        tracking, routes, asides = _wishes(session), session.routes, session.asides or {}
+        cached: list[bool] = []
+        while (at := len(cached)) < len(routes):
+            words = [argv[2] for route, argv in asides.get(at, ()) if route.name == "CLIENT|CACHING"]
+            cached += [tracking.caches(words)] * (session.step_end(at) - at)
+        on_keys = [at for at, route in enumerate(routes) if route.is_on_keys()]
+        self.asks(session, [(routes[at], session.commands[at]) for at in on_keys], [cached[at] for at in on_keys])
+
     def asks(
-        self, session: Session, commands: Sequence[tuple[Route, Sequence[bytes]]], *, is_retry: bool = False
+        self,
+        session: Session,
+        commands: Sequence[tuple[Route, Sequence[bytes]]],
+        cached: Sequence[bool] = (),
+        *,
+        is_retry: bool = False,
     ) -> None:
         """Notes what a client is about to be answered. The commands take effect together, so the change of a key that
-        they also read has the timestamp of that read."""
+        they also read has the timestamp of that read.
+
+        Args:
+            cached: by command, whether the client may keep what it reads; empty: as its mode says now.
+        """
         tracking = _wishes(session)
         if is_retry:  # a blocking command's last attempt gave the client nothing to keep
             self._forget_keys(session, tracking.provisional)
         tracking.provisional = []
         tracking.reading, tracking.stale, tracking.reread, tracking.reread_ts = {}, set(), set(), 0
         tracking.may_change, tracking.meanwhile = False, {}
-        tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, tracking.caches()
+        tracking.script_reads, tracking.is_alone, tracking.is_cached = set(), len(commands) == 1, False
         tracking.written = _written_by(commands)
-        if not tracking.is_cached:
+        cached = cached or [tracking.caches()] * len(commands)
+        if not any(cached):
             return
-        for route, argv in commands:
+        for (route, argv), is_cached in zip(commands, cached):
+            tracking.is_cached |= is_cached and route.runs_scripts
             may_change = route.is_write or (route.runs_scripts and "readonly" not in route.row.flags)
             tracking.may_change |= may_change
             if may_change and route.runs_scripts:
                 tracking.stale.update(tracking.reading)  # it need not name what it changes
             if route.row.group == "scripting" or "readonly" in route.row.flags:
-                for key in route.row.keys(argv):
+                for key in route.row.keys(argv) if is_cached else ():
                     self._note_asked(session, key)
             elif route.is_write and tracking.reading:
                 written = tracking.reading.keys() & (route.row.keys(argv) if route.row.key_specs else tracking.reading)

@@ -1,7 +1,8 @@
 """Makes a session's next request of the commands that it has sent.
 
 A request takes as many whole steps as its limits allow, whichever shards they are for, so a pipeline waits for the disk
-once. It begins and ends with a step on keys: this node answers the others at once.
+once. It begins and ends with a step on keys: this node answers the others at once. CLIENT REPLY and CLIENT CACHING
+before a step are set aside, and run when the request is answered (`Session.asides`).
 """
 
 from typing import Final
@@ -27,12 +28,13 @@ from makoredis.server.lookup.reach import (
     WATCH,
 )
 from makoredis.server.lookup.routes import Route, Routes
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.session import Asides, Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.txn.commit.messages import WatchedKey
 
 _WITHOUT_KEYS: Final = KEYLESS | SELECT | BETWEEN | UNWATCH | MULTI | EXEC
 _NOT_IN_BLOCKS: Final = MULTI | WATCH | UNWATCH | SELECT | BETWEEN
+_ASIDES: Final = frozenset(("CLIENT|REPLY", "CLIENT|CACHING"))
 
 
 class Cutter:
@@ -54,6 +56,7 @@ class Cutter:
         end = min(len(commands), first + COMMANDS_MAX)
         count = size = 0
         is_in_block = has_keys = False
+        asides: Asides | None = None
         for at in range(first, end):
             argv = commands[at]
             route = direct.get(argv[0])
@@ -62,7 +65,11 @@ class Cutter:
             if route is None or not route.accepts(len(argv)):
                 break
             kind = route.kind
-            if kind and not self._may_join(session, route, argv, is_first=at == first, is_in_block=is_in_block):
+            if kind == OTHER and not is_in_block and self._is_aside(session, route, argv):
+                asides = {} if asides is None else asides
+                asides.setdefault(len(routes), []).append((route, argv))
+                continue
+            if kind and not self._may_join(session, route, argv, is_first=len(routes) == 0, is_in_block=is_in_block):
                 break
             if kind == SCRIPT and end - first == 1 and self.conditions.monitors.sessions:
                 break  # the dispatcher shows it at once, so that a script that never ends is seen
@@ -70,7 +77,7 @@ class Cutter:
                 break  # `Transactions` looks for a record if the watch fails
             if session.is_special and not self._is_permitted(session, route, argv):
                 break
-            if self.conditions.is_special and self._is_refused(route, argv, is_in_block=is_in_block):
+            if self.conditions.is_special and self._is_refused(session, route, argv, is_in_block=is_in_block):
                 break
             if end - first > 1:
                 for word in argv:
@@ -86,12 +93,19 @@ class Cutter:
                     break
             elif not is_in_block and not count:
                 break
-        if count:
-            taken = commands if count == len(commands) else commands[first : first + count]
-            session.set_commands(routes if count == len(routes) else routes[:count], taken)
-            if session.kinds & (SELECT | EXEC):
-                _note_context(session)
-        return count
+        if not count:
+            return 0
+        if asides is None:
+            taken, used = commands if count == len(commands) else commands[first : first + count], count
+        else:
+            taken, used = _set_aside(session, asides, commands, first, count)
+        session.set_commands(routes if count == len(routes) else routes[:count], taken)
+        if session.kinds & (SELECT | EXEC):
+            _note_context(session)
+        return used
+
+    def _is_aside(self, session: Session, route: Route, argv: list[bytes]) -> bool:
+        return route.name in _ASIDES and self._is_permitted(session, route, argv)
 
     def _may_join(
         self, session: Session, route: Route, argv: list[bytes], *, is_first: bool, is_in_block: bool
@@ -112,14 +126,17 @@ class Cutter:
             return self.slots.table.sole_shard != 0 and not (session.reads_here or self.conditions.redirects(session))
         return kind != SELECT or _database_of(route, argv) >= 0
 
-    def _is_refused(self, route: Route, argv: list[bytes], *, is_in_block: bool) -> bool:
+    def _is_refused(self, session: Session, route: Route, argv: list[bytes], *, is_in_block: bool) -> bool:
         """Whether the dispatcher may refuse a command for lack of memory, disk or replicas."""
+        refusal = self.conditions.write_refusal(route, argv)
+        if session.ignores_maxmemory:
+            return refusal is not None and refusal is not self.conditions.out_of_memory_error
         if is_in_block and route.kind != EXEC and self.conditions.lacks_memory(route.row, argv):
             return True
-        return self.conditions.write_refusal(route, argv) is not None
+        return refusal is not None
 
     def _is_permitted(self, session: Session, route: Route, argv: list[bytes]) -> bool:
-        """CLIENT CACHING is about one command, which the dispatcher takes by itself."""
+        """If the dispatcher has taken CLIENT CACHING, it takes the command that this is about too."""
         if session.tracking is not None and (session.tracking.is_caching or route.kind == BLOCKING):
             return False
         return not session.is_restricted() or self.acl.permits(session, route.row, argv)
@@ -127,6 +144,19 @@ class Cutter:
 
 def watches_of(session: Session) -> list[WatchedKey]:
     return [WatchedKey(number, key, ts) for (number, key), ts in session.watch_marks.items()]
+
+
+def _set_aside(
+    session: Session, asides: Asides, commands: list[list[bytes]], first: int, count: int
+) -> tuple[list[list[bytes]], int]:
+    """Gives a request its asides. Returns its other commands, and how many there are of both."""
+    session.asides = {at: each for at, each in asides.items() if at < count}
+    taken, position = list[list[bytes]](), first
+    for at in range(count):
+        position += len(asides.get(at, ()))
+        taken.append(commands[position])
+        position += 1
+    return taken, position - first
 
 
 def _note_context(session: Session) -> None:

@@ -134,7 +134,7 @@ class Dispatcher:
                 refusal = ClientError(f"EXECABORT Transaction discarded because of: {reason}")
                 session.leave_transaction()
             session.answer(self.stats.error_reply(refusal))
-            self.after_reply(session)
+            session.end_command()
             return
         assert route is not None
         if session.multi is not None and route.name not in _NOT_QUEUED:
@@ -153,7 +153,7 @@ class Dispatcher:
             return
         session.reply_mode_waiting = session.reply_mode
         self.call(session, route, argv)
-        self.after_reply(session)
+        session.end_command()
         if session.tracking is not None and session.multi is None and not route.name.startswith("CLIENT|"):
             session.tracking.is_caching = False
 
@@ -233,14 +233,6 @@ class Dispatcher:
         assert session.multi is not None
         session.multi.append((route, argv))
         session.answer(QUEUED)
-
-    def after_reply(self, session: Session) -> None:
-        """CLIENT REPLY SKIP is about one request."""
-        if session.reply_mode == "skip":
-            session.reply_mode = ""
-            session.refresh_special()
-        elif session.reply_mode == "skip_next":
-            session.reply_mode = "skip"
 
     def call(self, session: Session, route: Route, argv: list[bytes]) -> None:
         """Runs a request and sends its reply, with all that is common to every command."""

@@ -35,7 +35,7 @@ from makoredis.server.lookup.reach import (
     UNWATCH,
     WATCH,
 )
-from makoredis.server.lookup.routes import Route
+from makoredis.server.lookup.routes import NO_REPLY, Route
 from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.request.accounts import Accounts
 from makoredis.server.request.in_flight import Requests
@@ -43,13 +43,14 @@ from makoredis.server.request.metadata import Metadata
 from makoredis.server.request.paths import ANYWHERE, Path, Paths
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.request import ALONE, FETCHED, PARKED, SHARED, SIGNED, WHOLE, Request
-from makoredis.server.sessions.session import Errand, Session, State
+from makoredis.server.sessions.session import Asides, Errand, Session, State
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.outage import UNKNOWN_OUTCOME
 from makoredis.txn.commit.coordinated import Finished, Verdict
 from makoredis.txn.commit.messages import Part
 from makoredis.txn.shard.output import Reply
 from makoredis.txn.shard.slot_routing import decode_moved, is_moved
+from resp.decode import split_array
 from resp.encode import encode
 from resp.replies import Error
 
@@ -164,8 +165,7 @@ class Router:
         """Tells the tracking table what a client is about to read, once it is known which commands are its request."""
         if session.tracking is not None and session.then is None and not session.is_noted:
             session.is_noted = True
-            commands = zip(session.routes, session.commands)
-            self.tracking.asks(session, [each for each in commands if each[0].is_on_keys()])
+            self.tracking.asks_request(session)
 
     def _schedule(self, session: Session, *, must_fetch: bool) -> None:
         """Hands a request to the scheduler, or as much of it as may be one transaction over several shards."""
@@ -275,7 +275,27 @@ class Router:
             session.cut_max = min(2 * count, COMMANDS_MAX)
         if count:
             session.judge_answers(len(replies), count)
+        if session.asides is not None:
+            replies = self._run_asides(session, session.asides)
         self.clients.reply(session, replies, self._now)
+
+    def _run_asides(self, session: Session, asides: Asides) -> bytes:
+        """Runs an answered request's CLIENT REPLY and CLIENT CACHING. Returns the replies that its client wants."""
+        wanted: list[bytes] = []
+        for at, data in enumerate(split_array(b"*%d\r\n%b" % (session.count, session.replies))):
+            for route, argv in asides.get(at, []):
+                reply = self.leader.handlers.call_own(session, route, argv)
+                self.accounts.count(session, route, argv, 0)
+                if reply is not NO_REPLY and session.reply_mode not in ("off", "skip"):
+                    wanted.append(encode(reply, session.protocol))
+                session.end_command()
+            if session.reply_mode not in ("off", "skip"):
+                wanted.append(data)
+            session.end_command()
+        if session.tracking is not None:
+            session.tracking.is_caching = False
+        session.is_silent = False
+        return b"".join(wanted)
 
     def _awaits_tries(self, session: Session) -> bool:
         """Has a request wait until the clients that it may have woken have tried their commands, as a leader's batch
@@ -305,6 +325,8 @@ class Router:
         if is_shown and not session.kinds & _ON_CONNECTION and not session.watches and session.tracking is None:
             return
         for at in range(session.count):
+            for route, argv in [] if is_shown or session.asides is None else session.asides.get(at, []):
+                monitors.feed(session, route.row, argv)
             route, argv = session.routes[at], session.commands[at]
             if route.kind == SELECT:
                 session.database = session.context_at(at + 1)[0]

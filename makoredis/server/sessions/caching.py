@@ -1,5 +1,6 @@
 """The CLIENT TRACKING state of one session. The table of all tracked keys is in `tracking`."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 
@@ -37,18 +38,19 @@ class Tracking:
     is_alone: bool = False
     """Whether the request is one command."""
     is_cached: bool = False
-    """Whether the client may cache the request at all."""
+    """Whether the client may cache what the request's scripts read."""
 
     written: list[bytes] | None = field(default_factory=list)
     """The keys that the request may change; None: any."""
     awaited_ts: int = 0
     """The request's reply waits until the changes up to here have been announced; 0: it does not."""
 
-    def caches(self) -> bool:
-        """Whether the client may keep what the present request reads."""
-        if self.is_broadcast or (self.opts_in and not self.is_caching):
+    def caches(self, words: Sequence[bytes] = ()) -> bool:
+        """Whether the client may keep what its next command reads, after a CLIENT CACHING with each of these words."""
+        is_caching = self.is_caching or (b"yes" if self.opts_in else b"no") in [word.lower() for word in words]
+        if self.is_broadcast or (self.opts_in and not is_caching):
             return False
-        return not (self.opts_out and self.is_caching)
+        return not (self.opts_out and is_caching)
 
     def rereads(self, key: bytes, ts: int) -> bool:
         """Whether the request with this timestamp has read a key behind all its changes of that."""

@@ -35,6 +35,8 @@ REMOTE_BYTES_AT_FIRST: Final = 128 * 1024
 INTERNAL = "internal"
 """The address of a session of the server's own."""
 
+Asides = dict[int, list[tuple[Route, list[bytes]]]]
+
 
 class Wait(Enum):
     """What keeps a session from running its next command."""
@@ -136,6 +138,8 @@ class Session(Request):
         """Gets the seconds that the request has taken, for the choice of the fast path."""
         self.needs_caller = False
         """Whether the request has to run on this node, whatever its commands are."""
+        self.asides: Asides | None = None
+        """By position, the CLIENT REPLY and CLIENT CACHING that came before a command. No leader sees them."""
         self.is_shown = False
         """Whether MONITOR has been shown its commands."""
         self.script_calls: list[tuple[list[bytes], bytes]] | None = None
@@ -283,13 +287,16 @@ class Session(Request):
         super().clear()
         self.needs_caller = self.is_shown = self.is_noted = self.is_refused = False
         self.redirections = 0
-        self.tally = self.observe = self.script_calls = None
+        self.tally = self.observe = self.script_calls = self.asides = None
 
     def hand_back(self, count: int) -> None:
         """Cuts the request short. The commands from a position on begin the next one."""
         commands, switches = self.commands, self.switches
         if count < len(commands):
-            self.backlog.extendleft(reversed(commands[count:]))
+            for at in range(len(commands) - 1, count - 1, -1):
+                self.backlog.appendleft(commands[at])
+                if self.asides is not None:
+                    self.backlog.extendleft([argv for _, argv in reversed(self.asides.pop(at, []))])
             self.cut_max = max(2 * count, 2)
             self.switches = None if switches is None else {at: each for at, each in switches.items() if at <= count}
             if not any(route.kind == EXEC for route in self.routes[:count]):
@@ -335,6 +342,14 @@ class Session(Request):
         """Sends a reply, unless CLIENT REPLY says not to."""
         if self.reply_mode not in ("off", "skip"):
             self.send_reply(reply)
+
+    def end_command(self) -> None:
+        """CLIENT REPLY SKIP is about one command."""
+        if self.reply_mode == "skip":
+            self.reply_mode = ""
+            self.refresh_special()
+        elif self.reply_mode == "skip_next":
+            self.reply_mode = "skip"
 
     def answer_late(self, reply: Any) -> None:
         """The same for a command that had to wait, under the CLIENT REPLY mode that it arrived in."""

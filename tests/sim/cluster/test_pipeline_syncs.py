@@ -78,3 +78,58 @@ def test_deletions_on_a_full_node(shards: int) -> None:
 def test_a_cluster_client_of_a_node_that_leads_several_shards() -> None:
     world = World(size=1, shards=3, redirects=True)
     assert entries_for(world, world.send(1), [f"INCR k{number}" for number in range(COUNT)]) <= 4
+
+
+def test_a_loader_that_may_exceed_maxmemory() -> None:
+    world = World(size=1)
+    world.ask(1, "CONFIG SET maxmemory 1")
+    client = world.send(1, "MAKO RESTORE OVERCOMMIT")
+    world.run(1000)
+    for lines in (PIPELINES["writes"], PIPELINES["blocks"]):
+        assert entries_for(world, client, [line for number in range(COUNT) for line in lines(f"k{number}")]) <= 4
+    assert world.ask(1, "GET k0") == "2"
+    assert str(world.ask(1, "INCR k0")).startswith("OOM")
+
+
+SWITCHING = {
+    "skipping": ("ON", "CLIENT REPLY SKIP / INCR w# / GET r#"),
+    "silent in part": ("ON", "CLIENT REPLY OFF / INCR w# / CLIENT REPLY SKIP / GET r# / CLIENT REPLY ON / LPOP w#"),
+    "skipping MULTI": ("ON", "CLIENT REPLY SKIP / CLIENT REPLY x / CLIENT REPLY SKIP / MULTI / INCR w# / EXEC"),
+    "opting in": ("ON OPTIN", "INCR w# / CLIENT CACHING YES / MULTI / PTTL r# / GET s# / EXEC / GET t#"),
+    "opting out": ("ON OPTOUT", "CLIENT CACHING NO / GET r# / INCR w# / CLIENT CACHING YES / GET s#"),
+    "both": ("ON OPTIN", "CLIENT CACHING YES / CLIENT REPLY SKIP / GET r# / INCR w# / GET s#"),
+}
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_modes_that_change_within_a_pipeline(shards: int) -> None:
+    """The client hears what it would hear if it sent the commands one by one, invalidations included."""
+    world = World(shards=shards)
+    node = world.member(leads=shards > 1).id
+    for name, (tracking, pattern) in SWITCHING.items():
+        heard = []
+        for is_whole in (True, False):
+            world.ask(node, "FLUSHALL")
+            client = world.send(node, "HELLO 3", f"CLIENT TRACKING {tracking}")
+            world.run(100)
+            client.replies = b""
+            lines = [line for number in range(6) for line in pattern.replace("#", str(number)).split(" / ")]
+            entries = [entries_for(world, client, piece) for piece in ([lines] if is_whole else zip(lines))]
+            assert not is_whole or entries[0] <= 2, name
+            answers, client.replies = client.replies, b""
+            world.ask(node, "MSET " + " ".join(f"{key}{number} 1" for key in "rst" for number in range(6)))
+            world.run(300)
+            heard.append((answers, sorted(map(str, replies(client)))))
+            client.close()
+        assert heard[0] == heard[1], name
+
+
+def test_modes_stay_with_their_commands_when_a_request_is_cut_short() -> None:
+    world = World(size=1)
+    monitor = world.send(1, "MONITOR")
+    lines = ["INCR a", "CLIENT REPLY SKIP", "INCR a", "CLIENT REPLY SKIP", "BLPOP l 0.01", "INCR a", "CLIENT REPLY OFF"]
+    client = world.send(1, *lines, "INCR a")
+    world.run(200)
+    assert (replies(client), world.ask(1, "GET a")) == ([1, 3], "4")
+    shown = [line.partition("] ")[2].replace('"', "") for line in replies(monitor)[1:]]
+    assert shown[: len(lines)] == lines
