@@ -88,6 +88,14 @@ STORIES = {
         A: GET b
         B: MSET a 1 b 1 c 1
         """,
+    "CLIENT CACHING is spent on a refused command": """
+        ~A: HELLO 3
+        A: CLIENT TRACKING ON OPTOUT
+        A: CLIENT CACHING NO
+        A: GET
+        A: GET a
+        B: SET a 1
+        """,
     "BCAST": """
         ~A: HELLO 3
         ~N: HELLO 3

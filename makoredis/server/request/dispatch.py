@@ -134,7 +134,7 @@ class Dispatcher:
                 refusal = ClientError(f"EXECABORT Transaction discarded because of: {reason}")
                 session.leave_transaction()
             session.answer(self.stats.error_reply(refusal))
-            session.end_command()
+            _end_command(session, route)
             return
         assert route is not None
         if session.multi is not None and route.name not in _NOT_QUEUED:
@@ -153,9 +153,7 @@ class Dispatcher:
             return
         session.reply_mode_waiting = session.reply_mode
         self.call(session, route, argv)
-        session.end_command()
-        if session.tracking is not None and session.multi is None and not route.name.startswith("CLIENT|"):
-            session.tracking.is_caching = False
+        _end_command(session, route)
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:
         """Takes over a refused command of a block that the record of its MAKO ONCE may answer."""
@@ -264,6 +262,14 @@ class Dispatcher:
             self.waiting.start(session, route, argv)
         else:
             self.router.start_command(session, route, argv)
+
+
+def _end_command(session: Session, route: Route | None) -> None:
+    """CLIENT CACHING is about the next command or block, even a refused one, unless that is a CLIENT command."""
+    session.end_command()
+    is_client = route is not None and route.name.startswith("CLIENT|")
+    if session.tracking is not None and session.multi is None and not is_client:
+        session.tracking.is_caching = False
 
 
 def _protected(route: Route) -> ClientError:
