@@ -83,7 +83,8 @@ class Guards:
         names = [GUARDS.get(row.name) for row in rows]
         if names and all(names):
             raise aborted(
-                "it has only guards; a cluster client needs MAKO.ONCE and MAKO.ATOMIC, and one hash tag in all keys"
+                "it has only guards, so the other commands may have run unguarded; "
+                "a cluster client needs MAKO.ONCE and MAKO.ATOMIC, and one hash tag in all keys"
             )
         if names.count(ONCE) > 1:
             raise aborted("MAKO ONCE may be given only once in a transaction")
