@@ -273,7 +273,7 @@ class Reactor:
         sock = session.sock
         assert sock is not None
         is_ahead = session.unparsed_bytes > 0 or len(session.backlog) > BACKLOG_COMMANDS_MAX
-        if is_ahead and session.blocked is Wait.REPLY and not session.is_ahead:
+        if is_ahead and session.blocked in (Wait.REPLY, Wait.MEMORY) and not session.is_ahead:
             session.is_ahead = True
             self._update_events(session)
             return

@@ -28,6 +28,7 @@ from makoredis.server.lookup.reach import (
     WATCH,
 )
 from makoredis.server.lookup.routes import Route, Routes
+from makoredis.server.request.pause import adds_data
 from makoredis.server.sessions.session import Asides, Session
 from makoredis.server.state.conditions import Conditions
 from makoredis.txn.commit.messages import WatchedKey
@@ -127,7 +128,9 @@ class Cutter:
         return kind != SELECT or _database_of(route, argv) >= 0
 
     def _is_refused(self, session: Session, route: Route, argv: list[bytes], *, is_in_block: bool) -> bool:
-        """Whether the dispatcher may refuse a command for lack of memory, disk or replicas."""
+        """Whether the dispatcher may refuse a command for lack of memory, disk or replicas, or hold it."""
+        if self.conditions.holds_writes and adds_data(route):
+            return True
         refusal = self.conditions.write_refusal(route, argv)
         if session.ignores_maxmemory:
             return refusal is not None and refusal is not self.conditions.out_of_memory_error
@@ -153,7 +156,7 @@ def _set_aside(
     session.asides = {at: each for at, each in asides.items() if at < count}
     taken, position = list[list[bytes]](), first
     for at in range(count):
-        position += len(asides.get(at, ()))
+        position += len(asides.get(at, []))
         taken.append(commands[position])
         position += 1
     return taken, position - first

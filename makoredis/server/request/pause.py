@@ -17,6 +17,7 @@ from makoredis.server.turn.timer import Timer
 _MAY_WRITE = frozenset(("PUBLISH", "SPUBLISH", "PFCOUNT"))
 """PFCOUNT keeps its result in the key; messages are replicated."""
 _EXEMPT = frozenset(("CLIENT|UNPAUSE", "CLIENT|PAUSE"))
+_WAITS = (Wait.PAUSE, Wait.MEMORY)
 
 
 class Pause:
@@ -44,7 +45,7 @@ class Pause:
 
     def count(self) -> int:
         """How many clients wait for its end."""
-        return sum(session.blocked is Wait.PAUSE for session in self._parked)
+        return sum(session.blocked in _WAITS for session in self._parked)
 
     def holds(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         """Whether this request has to wait."""
@@ -81,7 +82,7 @@ class Pause:
 
     def park(self, session: Session, argv: list[bytes]) -> None:
         """Keeps a request, and with it all of the session's that follow."""
-        session.block(Wait.PAUSE)
+        session.block(Wait.PAUSE if self.conditions.is_paused() else Wait.MEMORY)
         session.backlog.appendleft(argv)
         self._parked.append(session)
 
@@ -90,7 +91,7 @@ class Pause:
         self.conditions.paused_until_ms = 0
         parked, self._parked = self._parked, []
         for session in parked:
-            if session.blocked is Wait.PAUSE:
+            if session.blocked in _WAITS:
                 self.clients.release(session)
         self.conditions.refresh()
 

@@ -48,6 +48,8 @@ class Wait(Enum):
     REPLICAS = auto()
     """WAIT or WAITAOF."""
     PAUSE = auto()
+    MEMORY = auto()
+    """A checkpoint has to let values leave the memory (`Conditions.holds_writes`)."""
     BARRIER = auto()
     """A subscription begins behind a read barrier (`feed`)."""
     DEFINITIONS = auto()

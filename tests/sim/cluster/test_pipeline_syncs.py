@@ -2,6 +2,7 @@
 
 import pytest
 
+from makoredis.server.memory.cold_values import ColdValues
 from tests.sim.cluster.world import Client, World, replies
 
 COUNT = 40
@@ -133,3 +134,22 @@ def test_modes_stay_with_their_commands_when_a_request_is_cut_short() -> None:
     assert (replies(client), world.ask(1, "GET a")) == ([1, 3], "4")
     shown = [line.partition("] ")[2].replace('"', "") for line in replies(monitor)[1:]]
     assert shown[: len(lines)] == lines
+
+
+@pytest.mark.parametrize(("name", "count"), [*((name, COUNT) for name in PIPELINES), ("writes", 6000)])
+def test_writers_wait_while_values_leave_the_memory(name: str, count: int, monkeypatch) -> None:
+    """A long pipeline stays in its socket meanwhile, and none is dropped because its client has shut down its side."""
+    monkeypatch.setattr(ColdValues, "_relax", lambda self: None)
+    world = World(size=1)
+    conditions = world.node(1).server.conditions
+    conditions.holds_writes = True
+    conditions.refresh()
+    client = world.send(1, *(line for number in range(count) for line in PIPELINES[name](f"k{number}")))
+    client.say()
+    world.run(50)
+    assert world.ask(1, "DBSIZE") == 0
+    assert len(client.session.backlog) < 4000
+    conditions.holds_writes = False
+    conditions.refresh()
+    world.until(lambda: client.session.closed_reason is not None)
+    assert world.ask(1, "DBSIZE") == count
