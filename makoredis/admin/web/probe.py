@@ -4,7 +4,7 @@ import time
 
 from makoredis.admin.web.events import Observation
 from makoredis.admin.web.overview import Layout, Member, ShardSlots
-from makoredis.admin.web.reports import NodeState, ReplicaState, ShardState, SlotMove
+from makoredis.admin.web.reports import ColdState, NodeState, ReplicaState, ShardState, SlotMove
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
 from makoredis.base.record import record
@@ -129,7 +129,14 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> Node
         connected=connected(server),
         refused_clocks=sorted(node.clocks.ahead),
         shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
+        cold=_cold_state(server),
     )
+
+
+def _cold_state(server: Server) -> ColdState | None:
+    cold, reads = server.eviction.cold, server.node.keepers.cold_reads
+    state = ColdState(*cold.counts(), reads.count, reads.seconds)
+    return state if cold.is_on or state.values_on_disk else None
 
 
 def _shard_state(server: Server, shard: ShardId, status: Status) -> ShardState:

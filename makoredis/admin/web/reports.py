@@ -71,6 +71,16 @@ class ShardState(Wire):
     moves: list[SlotMove]
 
 
+class ColdState(Wire):
+    """The fields of INFO with these names."""
+
+    values_in_memory: int
+    values_on_disk: int
+    values_on_disk_bytes: int
+    cold_reads: int
+    cold_read_seconds: float
+
+
 class NodeState(Wire):
     """A node at present."""
 
@@ -86,6 +96,8 @@ class NodeState(Wire):
     refused_clocks: list[int]
     shards: list[ShardState]
     """Those that it has a replica of."""
+    cold: ColdState | None = None
+    """None while `cold-values` is off and all values are in memory."""
 
 
 class Report(Wire):

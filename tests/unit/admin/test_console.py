@@ -10,6 +10,7 @@ from makoredis.admin.web.overview import Layout, Member, ShardSlots, overview, s
 from makoredis.admin.web.reports import (
     EVENTS_MAX,
     HISTORY_SECONDS,
+    ColdState,
     Event,
     NodeState,
     ReplicaState,
@@ -47,6 +48,11 @@ def test_the_map_has_each_shards_own_replicas() -> None:
     assert {each["id"]: tuple(replica["node"] for replica in each["replicas"]) for each in shown["shards"]} == PLACES
     assert [(each["leader"], each["keys"]) for each in shown["shards"][1:]] == [(1, 10), (3, 10)]
     assert [(each["leads"], each["replicas"]) for each in shown["nodes"]] == [(1, 1), (0, 1), (1, 2), (0, 1), (0, 1)]
+
+
+def test_a_node_shows_its_cold_values() -> None:
+    first, second, *_ = overview(LAYOUT, states(cold={1: ColdState(1, 9, 900, 4, 0.5)}))["nodes"]
+    assert (first["cold"]["values_on_disk"], first["cold"]["cold_read_seconds"], second["cold"]) == (9, 0.5, None)
 
 
 SHORT = "shard 2 is under-replicated"

@@ -65,10 +65,20 @@ function nodeCard(node) {
     fact("Clients", format.count(node.clients)),
     fact("Uptime", format.duration(node.uptime_seconds)),
     fact("Memory", format.bytes(node.memory_bytes)),
+    ...(node.cold ? coldFacts(node.cold) : []),
     fact("Disk free", format.bytes(node.disk_free_bytes)),
     fact("Version", node.version ?? "–"),
     node.machine ? fact("Machine", node.machine) : null);
   return element("article", { id: `node-${node.id}`, className: `card node ${node.health}` }, title, facts);
+}
+
+function coldFacts(cold) {
+  const each = format.milliseconds(cold.cold_reads ? 1000 * cold.cold_read_seconds / cold.cold_reads : null);
+  return [
+    fact("Values in memory", format.count(cold.values_in_memory)),
+    fact("Values on disk", `${format.count(cold.values_on_disk)} (${format.bytes(cold.values_on_disk_bytes)})`),
+    fact("Disk reads", `${format.count(cold.cold_reads)} (${each} each)`),
+  ];
 }
 
 function showNodes(zones) {
