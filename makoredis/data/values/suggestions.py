@@ -160,11 +160,12 @@ class Suggestions(ModuleValue):
     # -- writing
 
     def save(self, writer: "ModuleWriter") -> None:
-        writer.unsigned(len(self.entries))
-        for text, (score, payload) in sorted(self.entries.items()):
-            writer.string(text + b"\0")
-            writer.double(score)
-            writer.string(payload + b"\0")
+        for _ in _save_entries(writer, dict(sorted(self.entries.items()))):
+            continue
+
+    def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
+        """Unsorted, which every reader takes."""
+        return _save_entries(writer, self.entries.copy())
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:
@@ -175,3 +176,12 @@ class Suggestions(ModuleValue):
             text, score = reader.string()[:-1], single(reader.double())
             found.entries[text] = score, reader.string()[:-1] if version else b""
         return found
+
+
+def _save_entries(writer: "ModuleWriter", entries: dict[bytes, Entry]) -> Iterator[None]:
+    writer.unsigned(len(entries))
+    for text, (score, payload) in entries.items():
+        writer.string(text + b"\0")
+        writer.double(score)
+        writer.string(payload + b"\0")
+        yield

@@ -10,6 +10,7 @@ Samples beyond the retention are hidden from those who read, and removed when th
 
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, Self
 
 from makoredis.base.record import Wire, field
@@ -127,6 +128,10 @@ class TimeSeries(ModuleValue):
     # -- the binary form
 
     def save(self, writer: "ModuleWriter") -> None:
+        for _ in self.save_in_steps(writer):
+            continue
+
+    def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
         """Writes chunks without compression, whatever the settings say; the module then has the series so, too."""
         settings = self.settings
         writer.string(self.key)
@@ -149,23 +154,7 @@ class TimeSeries(ModuleValue):
         writer.unsigned(len(self.rules))
         for rule in self.rules:
             _save_rule(writer, rule)
-        self._save_samples(writer)
-
-    def _save_samples(self, writer: "ModuleWriter") -> None:
-        count = len(self.timestamps)
-        samples = array("Q", bytes(SAMPLE_BYTES * max(count, 1)))  # the module wants to have a chunk, if an empty one
-        if count:
-            samples[::2] = self.timestamps
-            samples[1::2] = array("Q", self.values.tobytes())
-        content = samples.tobytes()
-        starts = range(0, max(count, 1), _SAMPLES_PER_CHUNK)
-        writer.unsigned(len(starts))
-        for start in starts:
-            chunk = content[SAMPLE_BYTES * start : SAMPLE_BYTES * (start + _SAMPLES_PER_CHUNK)]
-            writer.unsigned(samples[2 * start])
-            writer.unsigned(min(count - start, _SAMPLES_PER_CHUNK))
-            writer.unsigned(len(chunk))
-            writer.string(chunk)
+        return _save_samples(writer, self.timestamps[:], self.values[:])
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:
@@ -238,6 +227,21 @@ def _load_compressed(reader: "ModuleReader", samples_max: int) -> tuple["array[i
     if count > samples_max:
         raise reader.reader.fail(f"a compressed time series of more than {_SAMPLES_MAX} samples")
     return decompress(data, count, first_timestamp, first_value)
+
+
+def _save_samples(writer: "ModuleWriter", timestamps: "array[int]", values: "array[float]") -> Iterator[None]:
+    starts = range(0, max(len(timestamps), 1), _SAMPLES_PER_CHUNK)  # the module wants to have a chunk, if an empty one
+    writer.unsigned(len(starts))
+    for start in starts:
+        own = timestamps[start : start + _SAMPLES_PER_CHUNK]
+        chunk = array("Q", bytes(SAMPLE_BYTES * max(len(own), 1)))
+        if own:
+            chunk[::2], chunk[1::2] = own, array("Q", values[start : start + len(own)].tobytes())
+        writer.unsigned(chunk[0])
+        writer.unsigned(len(own))
+        writer.unsigned(len(chunk) * chunk.itemsize)
+        writer.string(chunk.tobytes())
+        yield
 
 
 def _save_rule(writer: "ModuleWriter", rule: Rule) -> None:

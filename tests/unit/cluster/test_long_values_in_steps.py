@@ -34,6 +34,11 @@ COLLECTIONS = {
     "list": ([f"RPUSH k {MANY}"], ["RPOP k", "LSET k -5 {n}"]),
     "set": ([f"SADD k {MANY}"], ["SREM k m11999", "SADD k new{n}"]),
     "sorted set": ([f"ZADD k {MANY}"], ["ZINCRBY k {n} m0", "ZPOPMIN k"]),
+    "series": (
+        ["TS.CREATE k DUPLICATE_POLICY SUM", "TS.MADD " + " ".join(f"k {at} 1" for at in range(1, 12_000))],
+        ["TS.ADD k 11999 {n}"],
+    ),
+    "suggestions": ([f"FT.SUGADD k {'s' * 100}{number} 1" for number in range(1500)], ["FT.SUGADD k new{n} 1"]),
     "stream": ([f"XADD k {number}-1 f {'v' * 100}" for number in range(1500)], ["XADD k * f {n}", "XDEL k 1499-1"]),
 }
 
