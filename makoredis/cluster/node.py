@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
 from typing import Final, Protocol
@@ -57,7 +58,7 @@ from makoredis.fastpath.pool import Record
 from makoredis.placement.model import Labels
 from makoredis.storage.disk import DiskState, DiskThread, Durability
 from makoredis.storage.layout import FORMAT_VERSION
-from makoredis.storage.store import Store, open_store
+from makoredis.storage.store import Store, open_leveldb, open_store
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.checkpoint import decode_checkpoint
 from makoredis.upgrade.migration import migrate
@@ -586,6 +587,7 @@ def open_node(
         now_ms=time.time_ns() // 1_000_000,
         disk_free_bytes_min=settings.disk_free_bytes_min,
         ballast_bytes=settings.disk_ballast_bytes,
+        open_engine=partial(open_leveldb, serves_reads=config.cold_values),
     )
     migrate(store, config, progress, has_peers=settings.is_replicated)
     node = Node(store, Durability(durability), databases, config, settings, clients)

@@ -54,7 +54,11 @@ outweigh that.
 """
 BLOCK_CACHE_BYTES = 16 << 20
 OPEN_FILES_MAX = 74
-"""The least that LevelDB takes. Open tables are mapped and count as resident, and requests never read them."""
+"""The least that LevelDB takes. Open tables are mapped and count as resident, and requests do not read them."""
+TABLE_BYTES = 2 << 20
+READ_OPEN_FILES_MAX, READ_TABLE_BYTES = 1000, 8 << 20
+"""Where requests read rows: opening a table takes seven times as long as the read. LevelDB maps so many tables, which
+then need no descriptor."""
 BLOOM_BITS_PER_KEY = 10
 OP_OVERHEAD_BYTES: Final = 16
 """What an operation counts for in limits beside its key and value."""
@@ -239,11 +243,14 @@ class _LevelDbView:
 class LevelDbEngine:
     """LevelDB with the options that make it admit damage."""
 
-    def __init__(self, path: Path, *, create: bool, write_buffer_bytes: int = WRITE_BUFFER_BYTES) -> None:
+    def __init__(
+        self, path: Path, *, create: bool, write_buffer_bytes: int = WRITE_BUFFER_BYTES, serves_reads: bool = False
+    ) -> None:
         """Opens the database in a directory of its own.
 
         Args:
             create: the database must not exist and is created; otherwise it must exist.
+            serves_reads: requests will read single rows, of values that are not in memory.
         """
         self.place = place = str(path)
         self._errors = _MappedErrors(place)
@@ -265,7 +272,8 @@ class LevelDbEngine:
                 paranoid_checks=True,
                 write_buffer_size=write_buffer_bytes,
                 lru_cache_size=BLOCK_CACHE_BYTES,
-                max_open_files=OPEN_FILES_MAX,
+                max_open_files=READ_OPEN_FILES_MAX if serves_reads else OPEN_FILES_MAX,
+                max_file_size=READ_TABLE_BYTES if serves_reads else TABLE_BYTES,
                 bloom_filter_bits=BLOOM_BITS_PER_KEY,
                 compression=None,
             )

@@ -24,8 +24,8 @@ _new_engine: Callable[..., Engine] = LevelDbEngine
 """A variable, so that a simulation can replace it in the compiled build too."""
 
 
-def _open_leveldb(path: Path, create: bool) -> Engine:
-    return _new_engine(path, create=create)
+def open_leveldb(path: Path, create: bool, *, serves_reads: bool = False) -> Engine:
+    return _new_engine(path, create=create, serves_reads=serves_reads)
 
 
 class Store:
@@ -203,7 +203,7 @@ def open_store(
     now_ms: int,
     disk_free_bytes_min: int = DISK_FREE_BYTES_MIN,
     ballast_bytes: int = BALLAST_BYTES,
-    open_engine: EngineOpener = _open_leveldb,
+    open_engine: EngineOpener = open_leveldb,
 ) -> Store:
     """Opens a node's data directory. One that does not exist or is empty becomes this node's.
 

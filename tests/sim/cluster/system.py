@@ -193,7 +193,7 @@ _SUBSTITUTES = [
     (select, _Module(select, epoll=lambda: Epoll(System.current))),
     (socket, _Module(socket, socket=lambda *kind: PeerSocket(System.current))),
     (os, _Module(os, fsync=lambda fd: None, fdatasync=lambda fd: None)),
-    (LevelDbEngine, lambda path, create: MemoryEngine(System.current.rows, path)),
+    (LevelDbEngine, lambda path, **options: MemoryEngine(System.current.rows, path)),
     (DiskThread, lambda store, durability: SimulatedDisk(System.current, store, durability)),
     (DiskSpace, _Space),
     (MemoryMeter, _Memory),
