@@ -9,7 +9,7 @@
 The first two also empty disks, run strangers at members' addresses, and lose a majority for good.
 With `--quiesce-ms N` clients rest now and then, until the cluster is silent, and faults happen then too. With `--tls`
 nodes speak TLS to each other, with `--delay-ms N` they are that far apart. `--consensus` and `--fast-path` set those
-keys of the configuration file.
+keys of the configuration file. `--limit-mb N` gives the first `cold-values`, with a `maxmemory` of a tenth of the data.
 
 The history goes to FILE as JSON lines, for checkers other than ours.
 """
@@ -27,7 +27,7 @@ from tests.certificates import Authority
 from tests.cluster import bank, disasters, placement_chaos, shards_chaos
 from tests.cluster.listening import Listening
 from tests.cluster.processes import Cluster, Node, wait_for
-from tests.cluster.workload import Appender, Banker, Client, check_appends, open_accounts, write_history
+from tests.cluster.workload import Appender, Banker, Client, Keeper, check_appends, open_accounts, write_history
 
 SECONDS = 600
 
@@ -104,12 +104,14 @@ def run(
     is_quiet: bool = False,
     has_disasters: bool = False,
     quiesce_ms: int = 0,
+    limit_mb: int = 0,
     **settings: object,
 ) -> str:
     """One run. Returns: what there is to say about it.
 
     Args:
         quiesce_ms: if not 0, clients rest for so long, and a moment more, before every other fault.
+        limit_mb: if not 0, the `maxmemory` among the settings; ten times as much is written first.
         settings: keys of the configuration file.
 
     Raises: AssertionError when anything was lost, done twice, or seen that could not be.
@@ -125,7 +127,10 @@ def run(
         open_accounts(cluster)
         appenders = [Appender(node, rng.getrandbits(32)) for node in cluster.nodes for _ in range(2)]
         bankers = [Banker(node, rng.getrandbits(32)) for node in cluster.nodes]
-        clients: list[Client] = [*appenders, *bankers]
+        keepers = [Keeper(node, rng.getrandbits(32), 10 * limit_mb << 20) for node in cluster.nodes if limit_mb]
+        for keeper in keepers[:1]:
+            keeper.fill()
+        clients: list[Client] = [*appenders, *bankers, *keepers]
         for client in clients:
             client.start()
         faults, count, end = Faults(cluster, rng, has_disasters=has_disasters), 0, time.monotonic() + seconds
@@ -149,6 +154,8 @@ def run(
         if history is not None:
             write_history(history, appenders)
         operations = check_appends(cluster, appenders)
+        for keeper in keepers:
+            keeper.check_replica()
         answers = sum(client.done for client in clients)
         return f"{count} faults, {operations} transactions, {answers} answers, {heard}: all is well"
 
@@ -194,16 +201,20 @@ def main() -> int:
     parser.add_argument("--tls", action="store_true", help="nodes speak TLS to each other")
     parser.add_argument("--delay-ms", type=int, default=0, help="on each way between nodes, as if they were far apart")
     parser.add_argument("--cold-values", action="store_true", help="nodes drop every value as soon as they may")
+    parser.add_argument("--limit-mb", type=int, default=0, help="with faults: maxmemory, a tenth of the data")
     parser.add_argument("--consensus", choices=("raft", "paxos"), default="raft")
     parser.add_argument("--fast-path", choices=("never", "always", "adaptive"), default="never")
     options = parser.parse_args()
+    if options.limit_mb and options.what != "faults":
+        parser.error("--limit-mb is only for `faults`")
     with tempfile.TemporaryDirectory() as folder:
         settings: dict[str, object] = {"peer_delay_ms": options.delay_ms}
         settings |= {"consensus": options.consensus, "fast_path": options.fast_path}
         if options.tls:
             settings["parameters"] = {**Authority(Path(folder, "authority")).parameters(), "tls-cluster": "yes"}
-        if options.cold_values:
-            settings["parameters"] = {**cast(dict[str, str], settings.get("parameters", {})), "cold-values": "always"}
+        if options.cold_values or options.limit_mb:
+            cold = {"cold-values": "always" if options.cold_values else "yes", "maxmemory": f"{options.limit_mb}mb"}
+            settings["parameters"] = {**cast(dict[str, str], settings.get("parameters", {})), **cold}
         return _do(options, settings)
 
 
@@ -239,7 +250,7 @@ def _do(options: argparse.Namespace, settings: dict[str, object]) -> int:
                 )
             )
         return 0
-    settings |= {"quiesce_ms": options.quiesce_ms, "has_disasters": True}
+    settings |= {"quiesce_ms": options.quiesce_ms, "has_disasters": True, "limit_mb": options.limit_mb}
     print(run(options.seconds, options.seed, options.history, **settings))  # type: ignore[arg-type]
     return 0
 

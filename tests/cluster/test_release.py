@@ -5,6 +5,7 @@ Each release itself writes the data and shows its interfaces, so nothing here is
 
 import json
 import re
+import shutil
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -167,6 +168,20 @@ def assert_every_node_has(cluster: Cluster, expected: dict[object, Any]) -> None
     if len(cluster.nodes) > 1:
         for node in cluster.nodes:
             wait_for(lambda node=node: read_all(node, as_replica=True) == expected, f"{node.name} has all data")
+
+
+def test_directories_open_with_cold_values(released: Released, tmp_path: Path) -> None:
+    cluster = released.cluster
+    originals = [shutil.copytree(node.data, tmp_path / node.name) for node in cluster.nodes]
+    with cluster:
+        for node in cluster.nodes:
+            node.start("--cold-values", "always")
+        wait_for(lambda: all(node.info("memory")["values_on_disk"] for node in cluster.nodes), "values are on disk")
+        different = differences(released.data, read_all(cluster.leader()))
+    for node, original in zip(cluster.nodes, originals):
+        shutil.rmtree(node.data)
+        shutil.move(original, node.data)
+    assert not different, "\n".join(different[:20])
 
 
 def test_directories_open_whole_and_interfaces_remain(released: Released) -> None:

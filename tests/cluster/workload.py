@@ -129,6 +129,37 @@ class Banker(Client):
             return
 
 
+class Keeper(Client):
+    """Reads and rewrites long values, whose content never changes."""
+
+    def __init__(self, node: Node, seed: int, data_bytes: int) -> None:
+        super().__init__(node, seed)
+        self.values = range(data_bytes // len(self._value(0)))
+
+    @staticmethod
+    def _value(number: int) -> bytes:
+        return b"%09d " % number * 1000
+
+    def fill(self) -> None:
+        with self.node.client() as client:
+            for start in self.values[::20]:
+                client.mset({f"kept:{number}": self._value(number) for number in self.values[start : start + 20]})
+
+    def _step(self, client: Any, session: int) -> None:
+        number = self.rng.choice(self.values)
+        if self.rng.random() < 0.3:
+            client.setrange(f"kept:{number}", 10, self._value(number)[:10])
+        elif client.get(f"kept:{number}") != self._value(number):
+            self.wrong.append(f"value {number} has changed")
+
+    def check_replica(self) -> None:
+        """Its node has all of them, and most on disk only."""
+        with self.node.client(single_connection_client=True) as client:
+            client.execute_command("READONLY")
+            assert all(client.get(f"kept:{number}") == self._value(number) for number in self.values)
+            assert client.info("memory")["values_on_disk"] > 0.8 * len(self.values)
+
+
 def open_accounts(cluster: Cluster) -> None:
     share = ACCOUNT_TOTAL // len(ACCOUNTS)
     cluster[1].client().mset(dict.fromkeys(ACCOUNTS, share))
