@@ -37,10 +37,13 @@ if TYPE_CHECKING:
     def changed(record: _Wire, /, **fields: Any) -> _Wire:
         """The same with other values in these fields."""
 
+    def fields_of(record: Wire, /) -> dict[str, Any]: ...
+
 else:
     from msgspec import field as field
 
     changed = msgspec.structs.replace
+    fields_of = msgspec.structs.asdict
 
     class Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
         """Base of all records with a binary form. Subclasses in a union carry a `tag`."""

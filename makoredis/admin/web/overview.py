@@ -12,10 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
 from typing import Any
 
-from msgspec.structs import asdict
-
 from makoredis.admin.web.reports import NodeState, ReplicaState, ShardState
-from makoredis.base.record import record
+from makoredis.base.record import fields_of, record
 from makoredis.placement.model import Labels
 
 NAMES_MAX = 6
@@ -159,7 +157,7 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
     }
     for name in ("version", "uptime_seconds", "clients", "memory_bytes", "disk_free_bytes", "is_disk_full"):
         facts[name] = getattr(state, name, None)
-    facts["cold"] = None if state is None or state.cold is None else asdict(state.cold)
+    facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
     return facts
 
 
