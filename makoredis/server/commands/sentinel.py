@@ -90,7 +90,7 @@ def sentinel_ckquorum(server: "Server", session: Session, name: bytes) -> Reply:
 
 @session_command("SENTINEL|FAILOVER", "Transfers leadership to another node.")
 def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
-    """MAKO TRANSFER of each shard that the master leads, so that it is no master afterwards."""
+    """MAKO TRANSFER of each shard that the master leads or is about to, so that it is no master afterwards."""
     _need_name(server, name)
     leader, addresses = _nodes(server, session)
     if leader is None:
@@ -99,9 +99,9 @@ def sentinel_failover(server: "Server", session: Session, name: bytes) -> Reply:
     alive = addresses.keys() & alive_nodes(node) - {leader, *notes_of(shards.cluster()).drained}
     caught_up = successors(node.main_group())
     order = sorted(alive, key=lambda each: (each not in caught_up, each != node.settings.id, each))
-    transfers = []
+    transfers, pins = [], notes_of(shards.cluster()).pinned
     for shard in shards.slots.shards:
-        if shards.leaders.of(shard)[0] == leader:
+        if leader in (shards.leaders.of(shard)[0], pins.get(shard)):
             successor = next(filter(wanted_group(shards.cluster(), shard).may_lead, order), None)
             if successor is None:
                 raise ClientError("NOGOODSLAVE No suitable replica to promote")

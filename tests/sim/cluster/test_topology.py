@@ -6,6 +6,7 @@ import hiredis
 import pytest
 
 from makoredis.data.slots import slot_of
+from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.world import World, in_turn, replies
 
 SHARDS = range(1, 5)
@@ -137,6 +138,17 @@ def test_a_sentinel_failover_moves_every_shard_of_the_master() -> None:
         process.crash()
     world.run(500)
     assert "NOQUORUM" in str(world.ask(master.id, "SENTINEL CKQUORUM makoredis"))
+
+
+def test_a_sentinel_failover_also_moves_a_shard_that_is_on_its_way_to_the_master() -> None:
+    world = SpreadWorld()
+    master = world.node(1)
+    other = next(shard for shard, each in master.node.shards.replicas.items() if not each.is_leader)
+    assert world.ask(1, f"MAKO TRANSFER 1 SHARD {other}") == "OK"
+    assert not master.node.shards.replicas[other].is_leader
+    assert world.ask(1, "SENTINEL FAILOVER makoredis") == "OK"
+    world.run(3000)
+    assert world.is_led() and not any(each.is_leader for each in master.node.shards.replicas.values())
 
 
 def test_wait_reaches_the_number_of_connected_slaves() -> None:
