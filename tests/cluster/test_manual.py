@@ -86,7 +86,7 @@ def test_the_metrics_and_fields_to_watch_exist(cluster: Cluster) -> None:
     for node in cluster.nodes:
         found |= {re.sub(r"\d+$", "N", field) for field in node.info("everything")}
         with urllib.request.urlopen(f"http://127.0.0.1:{node.settings['http_port']}/metrics") as response:
-            found |= set(re.findall(r"^\w+", response.read().decode(), re.MULTILINE))
+            found |= set(re.findall(r"^(?:# TYPE )?(\w+)", response.read().decode(), re.MULTILINE))
     assert not named - found
 
 
