@@ -91,6 +91,7 @@ def mako_recover(server: "Server", session: Session, step: bytes, *words: bytes)
         node.identity.declare_lost(lost)
     except StorageError as error:
         raise ClientError(f"ERR {error}") from None
+    node.shards.coordinator.expect_recovery()
     return b"true"
 
 

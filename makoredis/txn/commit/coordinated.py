@@ -118,6 +118,8 @@ class Coordinated:
         self.notices: list[tuple[int, bytes, bytes, int]] = []
         self.sending_us = 0
         """How long a commit with them may be on its way."""
+        self.may_be_partial = False
+        """Whether a recovery from a lost majority may keep its effects on some shards only."""
 
     def is_undecided(self) -> bool:
         """Whether the attempt may be aborted."""

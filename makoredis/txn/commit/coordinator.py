@@ -256,6 +256,11 @@ class Coordinator:
                 self._abort(transaction)
                 self._attempt(transaction)
 
+    def expect_recovery(self) -> None:
+        """Shards may lose committed entries. Then their `Aborted` no longer proves that the others have no effects."""
+        for transaction in self._by_id.values():
+            transaction.may_be_partial = transaction.phase >= Phase.COMMITTING and not transaction.is_read_only
+
     def wait_for(self, shards: Collection[int]) -> None:
         """Something long is under way from the leaders of these, perhaps a vote: to begin anew would send it again."""
         self._heard_us.update(dict.fromkeys(shards, self.now_us))
@@ -546,6 +551,7 @@ class Coordinator:
             transaction.phase_ends_us = min(transaction.give_up_us, phase_ends_us)
         transaction.vector, transaction.dependencies, transaction.facts_seen = vector, to_wire(vector), -1
         transaction.awaited, transaction.effects = list(transaction.dependencies), []
+        transaction.may_be_partial = False
         if phase is Phase.RUNNING:
             transaction.results, transaction.notices = {}, []
 
@@ -647,6 +653,9 @@ class Coordinator:
         self._settle(transaction)
 
     def _on_aborted(self, transaction: Coordinated) -> None:
+        if transaction.may_be_partial and not self.knowledge.is_broken(transaction.vector):
+            self._finish(transaction, Verdict.UNKNOWN)
+            return
         if transaction.phase is Phase.RUNNING:
             self._abort(transaction)
         elif transaction.combine is not None:

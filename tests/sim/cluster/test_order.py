@@ -5,6 +5,7 @@ import pytest
 from makoredis.server.crossshard.fetching import Fetching
 from makoredis.txn.commit.messages import Commit, Committed
 from makoredis.txn.shard.locks import LockTable
+from tests.sim.cluster.recovering import recover
 from tests.sim.cluster.spread import SpreadWorld
 from tests.sim.cluster.test_edges_two_phase import lose
 from tests.sim.cluster.test_waiters import line_up
@@ -160,6 +161,26 @@ def test_results_survive_their_leader(world, monkeypatch):
     world.node(3).crash()
     world.until(lambda: replies(client))
     assert replies(client)[-1] == [7, 1] and world.ask(2, "MGET a c") == ["7", "1"]
+
+
+@pytest.mark.parametrize("guard", [[], ["WATCH {b}1"]], ids=["independent", "locking"])
+def test_a_transaction_that_a_recovery_leaves_partial_is_not_retried(world, monkeypatch, guard):
+    survivor = world.node(1)
+    coordinator = survivor.node.shards.coordinator
+    step, coordinator.give_up_after_us = coordinator.step, 20_000 * MS
+    monkeypatch.setattr(coordinator, "step", lambda message: type(message) is Committed or step(message))
+    survivor.group(3).is_silent = True
+    client = world.send(1, *guard, "MULTI", "INCR a", "INCR b", "EXEC")
+    world.run(100)
+    for node in (2, 3):
+        world.kill(world.node(node))
+    world.run(100)
+    survivor.group(3).is_silent = False
+    [partial] = recover(world, [2, 3])["partial_transactions"]
+    monkeypatch.undo()
+    world.run(500)
+    assert (partial["keys"], world.ask(1, "MGET a b")) == (["b"], [None, "1"])
+    assert str(replies(client)[-1]).startswith("UNKNOWN")
 
 
 @reaches("order: another participant reports a decision to run")
