@@ -120,6 +120,8 @@ def on_append_response(state: RaftState, sender: NodeId, message: AppendResponse
         return
     if message.index > state.log.last_index:
         raise Fatal(f"replica {sender} has {message.index}, the leader of term {state.term} {state.log.last_index}")
+    if progress.state is _PROBE and message.index < progress.next_index - 1:
+        return  # Late: perhaps from a replica that this node has deleted since.
     is_news = progress.acknowledge(message.index)
     if progress.state is _PROBE:
         progress.become_replicate()

@@ -1,6 +1,6 @@
 """A learner that is far behind gets the log in pieces."""
 
-from makoredis.consensus.messages import AppendRequest
+from makoredis.consensus.messages import AppendRequest, AppendResponse
 from makoredis.consensus.replication import FILL_BYTES
 from tests.unit.consensus.bench import Bench, configuration
 
@@ -35,3 +35,15 @@ def test_a_learner_gains_a_piece_per_round_trip_however_fast_the_log_grows():
     bench.wire.clear()
     bench.propose(1, PAYLOAD)
     assert bench.wire, "from then on entries do not wait for responses"
+
+
+def test_a_late_acknowledgement_of_a_deleted_replica_does_not_count_for_its_successor():
+    bench = Bench(configuration(1), nodes=(2,))
+    bench.lead(1)
+    acknowledged = bench.propose(1, b"x")
+    bench[1].propose_configuration(configuration(1, learners=(2,)))
+    bench.perform(1)
+    bench.step(1, 2, AppendResponse(bench.term(1), True, acknowledged))
+    bench.tick_all(5)
+    bench.settle()
+    assert bench.log_of(2) == bench.log_of(1)
