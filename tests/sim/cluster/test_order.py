@@ -183,6 +183,19 @@ def test_a_transaction_that_a_recovery_leaves_partial_is_not_retried(world, monk
     assert str(replies(client)[-1]).startswith("UNKNOWN")
 
 
+@reaches("order: a decided transaction cannot run")
+def test_a_part_that_cannot_run_voids_the_others(world, monkeypatch):
+    participant = world.participant(3)
+    program, epoch = participant.program, participant.epoch
+    world.node(1).node.shards.coordinator.give_up_after_us = 20_000 * MS
+    monkeypatch.setattr(
+        participant, "program", lambda *arguments: b"" if participant.epoch == epoch else program(*arguments)
+    )
+    client = world.send(1, "MULTI", "INCR a", "INCR c", "EXEC")
+    world.until(lambda: len(replies(client)) == 4)
+    assert replies(client)[-1] == [1, 1] and world.ask(2, "MGET a c") == ["1", "1"]
+
+
 @reaches("order: another participant reports a decision to run")
 def test_a_shard_that_misses_the_decision_learns_it_from_another(world):
     lost = lose(world.participant(3), Commit, 1)
