@@ -75,6 +75,11 @@ class Server:
             before = now
             time.sleep(1)
 
+    def fill_page_cache(self) -> None:
+        for path in self.folder.rglob("*"):
+            with suppress(OSError):
+                path.read_bytes()
+
     def drop_page_cache(self) -> None:
         """Of its files alone. The kernel keeps mapped pages, so those are paged out first."""
         pidfd, libc = os.pidfd_open(self.process.pid), ctypes.CDLL(None)
@@ -126,7 +131,9 @@ def hot_rate(port: int) -> float:
 def hot_p99_ms(server: Server, count: int, *, is_cached: bool) -> float:
     """Of one client that reads a hot key, while four others read uniformly."""
     server.client.set("hot", "x" * 100)
-    if not is_cached:
+    if is_cached:
+        server.fill_page_cache()
+    else:
         server.drop_page_cache()
     times, until = [], time.monotonic() + 3
     with subprocess.Popen(uniform_gets(server.port, count, 10**9, 4), stdout=DEVNULL) as others:
@@ -147,6 +154,7 @@ def measure(server: Server, count: int, size: int, *, runs_app: bool) -> dict[st
         if runs_app:
             shown["app_rate"] = statistics.median(hot_rate(server.port) for _ in range(3))
         server.wait_until_idle()
+        server.fill_page_cache()
         shown["uniform_rate"] = statistics.median(uniform_rate(server.port, count) for _ in range(3))
     with server:
         shown["start_seconds"] = server.start_seconds

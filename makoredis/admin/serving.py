@@ -36,7 +36,7 @@ from makoredis.cluster.settings import NodeSettings
 from makoredis.server.config.config import Config
 from makoredis.server.config.places import Places
 from makoredis.server.info.cluster import warnings
-from makoredis.server.memory.meter import release_free_pages
+from makoredis.server.memory.meter import release_free_pages, use_one_arena
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.server import Server
@@ -186,6 +186,8 @@ def serve(
     is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else _nothing
     begin_log(config)
     _raise_open_files(config)
+    if config.data.cold_values:
+        use_one_arena()
     if supervision is not None:
         config.places = replace(config.places, workers=supervision.workers)
     server, recorder, web = _start(config, settings, before_clients)

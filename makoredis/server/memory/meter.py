@@ -29,6 +29,7 @@ PROBE_ATTEMPTS = 3
 """Other threads may free memory meanwhile."""
 _LIBC = ctypes.CDLL(None)
 _MADV_PAGEOUT = 21
+_M_ARENA_MAX = -8
 
 _FIELDS = (
     "arena",
@@ -122,6 +123,13 @@ def release_free_pages() -> None:
     trim = getattr(_LIBC, "malloc_trim", None)
     if trim is not None:
         trim(ctypes.c_size_t(0))
+
+
+def use_one_arena() -> None:
+    """For threads that start later. Else the values that they read cannot reuse the memory that the loop has freed."""
+    mallopt = getattr(_LIBC, "mallopt", None)
+    if mallopt is not None:
+        mallopt(_M_ARENA_MAX, 1)
 
 
 def mapped_bytes() -> int:
