@@ -26,6 +26,7 @@ from makoredis.cluster.identity.plan import (
     members_of,
     partial_transactions,
     plan,
+    rolled_back_keys,
     unlisted_until,
 )
 from makoredis.cluster.reports import group_name
@@ -183,11 +184,16 @@ class Recovery:
             lines.append(f"transactions up to {_time(unlisted_ts)} may be partial too: they are in no log any more")
         elif audits and not partial:
             lines.append("no cross-shard transaction is partial")
+        if rolled_back := rolled_back_keys(orders, audits.values()):
+            shown = " ".join(rolled_back[:PARTIAL_LINES_MAX])
+            more = " …; --json lists all" if len(rolled_back) > PARTIAL_LINES_MAX else ""
+            lines.append(f"rolled back on all shards, perhaps after their reply: the last writes of {shown}{more}")
         return {
             "lost": self._lost,
             "survivors": sorted(self._survivors),
             "shards": [_order_facts(order) for order in orders],
             "partial_transactions": [msgspec.structs.asdict(each) for each in partial],  # type: ignore[arg-type]
+            "rolled_back_keys": rolled_back,
             "unlisted_until_us": unlisted_ts or None,
             "is_carried_out": self._is_carried_out,
             "text": "\n".join([*lines, ending]),

@@ -190,6 +190,20 @@ def partial_transactions(
     return sorted(found, key=lambda each: each.ts)
 
 
+def rolled_back_keys(orders: Iterable[Order], audits: Iterable[Audit]) -> list[str]:
+    """On shards that keep their majority, those of the cross-shard transactions that the orders make void.
+
+    The last of them may have been acknowledged, on a watermark that no survivor remembers. They need not have a key
+    on a lost shard: a group commit, or a vector that names all shards, ties them to it.
+    """
+    forced = {order.shard: order for order in orders}
+    keys: set[str] = set()
+    for each in (each for audit in audits for each in audit.transactions if each.shard not in forced):
+        if any(shard in forced and _is_broken(forced[shard], epoch, ts) for shard, epoch, ts in each.dependencies):
+            keys.update(each.keys)
+    return sorted(keys)
+
+
 def _is_beyond(fact: ClosedEpochs, shard: int, epoch: int, ts: int) -> bool:
     return shard == fact.shard and fact.first <= epoch <= fact.last and ts > fact.final_ts
 

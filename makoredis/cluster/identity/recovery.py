@@ -67,7 +67,7 @@ def _state_of(group: ShardReplica) -> ReplicaState:
 
 
 def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
-    """The cross-shard transactions in this node's logs that some shards may lack.
+    """The cross-shard transactions in this node's logs that depend on what some shards may lack.
 
     Args:
         closed_ts: by such shard, up to where it has all.
@@ -84,7 +84,7 @@ def audit(node: Node, closed_ts: Mapping[int, int]) -> Audit:
             cross = record.cross
             if cross is None or cross.id is None:
                 continue
-            if any(ts == record.ts > closed_ts.get(other, ts) for other, _, ts in cross.dependencies):
+            if any(ts > closed_ts.get(other, ts) for other, _, ts in cross.dependencies):
                 keys = [*dict.fromkeys(effect.key for effect in record.effects if effect.key is not None)][:KEYS_MAX]
                 names = [repr(key[:200])[2:-1] for key in keys]
                 transactions.append(Transaction(cross.id, record.ts, shard, cross.dependencies, names))

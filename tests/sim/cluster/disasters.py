@@ -118,7 +118,8 @@ class LostMajority(faults.World):
     """In the midst of other faults, nodes with a majority of some group die for good, and an operator recovers.
 
     Each transaction writes new keys on two shards. In the end it is whole, absent or listed. If it was acknowledged,
-    its keys on the shards that have kept their majority exist. All replicas agree, also after a restart.
+    its keys on the shards that have kept their majority exist. Only if its node has stopped since may they be listed as
+    rolled back instead. All replicas agree, also after a restart.
     """
 
     milliseconds = 2500
@@ -216,7 +217,9 @@ class LostMajority(faults.World):
                     assert len(kept) == expected, f"{keys} is listed, and {kept} is kept"
             if replies(client) == ["OK"]:
                 self.answered += 1
-                assert len(kept) == 2 or shards & forced, f"{keys} is lost on shards that have kept their majority"
+                has_stopped = not client.process.is_up or client.socket.files is not client.process.files
+                is_listed = has_stopped and not kept and {*keys} <= {*report.get("rolled_back_keys", ())}
+                assert len(kept) == 2 or shards & forced or is_listed, f"{keys} is lost on shards with a majority"
         for process in self.up():
             process.crash()
         super()._make_peace()

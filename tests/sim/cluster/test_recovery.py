@@ -126,6 +126,28 @@ def test_a_transaction_that_is_lost_on_one_shard_is_listed() -> None:
     assert read_after_restarts(world, keys) == ["old", "new"]
 
 
+def test_a_transaction_that_is_rolled_back_on_a_shard_with_a_majority_is_listed() -> None:
+    world = five()
+    placed = replicas(world)
+    leader = world.leader(1)
+    survivor = world.node(next(node for node in placed[1] if node != leader.id))
+    lost = [node for node in placed[1] if node != survivor.id]
+    other = next(shard for shard, nodes in placed.items() if shard and len({*nodes} - {*lost}) > 1)
+    keys = [key_of(world, 1), key_of(world, other)]
+    for node in {*placed[1]} - {leader.id}:
+        world.node(node).group(1).is_silent = True
+    world.send(survivor.id, f"MSET {keys[0]} new {keys[1]} new")
+    world.run(50)
+    lose(world, lost)
+    survivor.crash()
+    survivor.start()
+    world.run(2000)
+    report = recover(world, lost)
+    assert (report["partial_transactions"], report["rolled_back_keys"]) == ([], keys[1:])
+    assert f"the last writes of {keys[1]}" in report["text"]
+    assert world.ask(survivor.id, ["MGET", *keys]) == [None, None]
+
+
 def test_mutation_closing_at_the_end_of_the_log_undoes_a_final_write(monkeypatch: pytest.MonkeyPatch) -> None:
     def order(*arguments: Any) -> plan.Order:
         made = real(*arguments)
