@@ -23,6 +23,7 @@ from makoredis.cluster.identity.plan import (
     Audit,
     Order,
     Survivor,
+    extended,
     members_of,
     partial_transactions,
     plan,
@@ -144,8 +145,11 @@ class Recovery:
     def audit(self) -> None:
         """Plans, and has the survivors search their logs for the `report`. Raises: Failed."""
         self._orders = self.plan()
+        self._audits = self._search_logs()
+
+    def _search_logs(self) -> dict[int, Audit]:
         closed_ts = {order.shard: order.replica.closed_ts for order in self._orders if order.shard}
-        self._audits = {node: self._step(node, Audit, b"AUDIT", closed_ts) for node in self._survivors if closed_ts}
+        return {node: self._step(node, Audit, b"AUDIT", closed_ts) for node in self._survivors if closed_ts}
 
     def carry_out(self) -> None:
         """Raises: Failed."""
@@ -159,14 +163,19 @@ class Recovery:
         self._is_carried_out = True
 
     def unfinished(self) -> list[str]:
-        """What is still to happen after `carry_out`."""
+        """What is still to happen after `carry_out`. In the end it adds what shards have logged since the `audit`."""
         self._survivors = {node: self._state(node) for node in self._survivors}
         states = self._survivors.values()
         led = {shard for each in states for shard, replica in each.replicas.items() if replica.is_leading}
         groups = {0, *max((each.shard_set for each in states), key=lambda each: each.version).replicated()}
         left = [f"{group_name(ShardId(shard))} has no leader" for shard in sorted(groups - led)]
         leaders = [each for each in states if each.replicas[0].is_leading]
-        return left + [f"node {node} is still a member" for each in leaders for node in each.leaving]
+        left += [f"node {node} is still a member" for each in leaders for node in each.leaving]
+        if any(order.shard and all(each.shown_ts < order.final_ts for each in states) for order in self._orders):
+            left.append("some transactions are undecided")
+        for node, later in () if left else self._search_logs().items():
+            self._audits[node] = extended(self._audits[node], later, self._orders)
+        return left
 
     def report(self, ending: str) -> Facts:
         """The plan for people and scripts, by what the survivors have said last."""

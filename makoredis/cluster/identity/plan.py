@@ -159,6 +159,17 @@ def order_for(shard: ShardId, node: int, survivors: Collection[Survivor], newest
     return Order(shard, node, replicas[node], nodes, term, max(timestamps), watermarks, facts, number, newest)
 
 
+def extended(audit: Audit, later: Audit, orders: Iterable[Order]) -> Audit:
+    """With what a shard had not run yet when the plan was made, and without transactions of the forced terms."""
+    terms = {order.shard: order.term for order in orders}
+    more = [
+        each
+        for each in later.transactions
+        if all(shard not in terms or epoch < terms[shard] for shard, epoch, _ in each.dependencies)
+    ]
+    return Audit(audit.transactions + more, audit.since_ts)
+
+
 def partial_transactions(
     orders: Iterable[Order], audits: Mapping[int, Audit], facts: Collection[ClosedEpochs]
 ) -> list[Partial]:
@@ -199,7 +210,7 @@ def rolled_back_keys(orders: Iterable[Order], audits: Iterable[Audit]) -> list[s
     forced = {order.shard: order for order in orders}
     keys: set[str] = set()
     for each in (each for audit in audits for each in audit.transactions if each.shard not in forced):
-        if any(shard in forced and _is_broken(forced[shard], epoch, ts) for shard, epoch, ts in each.dependencies):
+        if any(shard in forced and ts > forced[shard].final_ts for shard, _, ts in each.dependencies):
             keys.update(each.keys)
     return sorted(keys)
 

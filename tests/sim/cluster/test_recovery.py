@@ -15,7 +15,7 @@ from makoredis.cluster.identity import plan
 from makoredis.cluster.membership.members import placement_of
 from makoredis.consensus.core import ElectionRule
 from tests.sim.cluster.recovering import recover, recovery
-from tests.sim.cluster.world import World
+from tests.sim.cluster.world import MS, World
 
 
 def five(**settings: Any) -> World:
@@ -124,6 +124,27 @@ def test_a_transaction_that_is_lost_on_one_shard_is_listed() -> None:
     assert f"lost on shard 1; keys: {keys[1]}" in report["text"]
     assert world.ask(world.members[0], ["MGET", *keys]) == ["old", "new"]
     assert read_after_restarts(world, keys) == ["old", "new"]
+
+
+def test_so_is_one_that_the_other_shard_runs_after_the_plan(monkeypatch) -> None:
+    world = five()
+    placed = replicas(world)
+    lost, survivor = [world.leader(1).id], next(node for node in placed[1] if node != world.leader(1).id)
+    lost += [node for node in placed[1] if node not in (survivor, *lost)]
+    other = next(s for s in range(2, 7) if len({*placed[s]} - {*lost}) > 1 and world.leader(s).id not in lost)
+    keys = [key_of(world, 1), key_of(world, other)]
+    ordering = world.leader(other).group(other).participant.two_phase.ordering
+    monkeypatch.setattr(ordering, "is_covered", lambda *_: False)
+    world.node(survivor).group(1).is_silent = True
+    world.send(survivor, f"MSET {keys[0]} new {keys[1]} new")
+    world.run(50)
+    for node in lost:
+        world.kill(world.node(node))
+    world.run(50)
+    world.node(survivor).group(1).is_silent = False
+    world.clock.after(150 * MS, monkeypatch.undo)
+    assert [each["keys"] for each in recover(world, lost)["partial_transactions"]] == [keys[1:]]
+    assert world.ask(survivor, ["MGET", *keys]) == [None, "new"]
 
 
 def test_a_transaction_that_is_rolled_back_on_a_shard_with_a_majority_is_listed() -> None:
