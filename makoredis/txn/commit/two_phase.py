@@ -241,7 +241,7 @@ class TwoPhaseCommit:
         pending, known_ts = participant.pending, message.known_ts
         if not participant.has_lease or not self.is_unchanged(names, known_ts) or participant.misrouted(message):
             return False
-        if not pending.is_settled() and pending.shows_on(names):
+        if (not pending.is_settled() and pending.shows_on(names)) or self._has_writer(names):
             return False
         access = participant.new_access()
         results = participant.program(access, message.part.operation)
@@ -251,6 +251,15 @@ class TwoPhaseCommit:
         if sending_us(len(results)):
             self._long_reads[message.id] = participant.now_us + sending_us(len(results))
         return True
+
+    def _has_writer(self, names: list[tuple[int, bytes]]) -> bool:
+        """Whether one of these keys waits for a write. Snapshots may show it before writes that have replies."""
+        for place in self.participant.order.places:
+            owner = place.owner
+            if not (isinstance(owner, Undecided) and owner.prepare.is_read_only) and place.covers(names):
+                return True
+        locks = self.participant.locks
+        return not locks.is_empty() and len(locks.blocked_keys(names, is_exclusive=False, is_brief=True)) > 0
 
     def is_unchanged(self, names: list[tuple[int, bytes]], ts: int) -> bool:
         """Whether none of these keys was written after a timestamp."""

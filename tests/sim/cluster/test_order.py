@@ -183,6 +183,19 @@ def test_a_transaction_that_a_recovery_leaves_partial_is_not_retried(world, monk
     assert str(replies(client)[-1]).startswith("UNKNOWN")
 
 
+@pytest.mark.parametrize("guard", [[], ["WATCH {a}1"]], ids=["a place", "a vote"])
+def test_a_read_in_one_round_does_not_pass_a_writer(world, guard):
+    """Snapshots will show that writer before later writes, whose replies the reader may have seen."""
+    world.run(200)
+    lost = lose(world.participant(3), Commit, 1)
+    world.send(1, *guard, "MULTI", "SET a 1", "SET b 1", "EXEC")
+    world.until(lambda: lost)
+    assert world.ask(2, "SET {a}2 1") == "OK"
+    reader = world.send(2, "MGET a c")
+    world.until(lambda: replies(reader))
+    assert replies(reader) == [["1", None]]
+
+
 @reaches("order: a decided transaction cannot run")
 def test_a_part_that_cannot_run_voids_the_others(world, monkeypatch):
     participant = world.participant(3)
