@@ -13,7 +13,7 @@ refuse it after the proposal, and its vector is fixed before anybody knows what 
 """
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from makoredis.base.marks import rare_branch
 from makoredis.txn.commit.messages import Aborted, Committed, Proposed, Refusal, TransactionId
@@ -26,6 +26,9 @@ from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 
 if TYPE_CHECKING:
     from makoredis.txn.commit.two_phase import TwoPhaseCommit
+
+KEEP_RESULTS_US: Final = 30_000_000
+"""So much longer long results wait for a coordinator that may only be cut off: the default time limit of a request."""
 
 
 class Results:
@@ -41,7 +44,7 @@ class Results:
         self.repeat_us = 0
         """Long ones are still on their way before this."""
         self.deadline_us = 0
-        """When a silent coordinator is given up."""
+        """When a silent coordinator no longer holds the watermark."""
 
 
 class Ordering:
@@ -305,8 +308,11 @@ class Ordering:
         return True
 
     def tick(self, now_us: int) -> None:
-        for id in [id for id, kept in self.results.items() if kept.is_long and kept.deadline_us <= now_us]:
-            del self.results[id]
+        for id, kept in list(self.results.items()) if len(self.results) > 0 else ():
+            if kept.is_long and kept.deadline_us <= now_us:
+                kept.holds_watermark = False
+                if kept.deadline_us + KEEP_RESULTS_US <= now_us:
+                    del self.results[id]
 
     def closable_ts(self, last_ts: int) -> int:
         for kept in self.results.values():

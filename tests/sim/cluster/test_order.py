@@ -196,6 +196,22 @@ def test_a_read_in_one_round_does_not_pass_a_writer(world, guard):
     assert replies(reader) == [["1", None]]
 
 
+def test_long_results_wait_for_a_coordinator_that_was_cut_off(world, monkeypatch):
+    size = 2 << 20
+    world.ask(1, f"SETRANGE a {size - 1} x")
+    coordinator = world.node(1).node.shards.coordinator
+    step, coordinator.give_up_after_us = coordinator.step, 20_000 * MS
+    monkeypatch.setattr(coordinator, "step", lambda message: type(message) is Committed or step(message))
+    client = world.send(1, "MULTI", "INCR c", "GET a", "EXEC")
+    world.until(lambda: world.participant(3).two_phase.ordering.results)
+    monkeypatch.setattr(coordinator, "_send_commits", lambda transaction: None)
+    world.run(6000)
+    assert world.ask(2, "MSET {a}1 1 {c}1 1") == "OK", "the watermark goes on"
+    monkeypatch.undo()
+    world.until(lambda: len(replies(client)) == 4)
+    assert replies(client)[-1][0] == 1 and len(replies(client)[-1][1]) == size
+
+
 @reaches("order: a decided transaction cannot run")
 def test_a_part_that_cannot_run_voids_the_others(world, monkeypatch):
     participant = world.participant(3)
