@@ -84,8 +84,9 @@ def test_a_script_that_does_not_end_is_ended(tmp_path: Path, capsys: pytest.Capt
 
 
 def _is_busy(node: Node) -> bool:
+    """A request in the script's own turn waits for it, and times out here."""
     try:
-        with node.client() as client:
+        with node.client(socket_timeout=2) as client:
             client.get("k")
     except redis.exceptions.ResponseError as error:
         return "busy running a script" in str(error)
