@@ -313,6 +313,7 @@ class ShardCheckpointer:
             if self.is_requested:  # the last one has all that is committed, and clients poll LASTSAVE
                 self.is_requested, self.last_success_at = False, time.time()
                 self.count += 1
+                self._versions = (local.version, local.version)  # it may hold what was applied only later
             return
         if has_flush or not (local.is_whole or replica.is_witness()):
             return
