@@ -7,7 +7,6 @@ from tests.sim.txn.run import Simulation
 
 AT_ONCE = [
     "in-place-past-places",
-    "invert-timestamps",
     "pass-places",
     "place-past-locks",
     "read-new-keys",
@@ -66,7 +65,7 @@ AT_ONCE_ON_REAL_CORES = [
 FIRST_SEEDS = {"commit-in-newer-epoch": 86, "in-place-pending-read": 101}
 """Where none of the first seeds notices a mutation."""
 FIRST_SEEDS_ON_REAL_CORES = {"checkpoint-too-early": 14}
-IN_SCENARIOS = {"invert-by-read", "release-early", "run-uncovered"}
+IN_SCENARIOS = {"invert-timestamps", "invert-by-read", "release-early", "run-uncovered"}
 """Random runs do not get there; `test_scenarios.py` does."""
 
 
