@@ -1,17 +1,19 @@
 """The worlds of `faults` with what happens in operations: emptied disks, strangers, and a majority lost for good."""
 
 import json
+import re
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from itertools import combinations
+from itertools import combinations, product
 from random import Random
 from typing import Any
 
 from makoredis.admin.wire import Failed
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import notes_of, placement_of
+from makoredis.cluster.reports import group_name
 from tests.sim.cluster import crowd, faults
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.recovering import continue_alone, recover, recovery
@@ -114,12 +116,17 @@ class Crowd(Mistakes, crowd.World):
     """Strict serializability of transactions on common keys."""
 
 
+class NothingSurvives(Exception):
+    """Of some group, so the recovery was refused and the run is over."""
+
+
 class LostMajority(faults.World):
     """In the midst of other faults, nodes with a majority of some group die for good, and an operator recovers.
 
     Each transaction writes new keys on two shards. In the end it is whole, absent or listed. If it was acknowledged,
     its keys on the shards that have kept their majority exist. Only if its node has stopped since may they be listed as
     rolled back instead. All replicas agree, also after a restart.
+    The recovery may be refused only for a group of which no survivor has ever stored an entry.
     """
 
     milliseconds = 2500
@@ -130,6 +137,17 @@ class LostMajority(faults.World):
         super().__init__(seed, shards or rng.randint(2, 5), **{"size": size, "replication_factor": factor} | focus)
         self._writes: list[tuple[list[str], Client]] = []
         self._report: dict[str, Any] = {}
+        self._copies: set[tuple[int, str]] = set()
+        """Each node with the groups of which it has stored an entry at some time."""
+
+    def run(self, milliseconds: int = 0) -> None:
+        with suppress(NothingSurvives):
+            super().run(milliseconds)
+
+    def _note_copies(self) -> None:
+        for process in self.up():
+            stored = [shard for shard, core in process.node.cores().items() if core.status().persisted_index]
+            self._copies |= {(process.id, group_name(shard)) for shard in stored}
 
     def _faults(self) -> list[Callable[[], None]]:
         """Slots stay where they are: a migration that is partial needs an operator."""
@@ -144,6 +162,7 @@ class LostMajority(faults.World):
         return []
 
     def _write(self) -> None:
+        self._note_copies()
         if not self.is_over:
             self.clock.after(self.rng.randint(1, 30) * MS, self._write)
             for process in self._any_up():
@@ -174,7 +193,15 @@ class LostMajority(faults.World):
             return False
 
         self._settle(can_plan)
-        self._report = recover(self, lost)
+        try:
+            self._report = recover(self, lost)
+        except Failed as error:
+            if not (refusal := re.match("no survivor has a copy of (.*);", str(error))):
+                raise
+            self._note_copies()
+            assert self._copies.isdisjoint(product(self.members, refusal[1].split(", "))), f"one had a copy: {error}"
+            self.events["refused"] += 1
+            raise NothingSurvives from error
         self.events["forced groups"] = len(self._report["shards"])
         self.events["partial"] = len(self._report["partial_transactions"])
 

@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from makoredis.cluster.identity import plan
 from makoredis.cluster.identity.driver import NodeIdentity
 from tests.sim.cluster.disasters import Crowd, LostMajority
 
@@ -51,3 +52,9 @@ def test_a_recovery_that_began_under_the_last_leader_goes_on_without_it(seed):
     world = LostMajority(seed)
     world.run()
     assert world.events["forced groups"]
+
+
+def test_mutation_a_refusal_despite_a_surviving_copy_is_noticed(monkeypatch):
+    monkeypatch.setattr(plan, "_replicas_of", lambda shard, survivors: {})
+    with pytest.raises(AssertionError, match="one had a copy"):
+        LostMajority(0).run()
