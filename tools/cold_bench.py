@@ -35,6 +35,8 @@ from tools.ports import free_ports
 from tools.server_command import ROOT, server_command
 
 PIPELINE_BYTES = 200_000
+UNIFORM_ROUNDS = 6
+"""The first reads after a load make LevelDB compact the tables that they search in vain."""
 PROCESS_MADVISE, MADV_PAGEOUT = 440, 21
 
 
@@ -150,12 +152,15 @@ def measure(server: Server, count: int, size: int, *, runs_app: bool) -> dict[st
         empty_mb, began = memory_mb(server.process, "RssAnon"), time.monotonic()
         fill(server.port, count, size)
         shown = {"load_seconds": time.monotonic() - began}
+        rates = []
+        for _ in range(UNIFORM_ROUNDS):
+            server.wait_until_idle()
+            server.fill_page_cache()
+            rates.append(uniform_rate(server.port, count))
+        shown |= {"uniform_rate_first": rates[0], "uniform_rate": statistics.median(rates[-3:])}
         server.wait_until_idle()
         if runs_app:
-            shown["app_rate"] = statistics.median(hot_rate(server.port) for _ in range(3))
-        server.wait_until_idle()
-        server.fill_page_cache()
-        shown["uniform_rate"] = statistics.median(uniform_rate(server.port, count) for _ in range(3))
+            shown["app_rate"] = statistics.median(hot_rate(server.port) for _ in range(5))
     with server:
         shown["start_seconds"] = server.start_seconds
         server.wait_until_idle()
