@@ -78,6 +78,7 @@ class _Change:
 
     def put_in(self, parent: Json, last: str | int, value: Json) -> None:
         """The same, within an object or array."""
+        self.document.will_change(parent)
         if type(parent) is dict and last not in parent:
             self.steps.append(partial(parent.pop, last))
             self.document.text_bytes += _name_bytes(last, parent)
@@ -90,6 +91,7 @@ class _Change:
 
     def splice(self, array: list[Json], start: int, removed: int, elements: list[Json]) -> None:
         """Replaces elements of an array by others."""
+        self.document.will_change(array)
         old = array[start : start + removed]
         self.steps.append(partial(array.__setitem__, slice(start, start + len(elements)), old))
         commas = max(len(array), 1)
@@ -104,6 +106,7 @@ class _Change:
 
     def remove_member(self, members: dict[str, Json], name: str) -> None:
         """Removes a member. The last one takes its place, as in RedisJSON."""
+        self.document.will_change(members)
         old = members[name]
         if len(members) > _ORDERED_MAX:
             self.steps.append(partial(members.__setitem__, name, old))

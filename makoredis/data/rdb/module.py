@@ -2,7 +2,7 @@
 number for its kind, so that a program can skip what it does not know; then an end."""
 
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from struct import Struct
 from typing import Final
 
@@ -55,6 +55,15 @@ class ModuleWriter:
 
     def string(self, text: bytes | bytearray) -> None:
         self._kind(_STRING).string(text)
+
+    def string_in_steps(self, size: int, pieces: Iterable[bytes]) -> Iterator[None]:
+        """A string of so many bytes, with a step for each piece."""
+        self._kind(_STRING).length(size)
+        for piece in pieces:
+            self._writer.raw(piece)
+            size -= len(piece)
+            yield
+        assert not size, "the value would be unreadable"
 
     def numbers(self, table: "array[int]") -> None:
         """The memory of an array as a string."""

@@ -1,7 +1,10 @@
 """A JSON document, as RedisJSON has them."""
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, Self
+from weakref import WeakSet
 
+from makoredis.data.frozen_json import FrozenJson
 from makoredis.data.json_text import Json, encode, parse
 from makoredis.data.rdb.documents import read_cbor, read_nodes
 from makoredis.data.values.module import ModuleValue
@@ -27,7 +30,7 @@ class Document(ModuleValue):
         text_bytes: how long its text is. Effects keep it up to date.
     """
 
-    __slots__ = ("root", "text_bytes")
+    __slots__ = ("_views", "root", "text_bytes")
 
     name = b"ReJSON-RL"
     version = 3
@@ -35,6 +38,7 @@ class Document(ModuleValue):
     def __init__(self, root: Json = None) -> None:
         self.root = root
         self.text_bytes = len(encode(root))
+        self._views: WeakSet[FrozenJson] | None = None
 
     def __len__(self) -> int:
         return 1 + self.text_bytes // TEXT_BYTES_PER_ELEMENT
@@ -44,6 +48,18 @@ class Document(ModuleValue):
 
     def save(self, writer: "ModuleWriter") -> None:
         writer.string(encode(self.root))
+
+    def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
+        view = FrozenJson(self.root)
+        if self._views is None:
+            self._views = WeakSet()
+        self._views.add(view)
+        return writer.string_in_steps(self.text_bytes, view.pieces())
+
+    def will_change(self, container: Json) -> None:
+        """Effects name each array or object before they change it."""
+        for view in self._views or ():
+            view.note(container)
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:

@@ -7,7 +7,7 @@ them.
 
 import math
 from array import array
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from random import Random
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Self
@@ -23,6 +23,8 @@ COUNT_MAX: Final = 2**32 - 1
 _BUCKET_BYTES: Final = 8
 _SLOT = Struct("<IIQI4x")
 """A slot of the heap in RDB: fingerprint, the item's length, a pointer, count."""
+_STEP: Final = 256
+"""Buckets or slots that are written at once."""
 _FINGERPRINT_SEED: Final = 1919
 _CHANCE_MIN: Final = 1e-20
 """Nobody lives to see something succeed that is less likely."""
@@ -206,6 +208,27 @@ class TopK(ModuleValue):
         writer.string(b"".join([_SLOT.pack(fingerprint, size, 0, count) for fingerprint, size, count in slots]))
         for item in self.slot_items:
             writer.string(item + b"\0")
+
+    def save_in_steps(self, writer: "ModuleWriter") -> Iterator[None]:
+        copy = TopK()
+        for name in self.__slots__:
+            content = getattr(self, name)
+            setattr(copy, name, content[:] if isinstance(content, array | list) else content)
+        return copy._save_steps(writer)
+
+    def _save_steps(self, writer: "ModuleWriter") -> Iterator[None]:
+        for number in (self.k, self.width, self.depth):
+            writer.unsigned(number)
+        writer.double(self.decay)
+        parts = (slice(at, at + _STEP) for at in range(0, len(self.counts), _STEP))
+        table = (_interleaved(self.fingerprints[part], self.counts[part]).tobytes() for part in parts)
+        yield from writer.string_in_steps(len(self.counts) * _BUCKET_BYTES, table)
+        slots = zip(self.slot_fingerprints, map(len, self.slot_items), self.slot_counts)
+        heap = (_SLOT.pack(fingerprint, size, 0, count) for fingerprint, size, count in slots)
+        yield from writer.string_in_steps(self.k * _SLOT.size, heap)
+        for item in self.slot_items:
+            writer.string(item + b"\0")
+            yield
 
     @classmethod
     def load(cls, reader: "ModuleReader", version: int) -> Self:

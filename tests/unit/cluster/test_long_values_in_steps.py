@@ -1,5 +1,6 @@
 """A long value is written in short steps, as it was at the first one, however it changes meanwhile."""
 
+import tracemalloc
 from io import BytesIO
 from itertools import chain
 from random import Random
@@ -9,6 +10,7 @@ import pytest
 from makoredis.data.copying import copy_value
 from makoredis.data.encoding import encode_value
 from makoredis.data.frozen_buffers import PIECE_BYTES
+from makoredis.data.json_text import encode
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.decode import read_value
 from makoredis.data.rdb.reader import Reader
@@ -17,12 +19,25 @@ from makoredis.data.rdb.types import VERSION_MAX
 from tests.unit.cluster.world import NOW_MS, World
 
 MANY = " ".join(f"{number} m{number}" for number in range(12_000))
+ROWS = ",".join(f'{{"id":{number},"tags":["a","b"]}}' for number in range(9000))
 BUFFERS = {
     "string": (["SETRANGE k 300000 x", "APPEND k y"], ["SETRANGE k {n} changed", "SETBIT k {n} 1", "APPEND k z"]),
     "bloom": (["BF.RESERVE k 0.001 200000"], ["BF.MADD k a{n} b{n} c{n}"]),
     "cuckoo": (["CF.RESERVE k 300000"], ["CF.INSERT k ITEMS a{n} b{n} same same", "CF.DEL k same", "CF.DEL k same"]),
     "sketch": (["CMS.INITBYDIM k 20000 4"], ["CMS.INCRBY k a{n} 3 same 1 same 70000"]),
     "top-k": (["TOPK.RESERVE k 5 10000 4 0.9"], ["TOPK.ADD k a{n}"]),
+    "document": (
+        [f'JSON.SET k $ {{"text":"{"x" * 99_000}","rows":[{ROWS}],"last":{{"list":[1,2],"old":0}}}}'],
+        [
+            "JSON.NUMINCRBY k $.rows[-1].id {n}",
+            "JSON.ARRAPPEND k $.last.list {n}",
+            "JSON.ARRPOP k $.rows 5000",
+            'JSON.STRAPPEND k $.rows[-2].tags[0] "y"',
+            'JSON.MERGE k $.last {{"new{n}":[]}}',
+            "JSON.DEL k $.last.old",
+            "JSON.DEL k $.rows[-3].tags[0]",
+        ],
+    ),
     "vectors": (
         [f"VADD k VALUES 2 1 {number} {'e' * 200}{number}" for number in range(1100)],
         ["VADD k VALUES 2 {n} 1 new{n}", f"VREM k {'e' * 200}1099"],
@@ -87,3 +102,45 @@ def test_a_checkpoint_takes_many_steps_and_a_start_finds_the_value(kind):
     world.checkpoint()
     assert steps > 3 and world.checkpointer.table.checkpoint.index
     world.crash()
+
+
+def test_a_document_is_not_encoded_at_the_first_step():
+    world = World()
+    world.run(f"JSON.SET k $ [{','.join([f'[{ROWS}]'] * 8)}]")
+    document = world.space.by_id[0].get(b"k")
+    tracemalloc.start()
+    try:
+        _, pieces = value_pieces(document, world.space)
+        assert next(pieces) and next(pieces)
+        assert tracemalloc.get_traced_memory()[1] < document.text_bytes / 3
+    finally:
+        tracemalloc.stop()
+
+
+JSON_PATHS = ("$", "$.*", "$..*", "$..a", "$..[0]", "$..[-1,0,0]", "$..['a','a','b']", "$.*.*", "$..*..*", ".a", "..b")
+JSON_CHANGES = (
+    "SET {p} {v}", "MERGE {p} {v}", "DEL {p}", "CLEAR {p}", "TOGGLE {p}", "NUMINCRBY {p} 0.1", "NUMMULTBY {p} 11",
+    'STRAPPEND {p} "\\né"', "ARRAPPEND {p} {v} {v}", "ARRINSERT {p} 0 {v}", "ARRPOP {p} 0", "ARRTRIM {p} 1 1",
+)  # fmt: skip
+
+
+def random_json(rng, depth):
+    if not depth or rng.random() < 0.15:
+        return rng.choice(("1", "2.5", "null", "true", '"x"'))
+    names = rng.sample("abcd", rng.randrange(4))
+    if rng.random() < 0.5:
+        return f"[{','.join(random_json(rng, depth - 1) for _ in names)}]"
+    return "{" + ",".join(f'"{name}":{random_json(rng, depth - 1)}' for name in names) + "}"
+
+
+def test_a_view_and_the_length_of_a_document_outlast_changes_at_nested_and_repeated_places():
+    world, rng = World(), Random(1)
+    for _ in range(1500):
+        world.run("DEL k", f"JSON.SET k $ {random_json(rng, 4)}")
+        document = world.space.by_id[0].get(b"k")
+        expected, (form, pieces) = encode_value(document), value_pieces(document, world.space)
+        for template in rng.sample(JSON_CHANGES, 3):
+            name, rest = template.format(p=rng.choice(JSON_PATHS), v=random_json(rng, 2)).split(" ", 1)
+            world.run(f"JSON.{name} k {rest}")
+            assert document.text_bytes == len(encode(document.root)), (name, rest)
+        assert encode_value(read_value(Reader(BytesIO(), b"".join(pieces)), form, VERSION_MAX)) == expected
