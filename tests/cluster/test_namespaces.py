@@ -119,7 +119,7 @@ def test_a_way_that_only_two_nodes_have_lost(cluster: NetworkedCluster, network:
     leader = cluster.leader()
     cut, third = cluster.followers()
     counters = Counters(cluster.nodes)
-    term = int(third.info("raft")["raft_term"])
+    term = int(leader.info("raft")["raft_term"])
     network.lose(leader.id, cut.id)
     network.lose(cut.id, leader.id)
     counters.wait_progress([leader, third], "leader and third go on")
