@@ -36,7 +36,7 @@ from tools.server_command import ROOT, server_command
 
 PIPELINE_BYTES = 200_000
 UNIFORM_ROUNDS = 6
-"""The first reads after a load make LevelDB compact the tables that they search in vain."""
+"""The first reads after a load trigger seek compactions in LevelDB, so the last three rounds give the steady rate."""
 PROCESS_MADVISE, MADV_PAGEOUT = 440, 21
 
 

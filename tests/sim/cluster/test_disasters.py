@@ -42,6 +42,7 @@ def test_mutation_a_stranger_that_is_not_screened_is_noticed(monkeypatch: pytest
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(100))
 def test_much_more_of_it(seed: int) -> None:
+    """`run` checks the history and the replicas, and raises AssertionError with the seed."""
     for kind in (Crowd, LostMajority):
         kind(seed).run()
 
