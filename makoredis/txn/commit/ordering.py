@@ -8,17 +8,19 @@ refuse it after the proposal, and its vector is fixed before anybody knows what 
 * The proposal names the shards on which the keys depend. If the transaction finds another dependency at its turn, it
   waits until that one is decided. All that it waits for has a lower timestamp, so there is no cycle.
 * If it can never run, the transaction is in doubt, and the end of the epoch voids it everywhere.
-* Its results are logged for a successor of this leader. Long ones are not: until the coordinator has them, the
-  watermark stays below the transaction.
+* Its results are logged for a successor of this leader. Long ones are logged only if the coordinator is silent. Until
+  then, or until the coordinator has them, the watermark stays below the transaction.
 """
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from makoredis.base.marks import rare_branch
-from makoredis.txn.commit.messages import Aborted, Committed, Proposed, Refusal, TransactionId
+from makoredis.txn.commit.messages import Aborted, Commit, Committed, Proposed, Refusal, TransactionId
 from makoredis.txn.commit.timing import is_long, sending_us
 from makoredis.txn.commit.undecided import INQUIRIES_MAX, Stage, Undecided
+from makoredis.txn.dedup.records import JointAnswers
+from makoredis.txn.dedup.table import COORDINATOR_SESSIONS
 from makoredis.txn.entries import CrossShard, TransactionRecord
 from makoredis.txn.shard.order import Place, key_names
 from makoredis.txn.shard.pending import PendingTransaction, vector_of
@@ -27,24 +29,22 @@ from makoredis.txn.watermark.vectors import WireVector, from_wire, to_wire
 if TYPE_CHECKING:
     from makoredis.txn.commit.two_phase import TwoPhaseCommit
 
-KEEP_RESULTS_US: Final = 30_000_000
-"""So much longer long results wait for a coordinator that may only be cut off: the default time limit of a request."""
-
 
 class Results:
     """Those of an independent transaction, while its coordinator may lack them."""
 
-    def __init__(self, node: int, message: Committed, ts: int, size: int, is_write: bool) -> None:
+    def __init__(self, node: int, message: Committed, ts: int, size: int, session: int) -> None:
         self.node = node
         self.message = message
         self.ts = ts
         self.size = size
         self.is_long = is_long(size)
-        self.holds_watermark = self.is_long and is_write
+        self.unlogged_session = session if self.is_long else 0
+        """The `Prepare.session` of a write whose results are not in the log. They hold the watermark."""
         self.repeat_us = 0
         """Long ones are still on their way before this."""
         self.deadline_us = 0
-        """When a silent coordinator no longer holds the watermark."""
+        """When the coordinator counts as silent."""
 
 
 class Ordering:
@@ -268,7 +268,7 @@ class Ordering:
             self._strand(transaction, place)
             return
         id, ts, session = prepare.id, place.ts, prepare.session
-        kept = Results(prepare.coordinator, Committed(id, participant.shard, results), ts, len(results), session > 0)
+        kept = Results(prepare.coordinator, Committed(id, participant.shard, results), ts, len(results), session)
         logged = (session, results) if session and not kept.is_long else None
         reads = participant.reads_of(place.names, access.effects)
         cross = CrossShard(id, transaction.dependencies, [], [], reads, logged)
@@ -276,13 +276,16 @@ class Ordering:
         participant.space.begins_long(len(access.effects))
         self.two_phase.outcomes[id] = participant.append(PendingTransaction(record, transaction.vector), access.undo)
         participant.note_used(place.names, [])
-        self.results[id] = kept
-        kept.deadline_us = participant.now_us + participant.resolve_after_us + sending_us(kept.size)
+        self._keep(kept)
         if kept.is_long or not prepare.is_wide:
             self._send(kept)
         self.two_phase.end(transaction)
 
     # -- results
+
+    def _keep(self, kept: Results) -> None:
+        self.results[kept.message.id] = kept
+        kept.deadline_us = self.participant.now_us + self.participant.resolve_after_us + sending_us(kept.size)
 
     def _send(self, kept: Results) -> None:
         participant = self.participant
@@ -299,23 +302,41 @@ class Ordering:
 
     def repeat_results(self, id: TransactionId) -> bool:
         """A coordinator lacks them. Returns whether they are here."""
-        kept, participant = self.results.get(id), self.participant
+        kept = self.results.get(id)
         if kept is None:
             return False
-        kept.deadline_us = participant.now_us + participant.resolve_after_us + sending_us(kept.size)
-        if participant.now_us >= kept.repeat_us:
+        self._keep(kept)
+        if self.participant.now_us >= kept.repeat_us:
             self._send(kept)
         return True
+
+    def send_logged(self, commit: Commit, results: bytes | None) -> None:
+        """Answers a repeated commit from the log."""
+        answer = Committed(commit.id, self.participant.shard, results)
+        kept = Results(commit.coordinator, answer, commit.ts, len(results or b""), 0)
+        self._keep(kept)
+        self._send(kept)
 
     def tick(self, now_us: int) -> None:
         for id, kept in list(self.results.items()) if len(self.results) > 0 else ():
             if kept.is_long and kept.deadline_us <= now_us:
-                kept.holds_watermark = False
-                if kept.deadline_us + KEEP_RESULTS_US <= now_us:
-                    del self.results[id]
+                del self.results[id]
+                if kept.unlogged_session and id in self.two_phase.outcomes:
+                    self._log(kept)
+
+    def _log(self, kept: Results) -> None:
+        """In a record without effects, at the transaction's timestamp: the session's next one must come after it."""
+        rare_branch("order: long results are logged for a silent coordinator")
+        participant, results = self.participant, kept.message.results
+        assert results is not None
+        incarnation, number = kept.message.id
+        session = COORDINATOR_SESSIONS + kept.unlogged_session
+        if not participant.requests.is_past(incarnation, session, number):
+            answers = JointAnswers(incarnation, [session], [number], [results])
+            participant.execute(participant.new_access(), [], None, answers, ts=kept.ts)
 
     def closable_ts(self, last_ts: int) -> int:
         for kept in self.results.values():
-            if kept.holds_watermark:
+            if kept.unlogged_session:
                 last_ts = min(last_ts, kept.ts - 1)
         return last_ts

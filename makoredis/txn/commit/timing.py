@@ -5,7 +5,7 @@ from typing import Final
 MEBIBYTE_US: Final = 200_000
 """So long each of a message's mebibytes may take to arrive, on a busy machine or a slow network."""
 LONG_BYTES = 1 << 20
-"""Results from this length on are not logged. Their shard keeps them until the coordinator has confirmed them."""
+"""Results from this length on are logged only if their coordinator does not confirm them in time."""
 
 
 def sending_us(size: int) -> int:

@@ -431,7 +431,7 @@ class TwoPhaseCommit:
         results = self.participant.requests.find(incarnation, COORDINATOR_SESSIONS + message.session, number)
         if results is not None and message.epoch < self.epoch:
             rare_branch("order: a successor has the results of a transaction")
-        self._tell(message, Committed(message.id, self.shard, results))
+        self.ordering.send_logged(message, results)
 
     def _tell(self, message: Commit, answer: Committed | Aborted) -> None:
         self.participant.output.to_nodes.append((message.coordinator, answer))

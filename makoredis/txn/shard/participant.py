@@ -586,7 +586,7 @@ class Participant:
 
         Args:
             others, count: see `InPlace.commit`.
-            ts: in place of the clock's, for the epoch's first entry; above `logged_ts`.
+            ts: in place of the clock's, for the epoch's first entry and for late results; above `closed_ts`.
             names: the keys that it has touched; needed only while others are bound, or have places.
         """
         vector = vector_of(seen, self.knowledge) if self.pending.has_bound else {}

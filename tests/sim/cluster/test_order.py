@@ -196,20 +196,52 @@ def test_a_read_in_one_round_does_not_pass_a_writer(world, guard):
     assert replies(reader) == [["1", None]]
 
 
-def test_long_results_wait_for_a_coordinator_that_was_cut_off(world, monkeypatch):
-    size = 2 << 20
-    world.ask(1, f"SETRANGE a {size - 1} x")
+LONG = 2 << 20
+
+
+def cut_off_with_long_results(world, monkeypatch):
+    """Node 1 commits a write with a long read of shard 3, and neither gets its results nor asks for them."""
+    world.ask(1, f"SETRANGE a {LONG - 1} x")
     coordinator = world.node(1).node.shards.coordinator
     step, coordinator.give_up_after_us = coordinator.step, 20_000 * MS
     monkeypatch.setattr(coordinator, "step", lambda message: type(message) is Committed or step(message))
     client = world.send(1, "MULTI", "INCR c", "GET a", "EXEC")
     world.until(lambda: world.participant(3).two_phase.ordering.results)
     monkeypatch.setattr(coordinator, "_send_commits", lambda transaction: None)
-    world.run(6000)
+    return client
+
+
+@pytest.mark.parametrize("logged_ms", [None, 0, 2, 5, 20, 6000])
+@pytest.mark.parametrize("fault", ["none", "crash", "transfer"])
+def test_long_results_reach_a_coordinator_that_was_cut_off(world, monkeypatch, fault, logged_ms):
+    """If the leader fails before they are in the log, the transaction is void and runs again."""
+    client = cut_off_with_long_results(world, monkeypatch)
+    if logged_ms is not None:
+        world.until(lambda: not world.participant(3).two_phase.ordering.results)
+    world.run(20 if logged_ms is None else logged_ms)
+    if fault == "crash":
+        world.node(3).crash()
+    elif fault == "transfer":
+        world.transfer(world.node(2), 3)
     assert world.ask(2, "MSET {a}1 1 {c}1 1") == "OK", "the watermark goes on"
     monkeypatch.undo()
     world.until(lambda: len(replies(client)) == 4)
-    assert replies(client)[-1][0] == 1 and len(replies(client)[-1][1]) == size
+    assert replies(client)[-1] == [1, "\0" * (LONG - 1) + "x"]
+    assert world.ask(2, "GET c") == "1"
+
+
+@reaches("order: long results are logged for a silent coordinator")
+def test_logged_results_are_not_sent_again_while_they_are_on_a_slow_link(world, monkeypatch):
+    client = cut_off_with_long_results(world, monkeypatch)
+    world.run(2000)
+    monkeypatch.undo()
+    coordinator, heard = world.node(1).node.shards.coordinator, []
+    step = coordinator.step
+    monkeypatch.setattr(coordinator, "step", lambda message: heard.append(message) or step(message))
+    world.slow[3, 1] = 200 * MS
+    world.run(2000)
+    assert len(replies(client)[-1][1]) == LONG
+    assert sum(type(message) is Committed and message.shard == 3 for message in heard) == 1
 
 
 @reaches("order: a decided transaction cannot run")
