@@ -24,7 +24,7 @@ import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
-from typing import cast
+from typing import NamedTuple, cast
 from zlib import crc32
 
 from makoredis.base.ids import Index, ShardId, Slot
@@ -76,6 +76,16 @@ layer's. A plain tuple, because a start reads millions: 1.7 µs per row against 
 """
 LongRow = tuple[int, Slot, bytes, Index, int | None, int, Iterator[bytes]]
 """For a writer: a row whose value is still to be made, piece by piece."""
+
+
+class LongValue(NamedTuple):
+    """A value whose pieces are read as they are needed. They raise `Damaged`."""
+
+    length: int
+    pieces: Iterator[bytes]
+
+
+StreamedRow = tuple[int, Slot, bytes, Index, int | None, int, bytes | LongValue]
 decode_row: Callable[[bytes], Row] = wire_decoder(Row)
 """For rows that travel, encoded by `wire_encode`."""
 
@@ -151,6 +161,10 @@ class StateTable:
         Raises:
             Damaged: a row or piece is missing or not what was written.
         """
+        return cast(Iterator[Row], self.streamed_rows(reader, is_joined=True))
+
+    def streamed_rows(self, reader: Reader, *, is_joined: bool = False) -> Iterator[StreamedRow]:
+        """The same, but a long value is not read in one step."""
         start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
         place = reader.place
         unpack_row, unpack_place = _ROW.unpack_from, _PLACE_IN_KEY.unpack_from
@@ -171,20 +185,16 @@ class StateTable:
                 for number, part in enumerate(_pieces(reader, key, sequence, piece_count)):
                     yield db, slot, user_key, index, expiry, NEXT_PART if number else FIRST_PART, part
                 continue
+            stored: bytes | LongValue = body
             if piece_count:
                 self._large[db, slot, user_key] = (index, piece_count)
-                body = self._read_pieces(reader, key, index, piece_count, body)
+                (length,) = _LENGTH.unpack(body)
+                pieces = _pieces_of_length(reader, key, index, piece_count, length)
+                stored = b"".join(pieces) if is_joined else LongValue(length, pieces)
             elif type_tag == TOMBSTONE:
                 self._tombstones[db, slot, user_key] = index
-            yield db, slot, user_key, index, None if expiry_ms == _NO_EXPIRY else expiry_ms, type_tag, body
+            yield db, slot, user_key, index, None if expiry_ms == _NO_EXPIRY else expiry_ms, type_tag, stored
         self._is_loaded = True
-
-    def _read_pieces(self, reader: Reader, row_key: bytes, index: Index, piece_count: int, body: bytes) -> bytes:
-        (length,) = _LENGTH.unpack(body)
-        value = b"".join(_pieces(reader, row_key, index, piece_count))
-        if len(value) != length:
-            raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"{len(value)} bytes of {length} are there")
-        return value
 
     def writer(self, *, purges: bool = True) -> "CheckpointWriter":
         """Begins a checkpoint on top of the rows that are there.
@@ -535,6 +545,16 @@ def _pieces(reader: Getter, row_key: bytes, index: int, count: int) -> Iterator[
         if piece is None:
             raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"piece {number} of {count} is missing")
         yield unseal(key, piece, reader.place)
+
+
+def _pieces_of_length(reader: Getter, row_key: bytes, index: int, count: int, length: int) -> Iterator[bytes]:
+    """Raises: Damaged, also if they do not add up to the length."""
+    found = 0
+    for piece in _pieces(reader, row_key, index, count):
+        found += len(piece)
+        yield piece
+    if found != length:
+        raise Damaged(f"{reader.place}, {describe_key(row_key)}", f"{found} bytes of {length} are there")
 
 
 def _delete_rows(engine: Engine, start: bytes, stop: bytes) -> Iterator[Ops]:

@@ -20,7 +20,7 @@ from makoredis.base.ids import Index, ShardId
 from makoredis.base.record import Wire, changed, field, wire_encode
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.shards import Shards
-from makoredis.cluster.state.frames import Chunks, FrameKind, frame
+from makoredis.cluster.state.frames import Chunks, Frame, FrameKind, frame, row_frame
 from makoredis.consensus.types import EntryKind
 from makoredis.storage.engine import Reader
 from makoredis.storage.errors import Damaged
@@ -187,13 +187,12 @@ class FrozenShards:
         if not self._store.is_open or self._store.engine is not self._engine:
             raise ClientError("ERR the store was reopened after the disk was full; start the backup again")
 
-    def _all_frames(self) -> Iterator[bytes]:
+    def _all_frames(self) -> Iterator[Frame]:
         first, second = self._views[0], self._views[-1]
         for part, last in zip(self._parts, self._last):
             shard = ShardId(part.shard)
             yield frame(FrameKind.SHARD, NUMBER.pack(shard))
-            for row in StateTable(first, shard).rows(first):
-                yield frame(FrameKind.ROW, wire_encode(row))
+            yield from map(row_frame, StateTable(first, shard).streamed_rows(first))
             yield from _entry_frames(first, shard, part.checkpoint_index + 1, part.index)
             yield from _entry_frames(second, shard, part.index + 1, last)
 

@@ -9,11 +9,20 @@ cut or damaged is noticed before it takes effect.
 import struct
 from collections.abc import Callable, Iterator
 from enum import IntEnum
+from itertools import chain
 from typing import BinaryIO
 from zlib import crc32
 
+from makoredis.base.record import wire_encode
+from makoredis.storage.state import StreamedRow
+
 _FRAME = struct.Struct(">IB")
 _END = struct.Struct(">QI")
+_EMPTY_BIN, _BIN32 = wire_encode(b""), b"\xc6"
+"""In msgpack: an empty byte string, and the start of one with a length of 4 bytes."""
+
+Frame = bytes | Iterator[bytes]
+"""Whole, or in pieces."""
 
 
 class FrameKind(IntEnum):
@@ -28,6 +37,15 @@ def frame(kind: FrameKind, body: bytes) -> bytes:
     return _FRAME.pack(len(body), kind) + body
 
 
+def row_frame(row: StreamedRow) -> Frame:
+    """A long value is not joined, and reads back as if it had been."""
+    value = row[-1]
+    if isinstance(value, bytes):
+        return frame(FrameKind.ROW, wire_encode(row))
+    head = wire_encode((*row[:-1], b"")).removesuffix(_EMPTY_BIN) + _BIN32 + value.length.to_bytes(4, "big")
+    return chain([_FRAME.pack(len(head) + value.length, FrameKind.ROW) + head], value.pieces)
+
+
 def ending(frames: int, crc: int) -> bytes:
     """The end of a stream that has so many frames, and this checksum so far."""
     end = _FRAME.pack(_END.size, FrameKind.END)
@@ -37,17 +55,29 @@ def ending(frames: int, crc: int) -> bytes:
 class Chunks:
     """Gives out the bytes of frames in pieces of any size, each once."""
 
-    def __init__(self, frames: Iterator[bytes]) -> None:
+    def __init__(self, frames: Iterator[Frame], *, has_ending: bool = False) -> None:
         self.frame_count = 0
-        self._frames = frames
+        pieces = self._pieces_of(frames)
+        self._pieces = self._with_ending(pieces) if has_ending else pieces
         self._buffer = bytearray()
+
+    def _pieces_of(self, frames: Iterator[Frame]) -> Iterator[bytes]:
+        for each in frames:
+            self.frame_count += 1
+            yield from (each,) if isinstance(each, bytes) else each
+
+    def _with_ending(self, pieces: Iterator[bytes]) -> Iterator[bytes]:
+        crc = 0
+        for piece in pieces:
+            crc = crc32(piece, crc)
+            yield piece
+        yield ending(self.frame_count, crc)
 
     def read(self, bytes_max: int) -> tuple[bytes, bool]:
         """The next bytes, and whether they are the last ones."""
         buffer = self._buffer
-        while len(buffer) <= bytes_max and (found := next(self._frames, None)) is not None:
+        while len(buffer) <= bytes_max and (found := next(self._pieces, None)) is not None:
             buffer += found
-            self.frame_count += 1
         data = bytes(buffer[:bytes_max])
         del buffer[:bytes_max]
         return data, not buffer

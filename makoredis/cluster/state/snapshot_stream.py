@@ -8,15 +8,14 @@ Log parts are for archivers (`log_retention`), so they need that feature level.
 
 from collections.abc import Iterable, Iterator
 from typing import BinaryIO
-from zlib import crc32
 
 import msgspec
 
 from makoredis.base.record import Wire, wire_decoder, wire_encode
-from makoredis.cluster.state.frames import Chunks, FrameKind, ending, frame, read_frames
+from makoredis.cluster.state.frames import Chunks, Frame, FrameKind, frame, read_frames, row_frame
 from makoredis.cluster.state.log_files import LogPart
 from makoredis.storage.errors import Damaged
-from makoredis.storage.state import NEXT_PART, TOMBSTONE, Row, decode_row
+from makoredis.storage.state import NEXT_PART, TOMBSTONE, Row, StreamedRow, decode_row
 
 STREAM_VERSION = 2
 
@@ -35,25 +34,18 @@ _decode_part = wire_decoder(LogPart)
 class StreamWriter:
     """Makes the stream as its chunks are read."""
 
-    def __init__(self, blob: bytes, rows: Iterable[Row], log: Iterable[LogPart] = ()) -> None:
+    def __init__(self, blob: bytes, rows: Iterable[StreamedRow], log: Iterable[LogPart] = ()) -> None:
         self.key_count = 0
         """Of the keys that have been read so far."""
-        self.chunks = Chunks(self._frames(blob, rows, log))
+        self.chunks = Chunks(self._frames(blob, rows, log), has_ending=True)
 
-    def _frames(self, blob: bytes, rows: Iterable[Row], log: Iterable[LogPart]) -> Iterator[bytes]:
-        data = frame(FrameKind.HEAD, wire_encode(StreamHeader(STREAM_VERSION, blob)))
-        crc = crc32(data)
-        yield data
+    def _frames(self, blob: bytes, rows: Iterable[StreamedRow], log: Iterable[LogPart]) -> Iterator[Frame]:
+        yield frame(FrameKind.HEAD, wire_encode(StreamHeader(STREAM_VERSION, blob)))
         for row in rows:
             self.key_count += row[5] not in (TOMBSTONE, NEXT_PART)
-            data = frame(FrameKind.ROW, wire_encode(row))
-            crc = crc32(data, crc)
-            yield data
+            yield row_frame(row)
         for part in log:
-            data = frame(FrameKind.ENTRY, wire_encode(part))
-            crc = crc32(data, crc)
-            yield data
-        yield ending(self.chunks.frame_count, crc)
+            yield frame(FrameKind.ENTRY, wire_encode(part))
 
 
 def read_stream(file: BinaryIO) -> tuple[bytes, Iterator[Row | LogPart]]:

@@ -18,6 +18,7 @@ import errno
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import chain
 from math import inf
 from os import SEEK_END
 from pathlib import Path
@@ -184,7 +185,8 @@ class SnapshotSender:
         if metadata is not None and metadata.index >= max(index_min, 1):
             kept = KeptLog(self.host.log.base_index, metadata.index)
             log = self.checkpoints.retention.unfetched(snapshot, self.host.shard, kept)
-            return _Outgoing(engine, snapshot, StreamWriter(table.checkpoint.blob, table.rows(snapshot), log), metadata)
+            stream = StreamWriter(table.checkpoint.blob, table.streamed_rows(snapshot), log)
+            return _Outgoing(engine, snapshot, stream, metadata)
         snapshot.close()
         if not self.checkpoints.is_running:
             self.checkpoints.request()
@@ -291,14 +293,14 @@ class SnapshotReceiver:
                     self.checkpoints.retention.keep_part(host.shard, row)
                     yield
                     continue
-                writer.put(row)
                 loader.put(row)
-                if self.pace.is_over():
-                    self._hand_over(writer)
-                    key_count = sum(database.size for database in loader.space.by_id)
-                    self._report(f"installing the snapshot: {100 * file.tell() // size} %, {key_count:,} keys")
-                    yield
-                    self.pace.start()
+                for _ in chain(writer.put_in_steps(row), [None]):
+                    if self.pace.is_over():
+                        self._hand_over(writer)
+                        key_count = sum(database.size for database in loader.space.by_id)
+                        self._report(f"installing the snapshot: {100 * file.tell() // size} %, {key_count:,} keys")
+                        yield
+                        self.pace.start()
         except Damaged:
             self.close()
             self._end()

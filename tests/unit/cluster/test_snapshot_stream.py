@@ -1,13 +1,16 @@
 """Snapshots as streams of bytes: cut into any chunks they come out whole, and damage never goes unnoticed."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from makoredis.base.ids import Index, Slot
+from makoredis.base.ids import Index, ShardId, Slot, Term
 from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
+from makoredis.consensus.types import Configuration, SnapshotMetadata
 from makoredis.storage.errors import Damaged
-from makoredis.storage.state import TOMBSTONE, Row
+from makoredis.storage.state import PIECE_BYTES_MAX, TOMBSTONE, Row, StateTable
+from tests.unit.cluster.world import MemoryEngine
 
 ROWS: list[Row] = [
     (0, Slot(7), b"key", Index(3), None, 1, b"value"),
@@ -38,6 +41,39 @@ def read(path: Path, data: bytes) -> tuple[bytes, list[Row]]:
 @pytest.mark.parametrize("rows", [ROWS, []])
 def test_what_is_written_is_read(tmp_path: Path, size: int, rows: list[Row]) -> None:
     assert read(tmp_path / "stream", b"".join(chunks(rows, size))) == (b"blob", rows)
+
+
+def stored(rows):
+    engine = MemoryEngine()
+    table = StateTable(engine, ShardId(1))
+    writer = table.writer()
+    for row in rows:
+        writer.put(row)
+    for ops in [*writer.take_batches(), writer.finish(SnapshotMetadata(Index(9), Term(1), Configuration()), b"blob")]:
+        engine.write(ops)
+    return engine, table
+
+
+@pytest.mark.parametrize("length", [PIECE_BYTES_MAX + 1, 40 * PIECE_BYTES_MAX])
+def test_a_long_value_is_read_piece_by_piece_into_the_same_bytes(length, monkeypatch):
+    monkeypatch.setattr("makoredis.storage.state.PIECE_BYTES_MAX", PIECE_BYTES_MAX)  # conftest has lowered it
+    rows = [ROWS[0], (0, Slot(7), b"long", Index(4), 1_700_000_000_000, 115, b"x" * length), ROWS[1]]
+    engine, table = stored(rows)
+    monkeypatch.setattr(engine, "get", Mock(wraps=engine.get))
+    writer, found, is_last = StreamWriter(b"blob", table.streamed_rows(engine)), b"", False
+    while not is_last:
+        engine.get.reset_mock()
+        data, is_last = writer.chunks.read(PIECE_BYTES_MAX)
+        found += data
+        assert engine.get.call_count <= 2
+    assert found == b"".join(chunks(rows, 1000))
+
+
+def test_a_stream_with_a_damaged_piece_does_not_end():
+    engine, table = stored([(0, Slot(7), b"long", Index(4), None, 115, bytes(5 * PIECE_BYTES_MAX))])
+    engine.write([([key for key, _ in engine.scan(b"p", b"q")][-1], b"damaged")])
+    with pytest.raises(Damaged):
+        StreamWriter(b"blob", table.streamed_rows(engine)).chunks.read(1 << 20)
 
 
 def test_the_last_chunk_is_known_as_such_when_it_is_full() -> None:
