@@ -233,7 +233,9 @@ class Shards:
         replica.is_listed = True  # so it is never listed again
         self.roster.replicas = [each for each in self.roster.replicas if each is not replica]
         self._take_ended(replica)
-        self._removed_versions += self.snapshot.local.pop(shard).version
+        local = self.snapshot.local.pop(shard)
+        self._removed_versions += local.version
+        local.space.release()
         self.leaders.quiesced.discard(shard)
         self.announcer.forget(shard)
         self.slots.forget(shard)

@@ -665,6 +665,13 @@ class Keyspace:
         self.catalog.update(other.catalog)
         self.slot_table = other.slot_table
 
+    def release(self) -> None:
+        """Frees the keys and indexes when it is out of use. Reference cycles, such as a former leader's, may keep the
+        keyspace itself for ever (`makoredis.admin.collector`)."""
+        for database in self.by_id:
+            database.exchange(Database(database.id))
+        self.search = self.changes = None
+
     def note_uses_like(self, other: "Keyspace") -> None:
         """Notes the same of uses as another keyspace does."""
         for mine, theirs in zip(self.by_id, other.by_id):

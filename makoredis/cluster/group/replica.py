@@ -205,6 +205,7 @@ class ShardReplica(LogOwner):
         # A checkpoint may begin before what this node's other shards show, and hold the rest in undecided transactions.
         new.advance_to(self.snapshot.ts, self.snapshot.knowledge)
         self.snapshot.local[self.shard] = new
+        old.space.release()
         self.applied_index = metadata.index
         self.log_size.clear()
         self._log(f"installed a snapshot from the leader, up to entry {metadata.index}")
