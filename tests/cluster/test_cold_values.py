@@ -172,3 +172,27 @@ def test_a_replica_is_filled_and_takes_over_within_the_limit(tmp_path):
         assert all(node.info("memory")["used_memory_peak"] < 2 * LIMIT for node in cluster.nodes)
         cluster[1].kill()
         check(late.client(), 13)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cold", ["yes", "no"])
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_snapshot_beside_the_old_keys_refuses_and_evicts_nothing(tmp_path, policy, cold):
+    """The data takes more than half of the limit, and a replica has it twice while it installs a snapshot."""
+    parameters = {"maxmemory": str(4 * LIMIT), "maxmemory-policy": policy, "cold-values": cold}
+    with Cluster(tmp_path, 3, durability="interval", parameters=parameters).start() as cluster:
+        leader = cluster.leader()
+        late, client = next(node for node in cluster.nodes if node is not leader), leader.client()
+        for number in range(4000):  # a field's deadline keeps the hash in memory
+            client.execute_command("HSETEX", number, "EX", 10_000, "FIELDS", 1, "field", value_of(number))
+        wait_for(lambda: late.info("memory")["values_in_memory"] == 4000, "the replica has the keys")
+        late.stop()
+        for number in range(4000):
+            client.set("churn", value_of(number))
+        cluster.start(late)
+        while not late.info("mako")["snapshots_installed"]:
+            client.set("churn", "during the copy")
+        for _ in range(300):
+            client.set("churn", "after the copy")
+        assert client.dbsize() == 4001
+        assert late.info("memory")["used_memory_peak"] > 4 * LIMIT

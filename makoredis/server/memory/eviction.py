@@ -11,7 +11,8 @@ estimate; writes are refused only on a reading. What was deleted stays in memory
 could be undone: until then it counts as free, or far too much would go.
 
 The log and what storage needs have limits of their own and do not count (`mem_not_counted_for_evict`), as Redis's
-buffers of its log and for its replicas do not.
+buffers of its log and for its replicas do not. While a snapshot is installed the node has a shard's data twice, so it
+neither evicts nor begins to refuse writes until that is over.
 
 The limit is per node. What is to be freed is divided among the node's shards by their evictable keys. It evicts from
 those that it leads, and asks the leaders of the others (`pressure`), which deduct what they have evicted since. What is
@@ -124,6 +125,7 @@ class Eviction:
         """What measuring took the last time."""
         self._saved_seconds = MEASURING_SAVED_SECONDS
         self._goes_on = False
+        self._is_installing = False
 
     def configure(self) -> None:
         """Takes over what CONFIG SET has changed; what follows from it happens before the next turn."""
@@ -168,6 +170,9 @@ class Eviction:
         self._saved_seconds = min(self._saved_seconds + (now - self._looked_at) / MEASURING_SHARE, saved_max)
         self._looked_at = now
         reads = self.node.keepers.cold_reads
+        was_installing, self._is_installing = self._is_installing, self.node.keepers.is_installing()
+        if was_installing and not self._is_installing:
+            self._usage, reads.loaded_bytes = Usage(self._read()), 0
         if reads.loaded_bytes:
             self._usage.note_eviction(-reads.loaded_bytes, 0)
             reads.loaded_bytes = 0
@@ -176,6 +181,8 @@ class Eviction:
         version = self.version()
         changes, self._version_run = version - self._version_run, version
         is_last_resort = not self.cold.is_on or self._drop_values(version)
+        if self._is_installing:
+            return False
         if is_last_resort and self._usage.estimate(version) > self.limit and self._can_evict():
             self._evict(now + self._seconds_max * max(changes, 1))
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
