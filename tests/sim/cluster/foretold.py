@@ -57,6 +57,8 @@ class Client:
         """What has come, and what is left of the reply that is expected."""
         self.asked = Asked(self.world.oracle)
         self.is_shut_down = False
+        self.unproven: list[State] = []
+        """The states before silent requests that may have been abandoned: the OK of CLIENT REPLY ON proves nothing."""
         self.early_count = 0
         """How many of the first unanswered requests were sent before the node had caught up."""
         self.connection: Connection | None = connect(process, partial(self._hear, self.life), self.rng)
@@ -71,7 +73,7 @@ class Client:
         """What is unanswered has taken effect up to some request."""
         self.connection = None
         keys, space = self.requests.keys, self.world.oracle.space
-        states = [state_of(space, keys)]
+        states = [*self.unproven, state_of(space, keys)]
         may_fail = False
         for request in self.unanswered[1 if self.foretold else 0 :]:  # a part of the first one's reply may have come
             may_fail |= request == [b"EXEC"] and bool(self.asked.watched)
@@ -125,7 +127,7 @@ class Client:
             elif self.connection is connection:
                 silent = [self.asked.ask(request) for request in self.unanswered]
                 assert not any(silent), f"client {self.requests.name!r} was hung up on: {self.unanswered}"
-                self.unanswered = []
+                self.unanswered, self.unproven = [], []
                 self._give_up()
                 self.connect()
 
@@ -160,7 +162,10 @@ class Client:
                         self._give_up()
                         self.connect()
                     return
+                before = [state_of(self.world.oracle.space, self.requests.keys)] if self.is_shut_down else []
                 self.foretold = self._foretell(self.unanswered[0])
+                if self.unanswered[0][:2] != [b"CLIENT", b"REPLY"]:
+                    self.unproven = [] if self.foretold else self.unproven + before
             size = min(len(self.data), len(self.foretold))
             if self.data[:size] != self.foretold[:size]:
                 raise AssertionError(
