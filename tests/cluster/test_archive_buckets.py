@@ -1,6 +1,7 @@
 """Archives in buckets whose servers have rules of their own."""
 
 import os
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -77,7 +78,9 @@ def test_a_renewed_token_and_a_full_bucket(tmp_path, bucket, node):
         archiver.wait()
 
         ctl("-p", node.port, "full-backup", PLACE)
-        wait_for(lambda: (shown := archiver.status())["latest"][:19] > shown["full_backups"][1]["at"][:19], "time")
+        second = datetime.fromisoformat(archiver.status()["full_backups"][1]["at"])
+        kept_until = second + timedelta(seconds=1)
+        wait_for(lambda: datetime.fromisoformat(archiver.status()["latest"]) > kept_until, "--keep lets the first go")
         ctl("-p", node.port, "full-backup", PLACE)
         assert archiver.stop() == 0
         oldest = min(name for name in bucket.objects if "/full/" in name)
