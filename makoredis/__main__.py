@@ -15,7 +15,7 @@ def main() -> int:
 
 def makoctl() -> int:
     """Runs `makoctl`. Returns the exit status."""
-    status: int = _load("makoredis.admin.makoctl").main()
+    status: int = _load("makoredis.admin.ctl.makoctl").main()
     return status
 
 

@@ -10,20 +10,21 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from makoredis.admin import demo, examples, follow, rdb_tool
-from makoredis.admin.check_config import describe
-from makoredis.admin.container import volume_or
-from makoredis.admin.data_path import directory_in_use, expanded
-from makoredis.admin.joining import NEEDS_FACTOR, Joiner, read_seeds
-from makoredis.admin.launcher import launch
-from makoredis.admin.lookout import Lookout
-from makoredis.admin.member import configured, describes_cluster, founder
-from makoredis.admin.repair import Repair, advice, put_aside
-from makoredis.admin.serving import serve
-from makoredis.admin.settings import configure, labels_of
-from makoredis.admin.survivor import carry_on
-from makoredis.admin.worker_setup import WORKERS_MAX
-from makoredis.admin.workers import Workers, check_no_save_points, prepare_first_worker, recording, worker_count
+from makoredis.admin.from_redis import follow, rdb_tool
+from makoredis.admin.start import demo, examples
+from makoredis.admin.start.check_config import describe
+from makoredis.admin.start.container import volume_or
+from makoredis.admin.start.data_path import directory_in_use, expanded
+from makoredis.admin.start.joining import NEEDS_FACTOR, Joiner, read_seeds
+from makoredis.admin.start.launcher import launch
+from makoredis.admin.start.lookout import Lookout
+from makoredis.admin.start.member import configured, describes_cluster, founder
+from makoredis.admin.start.repair import Repair, advice, put_aside
+from makoredis.admin.start.serving import serve
+from makoredis.admin.start.settings import configure, labels_of
+from makoredis.admin.start.survivor import carry_on
+from makoredis.admin.start.worker_setup import WORKERS_MAX
+from makoredis.admin.start.workers import Workers, check_no_save_points, prepare_first_worker, recording, worker_count
 from makoredis.base import console
 from makoredis.base.addresses import Address
 from makoredis.base.config import (

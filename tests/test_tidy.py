@@ -322,7 +322,7 @@ def test_what_the_architecture_names_is_there() -> None:
     assert not missing, sorted(missing)
 
 
-@pytest.mark.parametrize("package", ["server", "cluster", "txn"])
+@pytest.mark.parametrize("package", ["server", "cluster", "txn", "admin"])
 def test_folders_stay_small_and_name_all_their_files(package: str) -> None:
     for index in (ROOT / "makoredis" / package).rglob("__init__.py"):
         folder = index.parent

@@ -1,5 +1,11 @@
-"""Looking at nodes and starting them, also those that have lost their data (`repair`) or all others (`survivor`).
+"""The programs around a server: starting a node, makoctl, and moving from Redis.
 
-A start goes from `settings` and `member` to `serving`. `joining` comes before it for a new node, and `workers` with
-`worker_setup` run several nodes as one server. `lookout` looks for missing members at client ports.
+* `start`: from the command line to a node that serves
+* `ctl`: makoctl's commands
+* `from_redis`: `makoredis import`, `export` and `follow`
+* `web`: the HTTP API, the metrics and the console
+* `archive`, `feed`, `loader`: continuous backup, the change feed, and loading data into a running cluster
+* `common`: what the tools share
+
+`makoctl` and `ping` are entry points for `python -m`.
 """

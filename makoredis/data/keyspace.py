@@ -667,7 +667,7 @@ class Keyspace:
 
     def release(self) -> None:
         """Frees the keys and indexes when it is out of use. Reference cycles, such as a former leader's, may keep the
-        keyspace itself for ever (`makoredis.admin.collector`)."""
+        keyspace itself for ever (`makoredis.admin.start.collector`)."""
         for database in self.by_id:
             database.exchange(Database(database.id))
         self.search = self.changes = None

@@ -10,8 +10,8 @@ from typing import Any, Self
 import redis
 
 from makoredis.admin.archive.archive import Stopped
+from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.feed.feed import Change, Feed, Lost, Subscription, Unreachable, consumer_name
-from makoredis.admin.wire import Address, Failed, Refused
 from makoredis.base.record import record
 from makoredis.library.errors import DatabaseError, PositionLost, Unavailable
 from makoredis.library.transport import CommandTransport

@@ -28,9 +28,9 @@ import numpy
 import redis
 import trio
 
-from makoredis.admin import member
-from makoredis.admin.data_path import directory_in_use, expanded
-from makoredis.admin.serving import start
+from makoredis.admin.start import member
+from makoredis.admin.start.data_path import directory_in_use, expanded
+from makoredis.admin.start.serving import start
 from makoredis.admin.web.recorder import Recorder
 from makoredis.base.addresses import address_text
 from makoredis.base.config import ConfigError, FileConfig, NodeConfig, load_config

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 from makoredis.admin.archive.moments import moment_text, parse_moment
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
 
 QUICK = (
-    "import sys; from makoredis.admin import makoctl; from makoredis.admin.archive import archiver, follower; "
+    "import sys; from makoredis.admin.ctl import makoctl; from makoredis.admin.archive import archiver, follower; "
     "archiver.ROUND_SECONDS = 0.1; archiver.LEASE_SECONDS = 3; follower.GAP_SECONDS_MIN = 0.5; sys.exit(makoctl.main())"
 )
 

@@ -12,7 +12,7 @@ from io import StringIO
 from pathlib import Path
 from random import Random
 
-from makoredis.admin.makoctl import main as makoctl
+from makoredis.admin.ctl.makoctl import main as makoctl
 from tests.cluster import shards_chaos
 from tests.cluster.processes import Cluster, Node, wait_for
 

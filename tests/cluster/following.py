@@ -7,8 +7,8 @@ from itertools import count
 
 import redis
 
-from makoredis.admin.held_deadlines import field_deadlines
-from makoredis.admin.verify import _content
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
+from makoredis.admin.from_redis.verify import _content
 from makoredis.data.rdb.payload import restore
 from tests.cluster.processes import ROOT
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from makoredis.admin.archive import sealing
-from makoredis.admin.makoctl import table
+from makoredis.admin.ctl.makoctl import table
 from tests.cluster.archiving import QUICK, Archiver, ctl, ts_of
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release

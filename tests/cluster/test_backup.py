@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import Cluster, Node, wait_for
 
 LIBRARY = "#!lua name=tools\nredis.register_function('twice', function(keys, args) return args[1] * 2 end)"

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.cluster.processes import Cluster, wait_for
 from tests.http_client import Http
 from tools.ports import free_ports

@@ -16,10 +16,10 @@ import pytest
 
 import makoredis
 from makoredis.admin.archive.nodes import describe
+from makoredis.admin.common.wire import Address, Wire
+from makoredis.admin.ctl.makoctl import table
 from makoredis.admin.feed import feed as feed_module
 from makoredis.admin.feed.position import parse_position
-from makoredis.admin.makoctl import table
-from makoredis.admin.wire import Address, Wire
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, replay, until_now
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.cluster.net.messages import PROTOCOL_VERSION, Clock, Hello, encode_peer_message
 from makoredis.storage.layout import FORMAT_VERSION

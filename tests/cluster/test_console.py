@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import makoredis
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.browser import chromium
 from tests.cluster.processes import Cluster, wait_for
 from tests.conftest import ServerFactory

@@ -8,7 +8,7 @@ import pytest
 import redis
 
 import makoredis
-from makoredis.admin import backup_file, makoctl
+from makoredis.admin.ctl import backup_file, makoctl
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.cluster.membership.joining import Request
 from makoredis.cluster.net.messages import PROTOCOL_VERSION

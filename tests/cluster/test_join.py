@@ -11,7 +11,7 @@ from threading import Event
 import pytest
 import redis
 
-from makoredis.admin import joining
+from makoredis.admin.start import joining
 from makoredis.command_line import main
 from tests.certificates import Authority
 from tests.cluster.commands import Command, Commands

@@ -1,6 +1,6 @@
 """Large collections, stored in parts and renamed by reference, through kills, a snapshot and a backup."""
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import Cluster, wait_for
 
 LENGTH = 1500

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from makoredis.admin.makoctl import main as makoctl
+from makoredis.admin.ctl.makoctl import main as makoctl
 from tests.cluster.processes import Cluster, wait_for
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import Cluster, Node, wait_for
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from makoredis.admin import makoctl, options
+from makoredis.admin.ctl import makoctl, options
 from makoredis.base.config import load_config
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster
 from tests.cluster.test_tour import READY, Desk, steps_of

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from makoredis.base.ids import NodeId
 from makoredis.base.record import changed, wire_encode
 from makoredis.data.config import DataConfig

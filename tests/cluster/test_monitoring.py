@@ -11,7 +11,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tests.cluster.test_health import _get
 from tests.cluster.test_operator import with_http

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from makoredis.admin.makoctl import Client, main
-from makoredis.admin.wire import Address
+from makoredis.admin.common.wire import Address
+from makoredis.admin.ctl.makoctl import Client, main
 from tests.cluster.load import Load
 from tests.cluster.processes import Cluster, Node, wait_for
 

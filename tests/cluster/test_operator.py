@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 import redis
 
-from makoredis.admin import makoctl, options, resharding
+from makoredis.admin.common.wire import Refused
+from makoredis.admin.ctl import makoctl, options, resharding
 from makoredis.admin.loader.load import Load
-from makoredis.admin.wire import Refused
 from makoredis.command_line import main
 from tests.cluster.commands import Commands
 from tests.cluster.processes import Cluster, wait_for

@@ -5,10 +5,11 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin import backup_tool, rdb_tool
-from makoredis.admin.makoctl import main
-from makoredis.admin.verify import verify
-from makoredis.admin.wire import Address, Wire
+from makoredis.admin.common.wire import Address, Wire
+from makoredis.admin.ctl import backup_tool
+from makoredis.admin.ctl.makoctl import main
+from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.from_redis.verify import verify
 from makoredis.data.rdb.file import Entry, read_file
 from tests.cluster.processes import Cluster
 from tests.compat.conftest import RunningServer

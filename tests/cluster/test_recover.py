@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.commands import Commands
 from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.test_identity import KEYS, grow

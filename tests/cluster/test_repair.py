@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin import repair
+from makoredis.admin.start import repair
 from makoredis.base.config import load_config
 from makoredis.base.errors import Fatal
 from makoredis.base.ids import NodeId

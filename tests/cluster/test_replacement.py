@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.load import Load
 from tests.cluster.processes import Cluster, wait_for
 from tests.cluster.test_membership import address, wait_for_load

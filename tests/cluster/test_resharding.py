@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.threads import Threads
 

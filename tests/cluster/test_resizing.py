@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from makoredis.base.ids import NodeId
 from makoredis.storage.layout import FORMAT_VERSION, key_shard
 from makoredis.storage.store import open_store

@@ -10,11 +10,11 @@ from functools import partial
 import pytest
 import redis
 
-from makoredis.admin import rdb_tool
+from makoredis.admin.common.wire import Address, Refused, Wire
+from makoredis.admin.from_redis import rdb_tool
+from makoredis.admin.from_redis.replay import Replay
 from makoredis.admin.loader import capacity, load, requests
 from makoredis.admin.loader.load import Load
-from makoredis.admin.replay import Replay
-from makoredis.admin.wire import Address, Refused, Wire
 from makoredis.storage.space import DISK_FREE_BYTES_MIN
 from resp.replies import Error
 from tests.cluster import every_type

@@ -13,7 +13,7 @@ import pytest
 import redis
 
 import makoredis
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.version import VERSION
 from tests.cluster.every_type import differences, read_all, write_round

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import Cluster
 from tests.cluster.test_backup import Makoctl, contents, fill, writing
 from tests.cluster.test_backup import makoctl as makoctl

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin.rdb_tool import export_file
-from makoredis.admin.wire import Address, Failed
+from makoredis.admin.common.wire import Address, Failed
+from makoredis.admin.from_redis.rdb_tool import export_file
 from tests.busy_script import busy_loop
 from tests.cluster.processes import Cluster, wait_for
 

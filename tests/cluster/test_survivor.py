@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from makoredis.admin.makoctl import main
+from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import ROOT, Cluster, wait_for
 from tools.server_command import server_command
 

@@ -8,7 +8,7 @@ import pytest
 import redis
 import yaml
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.certificates import Authority
 from tests.cluster.processes import Cluster, Node, wait_for
 from tools.ports import free_ports

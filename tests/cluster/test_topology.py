@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import redis
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.certificates import Authority
 from tests.cluster.processes import Cluster, Node, wait_for
 from tests.cluster.proxy import Proxy

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.cluster.commands import Command, Commands, free_series
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.release import extract_release

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin import rdb_tool
+from makoredis.admin.from_redis import rdb_tool
 from tests.cluster.processes import wait_for
 from tests.server_process import ServerProcess
 from tools.ports import free_ports

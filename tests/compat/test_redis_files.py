@@ -10,8 +10,8 @@ from threading import Event, Thread
 import pytest
 import redis
 
-from makoredis.admin.first_start import take_place_of_redis
-from makoredis.admin.makoctl import main as makoctl
+from makoredis.admin.ctl.makoctl import main as makoctl
+from makoredis.admin.start.first_start import take_place_of_redis
 from makoredis.data.rdb.file import Entry, read_file
 from makoredis.server.config.config import Config
 from makoredis.server.config.redis_conf import RedisConf

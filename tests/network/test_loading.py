@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.certificates import Authority
 from tests.cluster.processes import ROOT, wait_for
 from tools.ports import free_ports
 
 SLOW_LOAD = """
-from makoredis.admin import serving
+from makoredis.admin.start import serving
 open_node = serving.open_node
 def slowly(directory, durability, databases, config, progress, settings, clients):
     progress("loading the checkpoint: 4,096 keys")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from makoredis.admin import makoctl
+from makoredis.admin.ctl import makoctl
 from tests.certificates import Authority
 from tests.cluster.processes import ROOT
 from tests.conftest import ServerFactory

@@ -23,7 +23,7 @@ from makoredis.admin.archive.stores import (
     Unavailable,
     missing_extra,
 )
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
 from makoredis.base import console
 from makoredis.base.record import changed, wire_encode
 

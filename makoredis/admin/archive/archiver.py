@@ -34,7 +34,7 @@ from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.nodes import REFUSALS, Answers, Nodes
 from makoredis.admin.archive.pruning import last_run, pruned, sweep
 from makoredis.admin.archive.stores import Conflict, Full
-from makoredis.admin.wire import Address, Failed, Refused
+from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.base.record import changed, record, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.log_retention import Hold

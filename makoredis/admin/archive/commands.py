@@ -7,15 +7,15 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Thread
 
-from makoredis.admin import arguments
 from makoredis.admin.archive import overview, restore
 from makoredis.admin.archive.archive import Archive, Stopped, open_store
 from makoredis.admin.archive.archiver import Archiver, Policy
 from makoredis.admin.archive.moments import LATEST
 from makoredis.admin.archive.status import status
-from makoredis.admin.backup_tool import Outcome
+from makoredis.admin.common import arguments
+from makoredis.admin.common.wire import Address, Failed
+from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.feed import commands as feed_commands
-from makoredis.admin.wire import Address, Failed
 
 COMMANDS = ("archive", "archive-status", "full-backup", *feed_commands.COMMANDS)
 _PLACE = arguments.ARCHIVE_FORMS

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from makoredis.admin.archive.format import Cursor, Flush, Position, Segment
 from makoredis.admin.archive.nodes import Answers, Link, is_complete
-from makoredis.admin.wire import Refused
+from makoredis.admin.common.wire import Refused
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.state.log_retention import Hold

@@ -9,7 +9,7 @@ from math import inf
 from typing import cast
 
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
-from makoredis.admin.wire import Address, Refused, Wire, plain
+from makoredis.admin.common.wire import Address, Refused, Wire, plain
 from makoredis.base.addresses import read_address
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.server.transfer.archives import Description, Entries, HoldRequest, ReadRequest

@@ -6,8 +6,8 @@ from typing import Any, cast
 
 from makoredis.admin.archive.archive import report
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.backup_tool import Outcome
-from makoredis.admin.wire import Address, Failed, Wire, plain
+from makoredis.admin.common.wire import Address, Failed, Wire, plain
+from makoredis.admin.ctl.backup_tool import Outcome
 
 POLL_SECONDS = 0.2
 STALLED_MS = 30_000

@@ -6,7 +6,7 @@ from itertools import chain, islice
 
 from makoredis.admin.archive.archive import Archive, Stopped, report
 from makoredis.admin.archive.format import FULL_FOLDER, LOG_FOLDER, Manifest
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
 from makoredis.base.record import changed
 
 DELETE_OBJECTS = 1000

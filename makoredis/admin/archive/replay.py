@@ -15,7 +15,7 @@ from makoredis.admin.archive.format import FullBackup, Manifest, decode_segment
 from makoredis.admin.archive.full_backups import read_backup
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.archive.sealing import Damaged
-from makoredis.admin.backup_file import NotABackup
+from makoredis.admin.ctl.backup_file import NotABackup
 from makoredis.base.record import wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.state.backup import NUMBER, BackupHead, ShardPart

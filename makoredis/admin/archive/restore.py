@@ -15,11 +15,11 @@ from makoredis.admin.archive.format import FullBackup, Manifest
 from makoredis.admin.archive.moments import LATEST, moment_text
 from makoredis.admin.archive.replay import Replay, Spool
 from makoredis.admin.archive.sealing import Damaged
-from makoredis.admin.backup_tool import Outcome
+from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.wire import Address, Failed, Words
+from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text, wanted_of
-from makoredis.admin.progress import Progress
-from makoredis.admin.wire import Address, Failed, Words
 from makoredis.base.record import wire_decoder, wire_encode
 
 _decode_request: Callable[[bytes], tuple[int, Words]] = wire_decoder(tuple[int, tuple[bytes, ...]])

@@ -16,7 +16,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError, ParamValidationError
 
 from makoredis.admin.archive.stores import Conflict, Full, Misconfigured, Unavailable
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
 
 CONNECT_SECONDS = 5
 READ_SECONDS = 10

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from xxhash import xxh3_128
 
 from makoredis.admin.archive.stores import missing_extra
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext

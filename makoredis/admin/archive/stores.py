@@ -8,8 +8,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
-from makoredis.admin.new_file import PRIVATE
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.new_file import PRIVATE
+from makoredis.admin.common.wire import Failed
 from makoredis.base.files import replace_file, sync_directory
 
 LOCK_FILE = "lock"

@@ -16,13 +16,13 @@ from threading import Thread
 
 import msgspec
 
-from makoredis.admin import arguments
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.archive.moments import moment_text
-from makoredis.admin.backup_tool import Outcome
+from makoredis.admin.common import arguments
+from makoredis.admin.common.wire import Address, Failed
+from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.feed.feed import Change, Feed, Subscription, consumer_name
 from makoredis.admin.feed.position import parse_position
-from makoredis.admin.wire import Address, Failed
 from makoredis.base.files import replace_file
 
 COMMANDS = ("changes", "serve-replicas")

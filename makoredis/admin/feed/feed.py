@@ -22,12 +22,12 @@ from makoredis.admin.archive.format import Cursor
 from makoredis.admin.archive.full_backups import begin_behind
 from makoredis.admin.archive.nodes import REFUSALS, Answers, Nodes, Report, is_complete
 from makoredis.admin.archive.replay import Replay, Spool, apply_again
-from makoredis.admin.backup_file import NotABackup
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire
+from makoredis.admin.ctl.backup_file import NotABackup
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.position import Logs, logs_text, parse_position, position_text
 from makoredis.admin.feed.timeline import Item, Timeline
 from makoredis.admin.feed.translation import NotPublished, commands_of, in_databases, steps_of
-from makoredis.admin.wire import Address, Failed, Refused, Wire
 from makoredis.base.levels import CHANGE_FEED
 from makoredis.base.record import changed, record
 from makoredis.cluster.directory.shard_set import METADATA

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from typing import IO, cast
 
 from makoredis.admin.archive.archive import report
+from makoredis.admin.common.wire import Failed
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.feed import Change
 from makoredis.admin.feed.translation import is_shown
-from makoredis.admin.wire import Failed
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types

@@ -21,9 +21,9 @@ from typing import IO, TypeVar
 import trio
 
 from makoredis.admin.archive.archive import Stopped, report
+from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.feed.feed import TEMPORARY_US, Feed, Subscription, Unreachable
 from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
-from makoredis.admin.wire import Address, Failed, Refused
 from makoredis.base.addresses import address_text
 from resp.parser import RequestParser
 

@@ -4,10 +4,10 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from typing import Any
 
-from makoredis.admin.balancing import size_text
+from makoredis.admin.common.wire import Refused, Wire, plain
+from makoredis.admin.ctl.balancing import size_text
 from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import ORDINARY_REMEDY, Target, as_dict
-from makoredis.admin.wire import Refused, Wire, plain
 from makoredis.base.addresses import read_address
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.base.record import record

@@ -9,12 +9,12 @@ from enum import Enum, auto
 from functools import cached_property
 from itertools import islice
 
+from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
 from makoredis.admin.loader.capacity import Capacity
 from makoredis.admin.loader.requests import content_bytes, requests_of
 from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import APPENDS, ORDINARY_REMEDY, Request, Target
-from makoredis.admin.progress import Progress
-from makoredis.admin.wire import BATCH_KEYS, Failed, Refused, Words, error_text, shown
 from makoredis.data.rdb.file import Entry
 from makoredis.data.slots import slot_of
 from makoredis.data.values import Value

@@ -6,9 +6,9 @@ One RESTORE of such a value would keep its leader busy until it is deposed, or n
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from makoredis.admin.held_deadlines import field_deadlines
+from makoredis.admin.common.wire import Words
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader.target import Request
-from makoredis.admin.wire import Words
 from makoredis.data.config import DataConfig
 from makoredis.data.rdb.file import Entry
 from makoredis.data.rdb.payload import dump

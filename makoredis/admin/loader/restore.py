@@ -12,13 +12,13 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from makoredis.admin import arguments
-from makoredis.admin.held_deadlines import field_deadlines
+from makoredis.admin.common import arguments
+from makoredis.admin.common.wire import Address, Failed, Refused, Words, database_sizes
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader import settings
 from makoredis.admin.loader.load import Existing, Load, ending_with
 from makoredis.admin.loader.selection import Selection
 from makoredis.admin.loader.target import Request, Target
-from makoredis.admin.wire import Address, Failed, Refused, Words, database_sizes
 from makoredis.base.record import record
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import Entry

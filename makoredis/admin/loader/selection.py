@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 
-from makoredis.admin.held_deadlines import field_deadlines
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.commands.glob import matcher
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import Entry

@@ -1,9 +1,9 @@
 """Which of a backup's users and parameters a restore sets."""
 
+from makoredis.admin.common.wire import Failed, Words, error_text
 from makoredis.admin.loader.capacity import Capacity
 from makoredis.admin.loader.sizes import Sizes
 from makoredis.admin.loader.target import Target
-from makoredis.admin.wire import Failed, Words, error_text
 from makoredis.server.settings.model import DEFAULT_USER, ENCODING_LIMITS, USER, Entries, is_open
 from makoredis.server.users.user import DEFAULT, user_from
 from resp.replies import Error

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, cast
 
-from makoredis.admin.wire import Address, Failed, Refused, Wire, Words, ask_in_databases, error_text, plain
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, Words, ask_in_databases, error_text, plain
 from resp.replies import Error, Reply
 
 PATIENCE_SECONDS = 30.0

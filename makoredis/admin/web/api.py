@@ -12,12 +12,12 @@ import msgspec
 import trio
 from xxhash import xxh3_64_hexdigest, xxh3_128_hexdigest
 
-from makoredis.admin.makoctl import RETRY_SECONDS, Status, members, voters
+from makoredis.admin.common.wire import plain
+from makoredis.admin.ctl.makoctl import RETRY_SECONDS, Status, members, voters
 from makoredis.admin.web import guard
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request, Response, etag_header, json_response
 from makoredis.admin.web.session import REPLY_BYTES_MAX, CommandError, Session, open_session
-from makoredis.admin.wire import plain
 from makoredis.base.addresses import read_address
 from makoredis.base.ids import NODE_ID_MAX
 from makoredis.base.record import record

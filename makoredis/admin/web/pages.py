@@ -17,12 +17,12 @@ from importlib.resources import files
 from prometheus_client import CollectorRegistry
 from prometheus_client.exposition import choose_encoder
 
+from makoredis.admin.common.wire import plain
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.metrics import HealthMetrics, NodeMetrics
 from makoredis.admin.web.protocol import Request, Response, json_response, text_response
 from makoredis.admin.web.recorder import Recorder
 from makoredis.admin.web.survey import ClusterView
-from makoredis.admin.wire import plain
 from makoredis.server.commands.mako import local_status
 from makoredis.server.info.cluster import unserved_groups
 from makoredis.server.info.sections import section

@@ -13,9 +13,9 @@ from typing import Any, cast
 
 import trio
 
+from makoredis.admin.common.wire import error_text
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request
-from makoredis.admin.wire import error_text
 from makoredis.base.addresses import address_text
 from makoredis.server.net.admission import refuse_connection
 from makoredis.server.server import Server

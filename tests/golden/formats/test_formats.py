@@ -15,7 +15,7 @@ from pkgutil import walk_packages
 import pytest
 
 import makoredis
-from makoredis.admin.member import Member
+from makoredis.admin.start.member import Member
 from makoredis.base.ids import Index, NodeId, ShardId, Slot, Term
 from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.base.record import Wire

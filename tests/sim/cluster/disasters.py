@@ -10,7 +10,7 @@ from itertools import combinations, product
 from random import Random
 from typing import Any
 
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
 from makoredis.base.ids import NodeId
 from makoredis.cluster.membership.members import notes_of, placement_of
 from makoredis.cluster.reports import group_name

@@ -5,9 +5,9 @@ from typing import Any
 
 import hiredis
 
-from makoredis.admin.recovery import Recovery
-from makoredis.admin.survivor import carry_on
-from makoredis.admin.wire import Refused
+from makoredis.admin.common.wire import Refused
+from makoredis.admin.ctl.recovery import Recovery
+from makoredis.admin.start.survivor import carry_on
 from makoredis.base.config import FileConfig, NodeConfig
 from tests.sim.cluster.node import Process
 from tests.sim.cluster.system import System

@@ -6,9 +6,9 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from makoredis.admin import recovery as command
-from makoredis.admin.makoctl import NotYet
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
+from makoredis.admin.ctl import recovery as command
+from makoredis.admin.ctl.makoctl import NotYet
 from makoredis.base.errors import Fatal
 from makoredis.base.record import changed
 from makoredis.cluster.identity import plan

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.admin.balancing import outage_lines
+from makoredis.admin.ctl.balancing import outage_lines
 from tests.sim.cluster.test_balancer import Placed, Writer
 from tests.sim.cluster.world import World, in_turn, replies
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from makoredis.admin.stopping import Stopping
+from makoredis.admin.start.stopping import Stopping
 from tests.sim.cluster.test_balancer import Placed
 from tests.sim.cluster.world import MS, Client, replies
 

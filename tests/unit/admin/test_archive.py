@@ -8,7 +8,6 @@ from zlib import crc32
 import pytest
 import yaml
 
-from makoredis.admin import options
 from makoredis.admin.archive.archive import Archive
 from makoredis.admin.archive.follower import Follower, Gap
 from makoredis.admin.archive.format import Chain, Cursor, Flush, FullBackup, Manifest, Position, Segment, piece_name
@@ -17,7 +16,8 @@ from makoredis.admin.archive.pruning import garbage_among, pruned
 from makoredis.admin.archive.replay import Replay, Spool
 from makoredis.admin.archive.sealing import Damaged, read_key, seal, unseal
 from makoredis.admin.archive.stores import DirectoryStore
-from makoredis.admin.wire import Failed
+from makoredis.admin.common.wire import Failed
+from makoredis.admin.ctl import options
 from makoredis.base.record import changed, wire_encode
 from makoredis.cluster.directory.shard_set import ShardSet, Tombstone, first_set
 from makoredis.cluster.state.backup import FORMAT_VERSION, BackupHead, ShardPart, beginning

@@ -5,7 +5,7 @@ import sys
 
 PRELUDE = """
 import gc, weakref
-from makoredis.admin import collector
+from makoredis.admin.start import collector
 collector.tame()
 class Cycle:
     def __init__(self):

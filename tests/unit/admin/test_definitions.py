@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.definitions import usable_entries
+from makoredis.admin.from_redis.definitions import usable_entries
 from makoredis.base.errors import ClientError
 from makoredis.base.record import wire_encode
 from makoredis.commands.search.catalog import define

@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from makoredis.admin import makoctl
-from makoredis.admin.wire import Address, plain
+from makoredis.admin.common.wire import Address, plain
+from makoredis.admin.ctl import makoctl
 from resp.replies import BigNumber, Boolean, Double, Error, Map, SetReply, Simple, Verbatim
 from tests.certificates import Authority
 

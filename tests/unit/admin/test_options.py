@@ -2,8 +2,8 @@
 
 import pytest
 
-from makoredis.admin.makoctl import main
-from makoredis.admin.options import _parser, parse
+from makoredis.admin.ctl.makoctl import main
+from makoredis.admin.ctl.options import _parser, parse
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from makoredis.admin.resharding import Move, bar, plan, plan_of
+from makoredis.admin.ctl.resharding import Move, bar, plan, plan_of
 from makoredis.base.ids import SLOT_COUNT
 from makoredis.data.slot_table import HASH_BITS, SlotTable
 

@@ -1,0 +1,7 @@
+"""What the tools share.
+
+* `wire`, `tls_options`: a connection to a running server
+* `arguments`: durations, sizes, times and places on a command line
+* `new_file`: replaces a file only with a complete one
+* `progress`: a progress bar
+"""

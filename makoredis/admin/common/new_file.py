@@ -1,0 +1,48 @@
+"""A file that takes the place of an older one when it is whole, and not before."""
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from makoredis.admin.common.wire import Failed
+from makoredis.base.files import sync_directory
+
+PRIVATE = 0o600
+"""Backups and exports have all the data."""
+
+
+@contextmanager
+def written_beside(path: Path) -> Iterator[Path]:
+    """Gives the name to write to; that file is renamed when all went well, else deleted.
+
+    One process at a time: of two that write to the same name, one would take the other's half for its own.
+
+    Raises: Failed, OSError.
+    """
+    temporary = path.with_name(path.name + ".new")
+    descriptor = os.open(temporary, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE)
+    try:
+        if not _is_ours(descriptor, temporary):
+            raise Failed(f"{path}: another process is writing it; wait for it to finish, or name another file")
+        try:
+            with suppress(PermissionError):  # some network file systems have no modes
+                os.fchmod(descriptor, PRIVATE)  # an interrupted run may have left the file
+            yield temporary
+            os.replace(temporary, path)
+            sync_directory(path.parent)
+        except BaseException:
+            temporary.unlink(missing_ok=True)
+            raise
+    finally:
+        os.close(descriptor)
+
+
+def _is_ours(descriptor: int, path: Path) -> bool:
+    """Whether the file is this process's now. It may have been renamed by the one before since it was opened."""
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return os.path.samestat(os.fstat(descriptor), path.stat())
+    except (BlockingIOError, FileNotFoundError):
+        return False

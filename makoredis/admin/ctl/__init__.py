@@ -1,0 +1,8 @@
+"""makoctl, which inspects and changes a cluster through the client port.
+
+* `options`: the command line
+* `makoctl`: runs a command; the status, and changes of members
+* `balancing`, `resharding`: health, placement, shards and slots
+* `recovery`: continues without nodes that are lost
+* `backup_tool`, `backup_file`: backup and restore, and the reader of a backup file
+"""

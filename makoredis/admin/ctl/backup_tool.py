@@ -1,0 +1,176 @@
+"""`makoctl backup FILE` and `makoctl restore FILE`: the whole keyspace as of one moment, to a file and back.
+
+A backup is read through one node while the cluster goes on, and has at least everything that was acknowledged when it
+began. The restore is in `makoredis.admin.loader`; it needs as much memory here as the data.
+"""
+
+import os
+import sys
+import time
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+from threading import Timer
+from typing import Any
+
+from makoredis.admin.common.new_file import written_beside
+from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.wire import (
+    Address,
+    Failed,
+    Refused,
+    Wire,
+    Words,
+)
+from makoredis.admin.ctl.backup_file import BackupFile, NotABackup
+from makoredis.admin.loader.load import ending_with
+from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
+from makoredis.cluster.state.backup import BackupHead
+from makoredis.data.keyspace import Keyspace
+
+RETRY_SECONDS = 0.2
+NOTICE_SECONDS = 4.0
+"""After so long, the user is told what the tool waits for."""
+PIECE_SECONDS_MIN = 10.0
+"""A node that hands out a backup has so long for each piece, however impatient whoever wants it is."""
+
+Outcome = dict[str, Any]
+"""What was done, for `--json`; `text` says it to people."""
+
+
+# -- backup
+
+
+def save(address: Address, path: Path, seconds: float) -> Outcome:
+    """Writes a backup to a file, which replaces an older one when it is whole and checked.
+
+    Args:
+        seconds: how long to wait until a backup can begin, and for each answer from then on.
+    Raises: Failed, Refused, OSError.
+    """
+    if path.is_dir():
+        raise Failed(f"{path}: is a directory; name a file")
+    deadline = time.monotonic() + seconds
+    wire = Wire(address, _left(deadline))
+    try:
+        with written_beside(path) as temporary, temporary.open("w+b") as file:
+            begin_backup(wire, deadline)
+            wire.set_timeout(max(seconds, PIECE_SECONDS_MIN))
+            _download(wire, file)
+            checked = BackupFile(file)
+        with suppress(Refused):  # the node only records the time, and the file is complete
+            wire.ask(b"MAKO", b"BACKUP", b"END")
+    except NotABackup as error:
+        raise Failed(f"the node sent an invalid backup: {error}") from None
+    finally:
+        wire.close()
+    size = path.stat().st_size
+    head = checked.head
+    return {"file": str(path), "bytes": size, **_facts(head), "text": f"{path}: {_described(head)}, {size:,} bytes"}
+
+
+def begin_backup(wire: Wire, deadline: float) -> None:
+    """Begins a backup of everything that is acknowledged by now, on a short log."""
+    # Answered by the leaders: from then on this connection sees nothing older.
+    _ask_patiently(wire, (b"DBSIZE",), deadline, "a shard's leader has not responded yet")
+    _ask_patiently(wire, (b"MAKO", b"SNAPSHOT"), deadline, "the node is writing a checkpoint")
+    _ask_patiently(wire, (b"MAKO", b"BACKUP", b"BEGIN"), deadline, "the backup has not begun yet")
+
+
+def _left(deadline: float) -> float:
+    """Seconds to wait for an answer, which has to have a chance."""
+    return max(0.1, deadline - time.monotonic())
+
+
+def _ask_patiently(wire: Wire, words: Words, deadline: float, reason: str) -> None:
+    """Retries while the cluster cannot take a request. If that takes long, the last reason is printed."""
+
+    def tell() -> None:
+        print(f"makoctl: {reason}; waiting for up to {_left(deadline):.0f} s (--timeout)", file=sys.stderr, flush=True)
+
+    notice = Timer(NOTICE_SECONDS, tell)
+    notice.start()
+    try:
+        while True:
+            wire.set_timeout(_left(deadline))
+            try:
+                wire.ask(*words)
+                return
+            except Refused as error:
+                reason = str(error)
+                if not reason.startswith(("TRYAGAIN", "CLUSTERDOWN")) or time.monotonic() > deadline:
+                    raise
+            time.sleep(RETRY_SECONDS)
+    finally:
+        notice.cancel()
+
+
+def _download(wire: Wire, file: Any) -> None:
+    progress = Progress(sys.stderr, 0)
+    size = 0
+    try:
+        while True:
+            piece = wire.ask(b"MAKO", b"BACKUP", b"READ")
+            assert isinstance(piece, bytes)
+            if not piece:
+                break
+            file.write(piece)
+            size += len(piece)
+            progress.show(0, f"{size:,} bytes")
+    finally:
+        progress.end()
+    file.flush()
+    os.fsync(file.fileno())
+
+
+# -- restore
+
+
+def check(path: Path) -> Outcome:
+    """Reads a backup to its end, and says what it is of. Raises: Failed, OSError."""
+    with path.open("rb") as file:
+        head, space = _load(path, file)
+    keys = sum(database.size for database in space.by_id)
+    text = f"{path}: {_described(head)}, {keys:,} keys, is intact"
+    return {"file": str(path), "keys": keys, **_facts(head), "text": text}
+
+
+def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
+    """Raises: Failed."""
+    with ExitStack() as stack:
+        with ending_with(NOTHING_RESTORED):
+            with path.open("rb") as file:
+                head, space = _load(path, file)
+            restoring = stack.enter_context(closing(Restore(address, wanted)))
+            entries = restoring.select(space, _moment_ms(head))
+            restoring.check(space, head.settings)
+        restoring.write(restoring.requests(entries))
+    counts = restoring.outcome()
+    text = f"{counts['keys']:,} keys and {counts['libraries']:,} function libraries restored: {_described(head)}"
+    text += f", with {counts['users']:,} users and {counts['parameters']:,} parameters" if head.settings else ""
+    return {"file": str(path), **counts, **_facts(head), "text": outcome_text(counts, text)}
+
+
+def _load(path: Path, file: Any) -> tuple[BackupHead, Keyspace]:
+    try:
+        backup = BackupFile(file)
+        return backup.head, backup.load()
+    except NotABackup as error:
+        raise Failed(f"{path}: {error}") from None
+
+
+# -- words
+
+
+def _facts(head: BackupHead) -> Outcome:
+    facts = {"cluster": head.cluster, "index": head.index, "term": head.term, "created_ms": head.created_ms}
+    return {**facts, "shards": len(head.shards), "ts": head.ts} if head.shards else facts
+
+
+def _moment_ms(head: BackupHead) -> int:
+    return head.ts // 1000 if len(head.shards) > 1 else head.created_ms
+
+
+def _described(head: BackupHead) -> str:
+    when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(_moment_ms(head) / 1000))
+    what = f"{len(head.shards)} shards" if len(head.shards) > 1 else f"entry {head.index:,}"
+    return f"cluster '{head.cluster}' as of {when} ({what})"

@@ -1,0 +1,154 @@
+"""makoctl's command line.
+
+What can be seen to be wrong without asking a node is refused here, with status 2: so a slip changes nothing and waits
+for nothing. The options that all commands share may come before a command or behind it.
+"""
+
+import argparse
+import os
+from collections.abc import Sequence
+
+from makoredis.admin.archive import commands as archive_commands
+from makoredis.admin.common import arguments
+from makoredis.admin.common.tls_options import add_options
+from makoredis.admin.ctl import balancing, recovery, resharding
+from makoredis.admin.loader.restore import add_options as add_restore_options
+from makoredis.base.config import DEFAULT_PORT
+from makoredis.base.ids import NODE_ID_MAX
+
+CHANGE_SECONDS = 120.0
+STATUS_SECONDS = 5.0
+"""Whoever asks how things are wants to know soon that a node is down; one that starts answers in this time."""
+DEFAULTS = {"host": "127.0.0.1", "port": DEFAULT_PORT, "user": None, "timeout": None, "no_wait": False, "json": False}
+
+
+def parse(words: Sequence[str] | None) -> argparse.Namespace:
+    """What the command line says; ends the process with status 2 if that is nothing."""
+    parser = _parser()
+    options = parser.parse_args(words)
+    if options.timeout is None:
+        options.timeout = STATUS_SECONDS if options.command in ("status", "health") else CHANGE_SECONDS
+    if options.command == "each" and not any(options.words):
+        parser.error("each: the following arguments are required: COMMAND")
+    if options.command == "replace":
+        _check_replacement(parser, options.words)
+    return options
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="makoctl",
+        description="Inspect and administer a makoredis cluster. `makoctl COMMAND --help` describes a command.",
+        epilog="Exit status: 0 done, 1 refused or failed, 2 invalid arguments, 3 still in progress after --timeout.",
+        parents=[_shared()],
+    )
+    parser.set_defaults(**DEFAULTS, password=os.environ.get("MAKOREDIS_PASSWORD"))
+    commands = _Commands(parser.add_subparsers(dest="command", required=True, metavar="COMMAND"), _shared())
+    commands.add("status", "show the nodes and shards, with their roles and replication lag")
+    add = commands.add("add", "add a node that was started with `join: true`")
+    add.add_argument("id", type=_node, help="the new node's `id` in its configuration file")
+    add.add_argument("address", type=_address, metavar="HOST:PEER_PORT", help="its peer address, not its client port")
+    replace = commands.add("replace", "replace nodes in one membership change")
+    nodes = "the nodes to remove and the nodes to add, for example: 1 4=10.0.0.4:16380"
+    replace.add_argument("words", nargs="+", type=_replacement, metavar="ID|ID=HOST:PEER_PORT", help=nodes)
+    node = "the node's id, as `makoctl status` shows it"
+    commands.add("remove", "move a node's replicas away, then remove it").add_argument("id", type=_node, help=node)
+    commands.add("promote", "make an observer a voter").add_argument("id", type=_node, help=node)
+    drain = "move all leadership off a node, for example before maintenance"
+    commands.add("drain", drain).add_argument("id", type=_node, help=node)
+    commands.add("undrain", "let a drained node lead again").add_argument("id", type=_node, help=node)
+    transfer = commands.add("transfer", "transfer leadership to a node")
+    transfer.add_argument("id", type=_node, help="the id of the new leader")
+    which = "pin this shard, or all shards, to the node (default: transfer the metadata group or the only shard)"
+    transfer.add_argument("--shard", type=_shard, metavar="N|all", help=which)
+    commands.add("spread", "unpin the shard leaders and spread them evenly over the nodes")
+    balancing.add_parsers(commands.add)
+    resharding.add_parsers(commands.add)
+    recovery.add_parser(commands.add)
+    commands.add("finalize", "end a rolling upgrade: enable the new features, and give up the way back")
+    commands.add("snapshot", "write a checkpoint on the node at --host and --port")
+    each = commands.add("each", "run a Redis command on every node, to change per-node settings such as users")
+    each.add_argument("words", nargs=argparse.REMAINDER, metavar="COMMAND", help="for example: CONFIG SET timeout 60")
+    backup = commands.add("backup", "write a consistent backup to a file")
+    backup.add_argument("file", type=arguments.file, help="the file to write")
+    check = commands.add("check", "verify a backup and show what it holds")
+    check.add_argument("file", type=arguments.file, help="the backup file")
+    restore = commands.add("restore", "load a backup, or a moment of an archive, whole or in part")
+    source = "a file of `makoctl backup`, or an archive"
+    restore.add_argument("file", type=arguments.archive_place, metavar="FILE|PLACE", help=source)
+    add_restore_options(restore)
+    archive_commands.add_parsers(commands.add, restore)
+    return parser
+
+
+class _Commands:
+    """The commands, each with the shared options."""
+
+    def __init__(
+        self, commands: "argparse._SubParsersAction[argparse.ArgumentParser]", shared: argparse.ArgumentParser
+    ) -> None:
+        self.commands = commands
+        self.shared = shared
+
+    def add(self, name: str, text: str) -> argparse.ArgumentParser:
+        description = f"{text[0].upper()}{text[1:]}."
+        shared = _shared(port_flags=("-p",)) if name == "serve-replicas" else self.shared  # its --port is its own
+        return self.commands.add_parser(name, help=text, description=description, parents=[shared])
+
+
+def _shared(port_flags: Sequence[str] = ("-p", "--port")) -> argparse.ArgumentParser:
+    """The options of all commands. What is not given leaves no trace, so that neither place overrules the other; for
+    that each place needs options of its own, as defaults are theirs."""
+    shared = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
+    shared.add_argument("--host", type=arguments.host, help="host of any node of the cluster (default: 127.0.0.1)")
+    port = f"client port of that node (default: {DEFAULT_PORT})"
+    shared.add_argument(*port_flags, dest="port", type=arguments.port, help=port)
+    shared.add_argument("--user", help="ACL user name (default: the user `default`)")
+    shared.add_argument("-a", "--password", help="password (default: $MAKOREDIS_PASSWORD)")
+    add_options(shared)
+    patience = "seconds to wait (default: 120; status, health: 5)"
+    shared.add_argument("--timeout", type=arguments.timeout, metavar="S", help=patience)
+    shared.add_argument("--no-wait", action="store_true", help="return as soon as a change is accepted")
+    shared.add_argument("--json", action="store_true", help="print JSON")
+    return shared
+
+
+def _whole_number(text: str, last: int, what: str) -> int:
+    if not text.isascii() or not text.isdigit() or not 1 <= int(text) <= last:
+        raise argparse.ArgumentTypeError(f"'{text}' is not {what} (1 to {last})")
+    return int(text)
+
+
+def _node(text: str) -> int:
+    return _whole_number(text, NODE_ID_MAX, "the id of a node")
+
+
+def _shard(text: str) -> str:
+    return text if text.lower() == "all" else str(_whole_number(text, NODE_ID_MAX, "'all' or the id of a shard"))
+
+
+def _address(text: str) -> str:
+    try:
+        arguments.host_and_port(text)
+    except argparse.ArgumentTypeError:
+        raise argparse.ArgumentTypeError(f"'{text}' is not host:peer-port") from None
+    return text
+
+
+def _replacement(text: str) -> str:
+    id, separator, address = text.partition("=")
+    _node(id)
+    if separator:
+        _address(address)
+    return text
+
+
+def _check_replacement(parser: argparse.ArgumentParser, words: Sequence[str]) -> None:
+    """Ends the process for words that contradict each other."""
+    old = [int(word) for word in words if "=" not in word]
+    new = [int(word.partition("=")[0]) for word in words if "=" in word]
+    if not old or not new:
+        parser.error("replace: needs at least one ID to remove and one ID=HOST:PEER_PORT to add")
+    twice = [node for node in (*old, *new) if (*old, *new).count(node) > 1]
+    if twice:
+        parser.error(f"replace: node {twice[0]} is named twice")

@@ -1,0 +1,183 @@
+"""`makoredis follow HOST:PORT`: takes over a running Redis while its clients go on.
+
+All keys are imported, then every write is repeated as the Redis sends it to its replicas, until the clients have moved.
+The exit status is 0 only if the Redis has confirmed how far it had written, and all of that was applied.
+"""
+
+import argparse
+import os
+import signal
+import sys
+import tempfile
+from contextlib import closing
+from pathlib import Path
+from types import FrameType
+
+from makoredis.admin.common.arguments import directory, host_and_port
+from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.tls_options import add_options, tls_of
+from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, database_sizes
+from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
+from makoredis.admin.from_redis.replay import Replay, history_parser
+from makoredis.admin.from_redis.replica_feed import ReplicaFeed, ReplicaLink, info_of
+from makoredis.admin.from_redis.verify import verify
+from makoredis.admin.loader.target import connect
+from makoredis.base.addresses import address_text
+
+
+def main(arguments: list[str]) -> int:
+    """Runs `follow …` until SIGINT or SIGTERM. Returns the exit status."""
+    options = _parser().parse_args(arguments)
+    host, port = options.source
+
+    def run() -> str:
+        password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
+        source = Address(host, port, options.source_user, password, tls)
+        with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
+            follower = Follower(source, address_of(options), Path(folder))
+            return follower.run(replaces=options.replace, verifies=options.verify)
+
+    return carry_out(run, address_text(host, port))
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(
+        prog="makoredis follow",
+        description="Copy all keys of a running Redis to makoredis, then replicate its writes until Ctrl-C.",
+    )
+    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source Redis")
+    parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
+    folder = "directory for the temporary copy of the data (default: the system's)"
+    parser.add_argument("--folder", type=directory, help=folder)
+    parser.add_argument("--replace", action="store_true", help="overwrite existing keys")
+    parser.add_argument("--verify", action="store_true", help="compare all values with the source at the end")
+    add_options(parser, "source-")
+    add_server_options(parser)
+    return parser
+
+
+def _place(text: str) -> tuple[str, int]:
+    host, _, port = text.rpartition(":")
+    is_local = not host and port.isdigit()
+    return host_and_port(f"127.0.0.1:{port}" if is_local else text)
+
+
+class Follower:
+    """From one Redis to one server."""
+
+    def __init__(self, source: Address, target: Address, folder: Path) -> None:
+        """
+        Args:
+            folder: for the file of all keys, and for writes that wait.
+        """
+        self._name = source.place
+        self._source = source
+        self._target = target
+        self._keys = folder / "keys.rdb"
+        self._feed = ReplicaFeed(source, folder)
+        self._replay = Replay(target, self._name)
+        self._parser = history_parser()
+        self._progress = Progress(sys.stderr, 0)
+        self._is_following = False
+        """While true, a signal asks for an orderly end; at any other time it interrupts."""
+
+    def run(self, *, replaces: bool, verifies: bool) -> str:
+        """Returns what was done, when it was told to stop. Raises: Failed, Refused, OSError."""
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, self._on_signal)
+        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
+            signal.signal(signal.SIGHUP, self._on_signal)
+        try:
+            return self._take_over(replaces=replaces, verifies=verifies)
+        except KeyboardInterrupt:
+            raise Failed(f"interrupted; the copy of {self._name} may be incomplete") from None
+        finally:
+            self._progress.end()
+            self._finish()
+
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        if not self._is_following:
+            raise KeyboardInterrupt
+        self._is_following = False
+
+    def _take_over(self, *, replaces: bool, verifies: bool) -> str:
+        evicted = self._evicted()
+        with closing(connect(self._target)) as wire:
+            had_keys = verifies and bool(database_sizes(wire))
+        self._feed.start(self._keys, self._progress)
+        contents = self._replay.load(self._keys, replaces=replaces)
+        self._keys.unlink()
+        # A replica passes its master's stream on as it is, so no SELECT comes first.
+        self._replay.select(max(0, int(contents.facts.aux.get(b"repl-stream-db", b"0"))))
+        self._is_following = True
+        print(f"copied the keys of {self._name}; replicating its writes until Ctrl-C", flush=True)
+        while self._is_following:
+            self._apply_some(READ_BYTES)
+        info = self._catch_up()
+        verified = self._verify(allows_other_keys=had_keys or info.get("cluster_enabled") == "1") if verifies else ""
+        if contents.left_out:
+            raise Failed(f"{contents.left_out:,} indexes or dictionaries of {self._name} were left out (see above)")
+        if (lost := self._evicted() - evicted) > 0:
+            raise Failed(f"{self._target.place} evicted {lost:,} keys during the copy; raise its maxmemory")
+        writes = self._replay.writes
+        return f"{writes:,} writes of {self._name} replicated; every acknowledged write was copied{verified}"
+
+    def _evicted(self) -> int:
+        return int(info_of(self._target, TIMEOUT_SECONDS)["evicted_keys"])
+
+    def _apply_some(self, bytes_max: int) -> None:
+        feed = self._feed
+        end = feed.end  # read first: what came before the end is still to be applied
+        data = feed.take(bytes_max)
+        self._replay.apply(self._parser.parse(data))
+        feed.applied += len(data)
+        self._progress.show(0, f"{self._replay.writes:,} writes, {feed.received - feed.applied:,} bytes behind")
+        if self._parser.broken:
+            raise Failed(f"{self._name} sent data that is not a command")
+        if end and not data:
+            raise self._incomplete(end)
+
+    def _apply_up_to(self, offset: int) -> None:
+        while self._feed.applied < offset:
+            self._apply_some(min(READ_BYTES, offset - self._feed.applied))
+
+    def _incomplete(self, reason: str) -> Failed:
+        return Failed(f"{reason}; its first {self._replay.writes:,} writes were copied, later ones may be missing")
+
+    def _catch_up(self) -> dict[str, str]:
+        """Applies everything that the Redis has written by now. Returns its INFO."""
+        try:
+            info = info_of(self._source)
+        except Refused as error:
+            self._apply_up_to(self._feed.received)
+            raise self._incomplete(f"{self._name} did not report its replication offset ({error})") from None
+        # An offset means nothing in another history. The feed either continues in that one or ends.
+        while (history := info.get("master_replid", self._feed.history)) != self._feed.history:
+            self._apply_some(READ_BYTES)
+            if self._feed.history != history:
+                info = info_of(self._source)
+        self._apply_up_to(int(info["master_repl_offset"]))
+        if info.get("master_link_status") == "down":
+            raise self._incomplete(f"{self._name} is a replica that has lost its master")
+        return info
+
+    def _verify(self, *, allows_other_keys: bool) -> str:
+        """Fetches a second snapshot, applies the writes up to exactly its offset, and compares."""
+        offset = -1
+        while offset < self._feed.applied:  # the Redis may share a snapshot that it began earlier for another replica
+            with closing(ReplicaLink(self._source)) as link:
+                _, offset = link.fetch_snapshot(self._keys, self._progress)
+        self._apply_up_to(offset)
+        is_exact = self._replay.held.are_exact
+        with closing(connect(self._target)) as wire:
+            count = verify(wire, self._keys, has_exact_deadlines=is_exact, allows_other_keys=allows_other_keys)
+        return f"; {count:,} keys verified"
+
+    def _finish(self) -> None:
+        try:
+            self._replay.finish()
+        except (Refused, KeyboardInterrupt) as error:
+            raise Failed(
+                f"{str(error) or 'interrupted'}; the TTLs of the copied keys were not restored, so they would never "
+                "expire: run FLUSHALL on makoredis, then follow again"
+            ) from None

@@ -1,0 +1,197 @@
+"""Keeps keys from expiring on a server while a Redis's writes are replayed on it.
+
+A replication stream and an append-only file assume that their reader never expires a key or hash field by itself: the
+master sends DEL or HDEL. A reader that lags would otherwise drop a key whose deadline a later write renews. So every
+deadline is moved ahead by `SHIFT_MS` on its way to the server, and moved back at the end (docs/adr/0074).
+
+Invariants:
+* only deadlines between `SHIFT_MS` and `SHIFT_MS + HELD_BEFORE_MS` are held ones;
+* `_keys` contains every key that has a held deadline, and may contain others. The release touches no other key, so
+  several tools can write to one server.
+"""
+
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+
+from makoredis.admin.common.wire import BATCH_KEYS, Failed, Refused, Wire, Words, ask_in_databases, error_text
+from makoredis.data.config import DataConfig
+from makoredis.data.rdb.errors import BadFormat
+from makoredis.data.rdb.file import Entry
+from makoredis.data.rdb.payload import dump, is_intact, restore
+from makoredis.data.rdb.types import HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES
+from makoredis.data.values import Hash, Value
+from resp.parser import Request
+from resp.replies import Error, Reply
+
+SHIFT_MS = 50_000_000_000_000
+"""About 1,584 years. The result still fits a hash field's deadline."""
+HELD_BEFORE_MS = 5_000_000_000_000
+"""The year 2128. Later deadlines cannot pass during a replay, and stay as they are."""
+
+_UNITS = {b"EX": (1000, True), b"PX": (1, True), b"EXAT": (1000, False), b"PXAT": (1, False)}
+"""Milliseconds per unit, and whether the time is relative."""
+_EXPIRE = {b"EXPIRE": b"EX", b"PEXPIRE": b"PX", b"EXPIREAT": b"EXAT", b"PEXPIREAT": b"PXAT"}
+_FIELD_EXPIRE = {b"H" + name: unit for name, unit in _EXPIRE.items()}
+_SETEX = {b"SETEX": b"EX", b"PSETEX": b"PX"}
+_FIRST_OPTION = {b"SET": 3, b"GETEX": 2, b"HSETEX": 2, b"HGETEX": 2}
+_WITH_OPERAND = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
+_HAS_FIELD_DEADLINES = (HASH_DEADLINES, HASH_LISTPACK_DEADLINES, VALKEY_HASH_DEADLINES)
+
+
+def released(deadline_ms: int) -> int:
+    """The true deadline, whether this one is held or not."""
+    return deadline_ms - SHIFT_MS if 0 <= deadline_ms - SHIFT_MS < HELD_BEFORE_MS else deadline_ms
+
+
+class HeldDeadlines:
+    """The deadlines that one replay has moved ahead."""
+
+    def __init__(self) -> None:
+        self._keys: defaultdict[int, dict[bytes, bool]] = defaultdict(dict)
+        """By database and key: whether fields of it may have held deadlines."""
+        self.are_exact = True
+        """False once a deadline was relative (Redis before 7.0): it then counts from the replay, so it is later."""
+
+    def __len__(self) -> int:
+        return sum(map(len, self._keys.values()))
+
+    def hold_entry(self, entry: Entry) -> Entry:
+        """A key of an RDB file as it is to be written. Raises: Failed."""
+        self._hold_fields(entry.db, entry.key, entry.value)
+        if not entry.deadline_ms:
+            return entry
+        return replace(entry, deadline_ms=self._hold(entry.db, [entry.key], entry.deadline_ms))
+
+    def hold_command(self, db: int, request: Request) -> Request:
+        """A write, whose name is in capitals, as it is to be sent.
+
+        Raises: Failed; ValueError or IndexError if it is malformed.
+        """
+        name, keys = request[0], request[1:2]
+        if name in _EXPIRE:
+            # Without NX, GT and the like: the source sends only those whose condition was met.
+            return [b"PEXPIREAT", *keys, self._hold_time(db, keys, _EXPIRE[name], request[2])]
+        if name in _FIELD_EXPIRE:
+            held = self._hold_time(db, keys, _FIELD_EXPIRE[name], request[2], of_fields=True)
+            return [b"HPEXPIREAT", *keys, held, *request[3:]]
+        if name in _SETEX:
+            return [b"SET", *keys, request[3], b"PXAT", self._hold_time(db, keys, _SETEX[name], request[2])]
+        if name in _FIRST_OPTION:
+            return self._hold_option(db, keys, request, _FIRST_OPTION[name])
+        if name == b"MSETEX":
+            end = 2 + 2 * int(request[1])
+            return self._hold_option(db, request[2:end:2], request, end)
+        if name in (b"RESTORE", b"RESTORE-ASKING"):
+            return self._hold_restore(db, request)
+        self._track(db, request)
+        return request
+
+    def release(self, wire: Wire) -> None:
+        """Gives all keys and fields their true deadlines. Those that have passed are deleted. Raises: Refused."""
+        for db, keys in self._keys.items():
+            while keys:
+                batch = [keys.popitem() for _ in range(min(BATCH_KEYS, len(keys)))]
+                _ask(wire, db, list(_releases(wire, db, batch)))
+
+    def _hold(self, db: int, keys: list[bytes], deadline_ms: int, *, of_fields: bool = False) -> int:
+        if released(deadline_ms) != deadline_ms:
+            raise Failed(f"{keys[0]!r} expires between the years 3554 and 3712, which is not supported; change its TTL")
+        if deadline_ms >= HELD_BEFORE_MS:
+            return deadline_ms
+        for key in keys:
+            self._note(db, key, of_fields=of_fields)
+        return max(1, deadline_ms) + SHIFT_MS
+
+    def _note(self, db: int, key: bytes, *, of_fields: bool) -> None:
+        self._keys[db][key] = of_fields or self._keys[db].get(key, False)
+
+    def _hold_time(self, db: int, keys: list[bytes], unit: bytes, amount: bytes, *, of_fields: bool = False) -> bytes:
+        factor, is_relative = _UNITS[unit]
+        deadline_ms = int(amount) * factor
+        if is_relative:
+            self.are_exact = False
+            deadline_ms += time.time_ns() // 1_000_000
+        return b"%d" % self._hold(db, keys, deadline_ms, of_fields=of_fields)
+
+    def _hold_option(self, db: int, keys: list[bytes], request: Request, at: int) -> Request:
+        """For a command that may have `EX seconds` or the like among the options that begin at a position."""
+        while at < len(request) and (word := request[at].upper()) != b"FIELDS":
+            if word in _UNITS:
+                held = self._hold_time(db, keys, word, request[at + 1], of_fields=request[0].startswith(b"H"))
+                return [*request[:at], b"PXAT", held, *request[at + 2 :]]
+            at += 2 if word in _WITH_OPERAND else 1
+        return request
+
+    def _hold_fields(self, db: int, key: bytes, value: Value) -> None:
+        for field, deadline_ms in field_deadlines(value).items():
+            assert isinstance(value, Hash)
+            value.set_deadline(field, self._hold(db, [key], deadline_ms, of_fields=True))
+
+    def _hold_restore(self, db: int, request: Request) -> Request:
+        _, key, ttl, payload, *options = request
+        if payload[0] in _HAS_FIELD_DEADLINES and is_intact(payload):
+            try:
+                value = restore(payload)
+            except BadFormat as error:
+                raise ValueError(error) from None
+            self._hold_fields(db, key, value)
+            payload = dump(value, DataConfig())
+        others = [word for word in options if word.upper() != b"ABSTTL"]
+        if int(ttl):
+            ttl = self._hold_time(db, [key], b"PX" if others == options else b"PXAT", ttl)
+        return [b"RESTORE", key, ttl, payload, *others, b"ABSTTL"]
+
+    def _track(self, db: int, request: Request) -> None:
+        """Follows held deadlines to other keys and databases, and forgets deleted keys."""
+        name, keys = request[0], self._keys[db]
+        if name in (b"DEL", b"UNLINK"):
+            for key in request[1:]:
+                keys.pop(key, None)
+        elif name in (b"RENAME", b"RENAMENX", b"COPY") and request[1] in keys:
+            options = [word.upper() for word in request[3:]]
+            target = int(options[options.index(b"DB") + 1]) if b"DB" in options else db
+            self._note(target, request[2], of_fields=keys[request[1]])
+        elif name == b"MOVE" and request[1] in keys:
+            self._note(int(request[2]), request[1], of_fields=keys[request[1]])
+        elif name == b"SWAPDB":
+            first, second = int(request[1]), int(request[2])
+            self._keys[first], self._keys[second] = self._keys[second], self._keys[first]
+        elif name == b"FLUSHDB":
+            keys.clear()
+        elif name == b"FLUSHALL":
+            self._keys.clear()
+        elif name in (b"EVAL", b"EVALSHA"):  # Redis before 5.0 sends scripts, which may rename their keys
+            self.are_exact = False
+            for key in request[3 : 3 + int(request[2])]:
+                self._note(db, key, of_fields=False)
+
+
+def field_deadlines(value: Value) -> dict[bytes, int]:
+    """Those of a hash, by field. Other values have none."""
+    return dict(value.deadlines.by_name) if isinstance(value, Hash) and value.deadlines is not None else {}
+
+
+def _releases(wire: Wire, db: int, batch: list[tuple[bytes, bool]]) -> Iterator[Words]:
+    """The commands that move the held deadlines of these keys back."""
+    for (key, _), deadline_ms in zip(batch, _ask(wire, db, [(b"PEXPIRETIME", key) for key, _ in batch])):
+        assert isinstance(deadline_ms, int)
+        if released(deadline_ms) != deadline_ms:
+            yield b"PEXPIREAT", key, b"%d" % released(deadline_ms)
+    hashes = [key for key, of_fields in batch if of_fields]
+    for key, payload in zip(hashes, _ask(wire, db, [(b"DUMP", key) for key in hashes])):
+        for field, held_ms in field_deadlines(restore(payload)).items() if isinstance(payload, bytes) else ():
+            if released(held_ms) != held_ms:
+                yield b"HPEXPIREAT", key, b"%d" % released(held_ms), b"FIELDS", b"1", field
+
+
+def _ask(wire: Wire, db: int, requests: list[Words]) -> list[Reply]:
+    """Raises: Refused with the first error."""
+    replies: list[Reply] = []
+    for at in range(0, len(requests), BATCH_KEYS):
+        replies += ask_in_databases(wire, [(db, request) for request in requests[at : at + BATCH_KEYS]])
+    for reply in replies:
+        if isinstance(reply, Error):
+            raise Refused(error_text(reply))
+    return replies

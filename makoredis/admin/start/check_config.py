@@ -1,0 +1,51 @@
+"""`--check-config`: the configuration as it was understood, in the form of the file, with secrets masked."""
+
+from dataclasses import asdict
+
+import yaml
+
+from makoredis.admin.start.process import processors
+from makoredis.base.config import OWN_KEYS, SECRET_PARAMETERS, FileConfig, NodeConfig
+from makoredis.server.acl.control import check_users
+from makoredis.server.config.config import Config
+from makoredis.server.config.parameters import ALIASES
+
+MASK = "********"
+
+
+def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
+    """Every key, and the parameters that were given. `node` is shown with what the command line overrides.
+
+    Raises: Fatal for what a start would refuse only once it builds the server.
+    """
+    table = config.table
+    check_users(config)
+    if table["server_cpulist"]:
+        processors(table["server_cpulist"])
+    nodes = {each.name: asdict(each) for each in file.nodes or [node]}
+    nodes[node.name] |= {
+        "host": table["bind"] if len(nodes) == 1 else node.host,
+        "port": table.integer("port"),
+        "tls_port": table.integer("tls-port"),
+        "http_port": table.integer("http-port"),
+        "dir": config.directory,
+    }
+    names = sorted({ALIASES.get(name, name) for name in file.parameters} - set(OWN_KEYS))
+    shown = asdict(file) | {
+        "durability": config.durability,
+        "http_api": table["http-api"] == "yes",
+        "nodes": {name: {key: value for key, value in keys.items() if key != "name"} for name, keys in nodes.items()},
+        "parameters": {name: _shown(name, table[name]) for name in names},
+    }
+    del shown["path"]
+    notes = [f"# user {name.decode(errors='replace')}: {len(rules)} rules\n" for name, *rules in config.users]
+    notes += [f"# {command} is {'renamed' if name else 'disabled'}\n" for command, name in config.renamed.items()]
+    if table["bind"] != nodes[node.name]["host"]:
+        notes.append(f"# {node.name} listens for clients on {table['bind']}\n")
+    return yaml.safe_dump(shown, sort_keys=False, allow_unicode=True, width=1000) + "".join(notes)
+
+
+def _shown(name: str, value: str) -> str | int:
+    if name in SECRET_PARAMETERS and value:
+        return MASK
+    return int(value) if value.isascii() and value.isdigit() and str(int(value)) == value else value

@@ -1,0 +1,201 @@
+"""`makoredis --config FILE --node NAME --repair`: a replica whose data is damaged gets it anew from the others.
+
+A voter that has lost what it acknowledged, or whom it voted for, must not count as that voter ever again: it could help
+to elect a leader that lacks an acknowledged write, or vote twice in a term. So it is removed first, by a majority that
+does without it, and only then comes back, empty, under the same number, as a learner that is promoted once it has
+everything. In this order:
+
+1. the others remove the node from every group, after rebuilding its replicas on nodes that can take them;
+2. the damaged directory is put aside (it is not deleted: whoever wants to look at it can);
+3. an empty directory is made whose node belongs to nobody;
+4. the others are asked to add it, and it starts.
+
+Why the number may be used again. The removal is chosen by a majority of the others, so it is in the log of at least one
+of any majority of the old members that includes the lost vote. Whoever stands for election without it is refused by
+that one, and whoever has it does not count the vote. What the node had acknowledged and a majority had, the leader that
+removes it has too: it was elected by a majority without this node, and any such majority has a replica with it.
+
+A repair that was interrupted is simply begun again.
+"""
+
+import os
+import ssl
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from makoredis.admin.common.wire import Address, Refused, Wire
+from makoredis.base.addresses import address_text
+from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base.errors import Fatal
+from makoredis.base.ids import NodeId
+from makoredis.storage.directory import DAMAGED_PREFIX, DataDirectory, check_identity, is_empty
+from makoredis.storage.errors import Damaged
+from resp.replies import Reply
+
+WAIT_SECONDS = 60.0
+"""For the others to have a leader and to make a change."""
+RETRY_SECONDS = 0.2
+
+Facts = dict[bytes, Reply]
+
+
+class Repair:
+    """One node's repair: `check` and `remove` come before its store is opened, `add` after."""
+
+    def __init__(self, file: FileConfig, node: NodeConfig, tls: ssl.SSLContext | None = None) -> None:
+        """
+        Args:
+            tls: for others that do not listen without it.
+
+        Raises: Fatal for a node that cannot be repaired.
+        """
+        self.file = file
+        self.tls = tls
+        self.node = node
+        self.others = [each for each in file.nodes if each.id != node.id]
+        self.cluster = file.cluster
+        if not self.others:
+            raise Fatal("--repair fetches the data from other replicas, and there are none; restore a backup instead")
+        if node.witness:
+            raise Fatal("--repair: a witness has no data; remove it from the cluster and add another one instead")
+        self.user = os.environ.get("MAKOREDIS_USER", "default")
+        self.password = os.environ.get("MAKOREDIS_PASSWORD") or file.parameters.get("requirepass", "")
+
+    def remove(self) -> None:
+        """Has the others remove this node, if it is a member. Returns once that is chosen. Raises: Fatal."""
+        deadline = time.monotonic() + WAIT_SECONDS
+        while True:
+            status = self._status(deadline)
+            member = self._member(status)
+            if member is None and status[b"is_committed"]:
+                return
+            if member is not None and member[b"live"]:
+                self._pause(deadline, f"node {self.node.id} appears to be running; stop it first")
+            elif member is not None and member[b"leaving"]:
+                if _facts(status[b"placement"])[b"moves"]:  # its replicas are rebuilt elsewhere first, however large
+                    deadline = time.monotonic() + WAIT_SECONDS
+                self._pause(deadline, f"node {self.node.id} has not been removed from every shard yet")
+            elif member is not None:
+                self._ask((b"MAKO", b"REMOVE", b"%d" % self.node.id, b"NOWAIT"), deadline)
+                self._pause(deadline, f"node {self.node.id} has not been removed yet")
+            else:
+                self._pause(deadline, "another membership change is in progress")
+
+    def check(self, path: Path) -> None:
+        """Finds out, before the node is removed, whether its directory can be put aside and used again.
+
+        Raises: Fatal for a directory that is in use, is not this node's, or cannot be written.
+        """
+        directory = DataDirectory(path)
+        try:
+            self._check_identity(directory)
+        finally:
+            directory.close()
+        if not os.access(path, os.W_OK):
+            raise Fatal(f"--repair: {path} cannot be written; nothing was changed here")
+
+    def _check_identity(self, directory: DataDirectory) -> None:
+        try:
+            identity = directory.read_identity()
+        except Damaged:
+            return  # so much that it cannot say whose it is
+        if identity is not None:
+            check_identity(directory.path, identity, self.cluster, NodeId(self.node.id))
+
+    def add(self) -> None:
+        """Has the others add this node, which is empty and about to run. Raises: Fatal."""
+        address = address_text(*self.node.peer_address).encode()
+        self._ask((b"MAKO", b"ADD", b"%d" % self.node.id, address), time.monotonic() + WAIT_SECONDS)
+
+    # -- asking the others
+
+    def _status(self, deadline: float) -> Facts:
+        """The status as a leader sees it."""
+        while True:
+            status = _facts(self._ask((b"MAKO", b"STATUS"), deadline))
+            cluster = status[b"cluster"]
+            if cluster != self.cluster.encode():
+                raise Fatal(f"--repair: the other nodes belong to cluster {cluster!r}, not to '{self.cluster}'")
+            if status[b"leader"] == status[b"answered_by"]:
+                return status
+            self._pause(deadline, "the others have no leader; a majority must be running without this node")
+
+    def _member(self, status: Facts) -> Facts | None:
+        nodes = status[b"nodes"]
+        assert isinstance(nodes, list)
+        return next((facts for facts in map(_facts, nodes) if facts[b"id"] == self.node.id), None)
+
+    def _ask(self, words: Sequence[bytes], deadline: float) -> Reply:
+        """The first answer of any other node. Raises: Fatal when the time is over, or for an error."""
+        while True:
+            reason = ""
+            for each in self.others:
+                try:
+                    wire = Wire(self._address(each), 10.0)
+                    try:
+                        return wire.ask(*words)
+                    finally:
+                        wire.close()
+                except Refused as error:
+                    reason = str(error)
+                    if reason.startswith(("ERR", "NOAUTH", "NOPERM", "WRONGPASS")):
+                        raise Fatal(f"--repair: node {each.name} refuses {words[1].decode()}: {reason}") from None
+            self._pause(deadline, f"the other nodes do not respond ({reason})")
+
+    def _address(self, node: NodeConfig) -> Address:
+        """The announced one, unless nodes reach each other where they listen and only clients come through NAT."""
+        if node.peer_address == (node.host, node.peer_port):
+            host, port = node.host, node.port or self.file.tls_port_of(node)
+        else:
+            host, port = node.client_address[0], node.client_address[1] or self.file.announced_tls_port(node)
+        return Address(host, port, self.user, self.password, None if node.port else self.tls)
+
+    def _pause(self, deadline: float, why: str) -> None:
+        if time.monotonic() > deadline:
+            raise Fatal(f"--repair: {why}; nothing was changed here")
+        time.sleep(RETRY_SECONDS)
+
+
+def put_aside(path: Path) -> Path | None:
+    """Renames the data directory, or else moves its content into a folder within it: a mount point cannot be
+    renamed, and a symbolic link or the working directory must go on naming the same place.
+
+    Returns: where the old data is; None if there is none.
+    Raises: Fatal, OSError.
+    """
+    if not path.exists() or is_empty(path):
+        return None
+    stamp = time.strftime("%Y%m%d-%H%M%S")
+    names = [f"{DAMAGED_PREFIX}{stamp}{suffix}" for suffix in ("", "-2", "-3")]
+    directory = DataDirectory(path)
+    try:
+        if not path.is_symlink() and not path.samefile("."):
+            with suppress(OSError):
+                return path.rename(_unused(path.with_name(f"{path.name}.{name}") for name in names))
+        aside = _unused(path / name for name in names)
+        directory.move_content(aside)
+        return aside
+    finally:
+        directory.close()
+
+
+def _unused(paths: Iterable[Path]) -> Path:
+    return next(path for path in paths if not path.exists())
+
+
+def _facts(reply: Reply) -> Facts:
+    """A map, which RESP2 says as a list."""
+    assert isinstance(reply, list)
+    return {bytes(key): value for key, value in zip(reply[::2], reply[1::2]) if isinstance(key, bytes)}
+
+
+def advice(file: FileConfig, node: str | None, is_member: bool = False) -> str:
+    """What to do about damaged data."""
+    if is_member and len(file.nodes) < 2:
+        return "if other machines have the data, start with --repair --join HOST:PORT; otherwise restore a backup"
+    if len(file.nodes) > 1 and node is not None:
+        command = f"makoredis --config {file.path} --node {node} --repair"
+        return f"the other replicas have the data: {command} fetches it from them"
+    return "do not start a node on this directory; restore a backup into an empty directory"

@@ -1,0 +1,322 @@
+"""Runs one node: opens its ports and its data, serves, and stops in order."""
+
+import gc
+import os
+import re
+import resource
+import signal
+import socket
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from makoredis.admin.ping import ADDRESS_FILE
+from makoredis.admin.start import collector, first_start
+from makoredis.admin.start.loading import Loading
+from makoredis.admin.start.process import begin_log, go_on_alone, pid_file, stay_on, tell_others, tell_systemd, to_null
+from makoredis.admin.start.stopping import Stopping
+from makoredis.admin.web.recorder import Recorder
+from makoredis.base import console
+from makoredis.base.addresses import address_text
+from makoredis.base.config import (
+    SECRET_PARAMETERS,
+    ConfigError,
+)
+from makoredis.base.errors import Fatal
+from makoredis.base.record import record
+from makoredis.cluster.net.names import wait_for_own_name
+from makoredis.cluster.node import Clients, Node, open_node
+from makoredis.cluster.settings import NodeSettings
+from makoredis.server.config.config import Config
+from makoredis.server.config.places import Places
+from makoredis.server.info.cluster import warnings
+from makoredis.server.memory.meter import release_free_pages, use_one_arena
+from makoredis.server.net.admission import room_for_clients
+from makoredis.server.net.listeners import Listeners
+from makoredis.server.server import Server
+from makoredis.storage.directory import DataDirectory
+from makoredis.version import VERSION
+
+if TYPE_CHECKING:
+    from makoredis.admin.web.listener import Web
+
+STDIN = 0
+READ_BYTES = 4096
+
+
+@record
+class Supervision:
+    """What a worker has of its supervisor (`workers`)."""
+
+    channel: socket.socket
+    """Becomes a session that needs no password."""
+    workers: int
+    """How many share the client port; 0: this one does not."""
+    is_daemon: bool
+
+
+def listen_for_clients(config: Config, loading: Loading) -> Listeners:
+    """Opens the ports for clients. Raises: ConfigError."""
+    plain, with_tls = config.cluster_client_ports
+    places = replace(config.places, cluster_client_port=plain, cluster_client_tls_port=with_tls)
+    as_replica = config.cluster_replica_ports
+    places = replace(places, cluster_replica_port=as_replica[0], cluster_replica_tls_port=as_replica[1])
+    for host in places.hosts:
+        wait_for_own_name(host, partial(console.log, "warning"))
+    listeners = Listeners(loading, config.table.integer("tcp-backlog"))
+    try:
+        listeners.move(places)
+    except OSError as error:
+        ports = " and ".join(str(port) for port in (places.port, places.tls_port, plain, with_tls, *as_replica) if port)
+        raise ConfigError(f"cannot listen on {' '.join(places.hosts)} port {ports}: {error.strerror}") from None
+    if unix_path := config.table["unixsocket"]:
+        try:
+            listeners.open_unix(unix_path, int(config.table["unixsocketperm"], 8))
+        except OSError as error:
+            raise ConfigError(f"cannot listen on {unix_path}: {error.strerror}") from None
+    return listeners
+
+
+def _listen_for_web(config: Config, loading: Loading) -> "Web | None":
+    """What serves metrics and health, if it is wanted. Raises: ConfigError."""
+    port = config.table.integer("http-port")
+    if not port:
+        return None
+    from makoredis.admin.web.listener import Web  # loading it takes a tenth of a second
+
+    try:
+        return Web(config, lambda: loading.progress)
+    except OSError as error:
+        raise ConfigError(f"cannot listen on {config.table['bind']} port {port}: {error.strerror}") from None
+
+
+def _listen_for_peers(server: Server, progress: Callable[[str], None]) -> None:
+    """Raises: ConfigError."""
+    if server.node.settings.listen is None:
+        return
+    host, port = server.node.settings.listen
+    wait_for_own_name(host, progress)
+    try:
+        server.connect()
+    except OSError as error:
+        raise ConfigError(f"cannot listen for other nodes on {host} port {port}: {error.strerror}") from None
+
+
+def start(
+    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None = None
+) -> tuple[Server, Recorder, "Web | None"]:
+    """Listens, then loads the data while `Loading` answers. It changes no setting of the process, and after an error
+    it holds no port and no directory, because the library calls it too.
+
+    Raises: ConfigError, Fatal.
+    """
+    directory, loading = Path(config.directory), Loading(config)
+    listeners = listen_for_clients(config, loading)
+
+    def load(clients: Clients) -> Node:
+        node = open_node(directory, config.durability, config.databases, config.data, loading.report, settings, clients)
+        undo.callback(node.close, saves=False)
+        return node
+
+    with ExitStack() as undo:
+        undo.callback(listeners.move, Places((), 0))
+        undo.callback(listeners.close_unix)
+        web = _listen_for_web(config, loading)
+        if web is not None:
+            undo.callback(web.close)
+        with loading:
+            if settings.members:  # a node that joins gets its data from the cluster
+                first_start.load_redis_files(config, settings, loading.report)
+            server = Server(config, load, Recorder)
+            _listen_for_peers(server, loading.report)
+            if before_clients is not None:
+                before_clients(server)
+        undo.pop_all()
+    server.listeners.take_over(listeners)
+    loading.hand_over(server.reactor.doors)
+    assert isinstance(server.reporter, Recorder)
+    return server, server.reporter, web
+
+
+def _start(
+    config: Config, settings: NodeSettings, before_clients: Callable[[Server], None] | None
+) -> tuple[Server, Recorder, "Web | None"]:
+    """`start`, for a node that has the process to itself."""
+
+    def loaded(server: Server) -> None:
+        if before_clients is not None:
+            before_clients(server)
+        gc.freeze()  # what was loaded stays
+        release_free_pages()
+
+    # A second process is refused before it can replace the first one's Unix socket.
+    DataDirectory(Path(config.directory)).close()
+    if address_file := os.environ.get(ADDRESS_FILE):
+        tell_others(address_file, "")  # a restarted container is not healthy before it has loaded its data
+    collector.tame()
+    server, recorder, web = start(config, settings, loaded)
+    if address_file:
+        host, port, has_tls = server.listeners.bound_address()
+        tell_others(address_file, f"{host} {port} {'tls' if has_tls else 'plain'}\n")
+    return server, recorder, web
+
+
+def serve(
+    config: Config,
+    settings: NodeSettings,
+    before_clients: Callable[[Server], None] | None = None,
+    *,
+    stops_with_stdin: bool = False,
+    supervision: Supervision | None = None,
+) -> int:
+    """Opens the data, recovers, and serves until told to stop.
+
+    Args:
+        before_clients: called when the data directory is there and the ports are taken.
+        stops_with_stdin: the end of standard input is an order to stop.
+    """
+    started = time.monotonic()
+    has_supervisor = stops_with_stdin or "NOTIFY_SOCKET" in os.environ
+    is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else _nothing
+    begin_log(config)
+    _raise_open_files(config)
+    if config.data.cold_values:
+        use_one_arena()
+    if supervision is not None:
+        config.places = replace(config.places, workers=supervision.workers)
+    server, recorder, web = _start(config, settings, before_clients)
+    addresses = ", ".join(_addresses(config, server))
+    recovered = _recovered(server.node, time.monotonic() - started)
+    banner = (
+        f"makoredis {VERSION}: ready on {addresses}; data in {config.directory}; durability {config.durability}; "
+        f"{recovered}"
+    )
+    if web is not None:
+        web.attach(server, recorder)
+        banner += f"; watch it on http://{web.address}/"
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy's, once it is loaded: other processors are for others
+    stay_on(config.table["server_cpulist"])
+
+    def announce() -> None:
+        for text in (*warnings(server), *_unexpanded_secrets(config)):
+            console.log("warning", text)
+        if supervision is None:
+            console.announce(banner)
+        else:  # the supervisor says when all are ready
+            console.log("info", f"node {settings.id} has started: {recovered}")
+            if supervision.is_daemon:
+                to_null(1, 2)
+            server.reactor.adopt(supervision.channel, 0)
+        tell_systemd("READY=1")
+        is_ready()
+
+    try:
+        with pid_file(config.table["pidfile"]):
+            trio.run(_run, server, recorder, announce, stops_with_stdin)
+    except BaseExceptionGroup as group:
+        fatal, rest = group.split(Fatal)
+        if fatal is None or rest is not None:
+            raise
+        # The node stops with one line, not with a trace: what is wrong is outside of the program.
+        error = _first(fatal)
+        console.log("error", f"this node stops: {error}")
+        raise error from None
+    finally:
+        if web is not None:
+            web.close()
+    server.close()
+    console.log("info", "stopped")
+    return 0
+
+
+def _recovered(node: Node, seconds: float) -> str:
+    """What the start found. A replica applies its log only once a leader commits it, so it cannot count its keys."""
+    keys = sum(database.size for space in node.spaces() for database in space.by_id)
+    log_bytes = node.keepers.log_bytes()
+    if not node.is_replicated or not log_bytes:
+        return f"{keys:,} keys recovered in {seconds:.2f} s"
+    size = f"{log_bytes:,} bytes" if log_bytes < 100_000 else f"{log_bytes / 1e6:.1f} MB"
+    checkpoint = f"a checkpoint of {keys:,} keys and " if keys else ""
+    return f"{checkpoint}{size} of log recovered in {seconds:.2f} s; the log is applied once there is a leader"
+
+
+def _unexpanded_secrets(config: Config) -> Iterator[str]:
+    """A secret that is exactly `${NAME}` is taken as it stands, which is rarely what was meant."""
+    for name in SECRET_PARAMETERS:
+        if re.fullmatch(r"\$\{\w+\}", config.table[name]):
+            yield f"{name} is taken literally; to read it from the environment, write `{name}: {{env: NAME}}`"
+
+
+def _addresses(config: Config, server: Server) -> Iterator[str]:
+    """Where clients get in, as the banner says it."""
+    for host, port, has_tls in server.listeners.bound():
+        yield f"{address_text(host, port)}{' (TLS)' if has_tls else ''}"
+    if config.table["unixsocket"]:
+        yield config.table["unixsocket"]
+
+
+def _raise_open_files(config: Config) -> None:
+    """Makes room for `maxclients` connections, or lowers that to what the system allows, as Redis does."""
+    possible = room_for_clients(config.maxclients)
+    if possible < config.maxclients:
+        config.maxclients = possible
+        config.table.set_at_start("maxclients", str(possible))
+        allowed = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        _progress(f"maxclients is {possible}, because the system allows only {allowed} open files")
+
+
+def _first(group: BaseExceptionGroup[Fatal]) -> Fatal:
+    """One of the errors that several tasks ended with."""
+    error: BaseException = group
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    assert isinstance(error, Fatal)
+    return error
+
+
+def _nothing() -> None:
+    """Nobody waits for this process to be ready."""
+
+
+def _progress(text: str) -> None:
+    console.log("info", text)
+
+
+async def _run(server: Server, recorder: Recorder, announce: Callable[[], None], stops_with_stdin: bool) -> None:
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        # Only now does a signal stop the server in order, so only now is it ready.
+        announce()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(server.reactor.run)
+            nursery.start_soon(server.timer.run)
+            nursery.start_soon(recorder.run)
+            nursery.start_soon(_stop_on_signal, server, signals)
+            if stops_with_stdin:
+                nursery.start_soon(_stop_with_stdin, server)
+            await server.stop_event.wait()
+            tell_systemd("STOPPING=1")
+            nursery.cancel_scope.cancel()
+
+
+async def _stop_on_signal(server: Server, signals: AsyncIterator[int]) -> None:
+    async for number in signals:
+        console.log("info", f"{signal.Signals(number).name}: stopping")
+        if server.node.balancer.is_stopping:  # a second signal does not wait
+            server.stop_event.set()
+        else:
+            Stopping(server, server.stop_event.set).begin()
+
+
+async def _stop_with_stdin(server: Server) -> None:
+    """Whoever started this node has its standard input, and is gone when that ends: killed, for example."""
+    await trio.lowlevel.wait_readable(STDIN)
+    while os.read(STDIN, READ_BYTES):
+        await trio.lowlevel.wait_readable(STDIN)
+    console.log("info", "standard input closed: stopping")
+    server.stop_event.set()

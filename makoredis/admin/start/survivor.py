@@ -1,0 +1,215 @@
+"""`makoredis --alone`: all other nodes are lost for good, and one stopped node's data goes on as a cluster of its own.
+
+Nobody is left who could agree to that, so somebody has to decide it. In this order:
+
+1. the log of every group here gets one more entry, by which this node is its only member: whatever is in the log before
+   counts as committed. The entry has a new cluster id, and declares the other members lost. An entry before it
+   closes the group's epochs, as in `makoctl recover` with this node as the only survivor (`identity.evidence`);
+2. the directory takes that id, so a node of the old cluster that turns up after all is refused.
+
+What is missing is what the lost nodes had acknowledged without this one. What was interrupted is simply begun again.
+Several survivors, none of which need have every shard, use `recovery` instead.
+"""
+
+import secrets
+from contextlib import closing
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from makoredis.admin.start.member import describes_cluster, forget_member, founder, read_member, write_member
+from makoredis.base import console
+from makoredis.base.addresses import Address
+from makoredis.base.config import FileConfig, NodeConfig
+from makoredis.base.errors import Fatal
+from makoredis.base.ids import Index, NodeId, ShardId
+from makoredis.base.record import changed
+from makoredis.cluster.directory.shard_set import METADATA, first_set, refounded
+from makoredis.cluster.group.loader import stored_set, stored_shards
+from makoredis.cluster.identity.evidence import History, closed_ts_of, closing_entry, gather_evidence
+from makoredis.cluster.identity.plan import Order, ReplicaState, Survivor, order_for
+from makoredis.cluster.membership.members import (
+    located,
+    notes_of,
+    numbered,
+    placement_of,
+    set_version_of,
+    with_notes,
+    with_shards,
+)
+from makoredis.cluster.net.messages import Standing
+from makoredis.consensus.types import (
+    Configuration,
+    Entry,
+    EntryKind,
+    HardState,
+    decode_configuration,
+    encode_configuration,
+)
+from makoredis.data.config import DataConfig
+from makoredis.data.keyspace import Keyspace
+from makoredis.placement.model import Placement
+from makoredis.storage.directory import DataDirectory, Identity, worker_directories
+from makoredis.storage.engine import Ops
+from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
+from makoredis.storage.state import StateTable
+from makoredis.storage.store import Store, open_store
+from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
+from makoredis.txn.state.replica import Replica
+from makoredis.txn.watermark.tracker import Knowledge
+from makoredis.upgrade.migration import migrate
+
+
+def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
+    """Makes a stopped node's data that of a cluster of its own. Returns what was done.
+
+    Raises: Fatal for data that is not this node's, or not whole.
+    """
+    old, member = _identity_of(path), read_member(path)
+    is_described = describes_cluster(file, node) or (member is None and bool(file.nodes) and node.id == old.node_id)
+    if is_described and old.node_id != node.id:
+        raise Fatal(f"--alone: {path} belongs to node {old.node_id}, {node.name} is node {node.id}")
+    name = file.cluster if is_described or file.cluster != FileConfig().cluster else old.cluster
+    with closing(open_store(path, cluster=old.cluster, node_id=old.node_id, now_ms=0)) as store:
+        migrate(store, DataConfig(), partial(console.log, "info"), has_peers=False)
+        before = notes_of(_stored_group(store, METADATA)[1])
+        address = node.peer_address if is_described else before.addresses.get(old.node_id)
+        if address is None:
+            raise Fatal(f"--alone: {path} has never had other nodes; start it without this option")
+        store.write_ops(_sole_member_ops(store, address, node.name if is_described else str(old.node_id)), sync=True)
+        cluster_id = notes_of(_stored_group(store, METADATA)[1]).cluster_id or old.cluster_id
+        former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
+        store.change_identity(replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former))
+        if is_described:
+            forget_member(path)
+        else:
+            member = member or founder(file, replace(node, id=old.node_id), *address)
+            member.cluster_id, member.peers, member.seeds, member.observer = cluster_id, {}, [], False
+            member.keys = {**member.keys, "cluster": name}
+            write_member(path, member)
+    return f"node {old.node_id} continues alone as cluster '{name}'; the other nodes of '{old.cluster}' are refused"
+
+
+def _identity_of(path: Path) -> Identity:
+    """Raises: Fatal."""
+    identity = None
+    if path.exists():
+        with closing(DataDirectory(path)) as directory:
+            identity = directory.read_identity()
+    if identity is None or (identity.directory_id and identity.standing != Standing.MEMBER):
+        raise Fatal(f"--alone: {path} has no data to continue with")
+    if worker_directories(path):
+        raise Fatal(f"--alone: {path} has several workers; start them, and run makoctl recover --lost")
+    return identity
+
+
+def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
+    """What makes this node the only member of each group; nothing if it is that."""
+    own, states = store.identity.node_id, load_hard_states(store.engine)
+    groups = {shard: _stored_group(store, shard) for shard in (METADATA, *stored_shards(store.engine))}
+    # A blank replica has no data to lose: the shard is founded again.
+    groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
+    if any(own not in present.members() or own in present.witnesses for _, present in groups.values()):
+        raise Fatal(f"--alone: node {name} has no data: it was a witness or not a member")
+    alone = _sole_member(store, {shard: present for shard, (_, present) in groups.items()}, address, name)
+    ops: Ops = []
+    disks = {shard: _StoredReplica(store, shard, states.get(shard, HardState()), *groups[shard]) for shard in groups}
+    survivor = _survey(own, alone, disks)
+    for shard, disk in disks.items():
+        if disk.members.members() != alone.members():
+            ops += disk.forcing_ops(order_for(shard, own, [survivor], survivor.shard_set), alone)
+    return ops
+
+
+class _StoredReplica:
+    """What a running node has in memory, read from its disk."""
+
+    def __init__(self, store: Store, shard: ShardId, hard: HardState, log: ShardLog, members: Configuration) -> None:
+        self.shard, self.hard, self.log, self.members = shard, hard, log, members
+        self._engine = store.engine
+        stored = StateTable(store.engine, shard).checkpoint
+        self._applied_index = stored.index
+        self.saved = decode_checkpoint(stored.blob) if stored.blob else Replica(shard, Keyspace()).checkpoint()
+
+    def _entries(self, after: int = 0) -> list[Entry]:
+        """Those behind the checkpoint. They are read anew, so that only one shard's log is in memory."""
+        after = max(after, self._applied_index)
+        return [entry for entry in load_log(self._engine, self.shard).entries if entry.index > after]
+
+    def history(self) -> History:
+        saved = self.saved
+        return History(self.shard, saved.facts, [each for _, each in saved.undecided], saved.rows_ts, self._entries())
+
+    def state(self) -> ReplicaState:
+        entries = self._entries()
+        closed_ts, last_term = closed_ts_of(entries, self.saved.closed_ts), entries[-1].term if entries else 0
+        return ReplicaState(self.members, self.hard.term, last_term, self.log.last_index, closed_ts, True, True, False)
+
+    def forcing_ops(self, order: Order, members: Configuration) -> Ops:
+        """What `consensus.force` does in a running node."""
+        closing = closing_entry(order, self._entries(self.hard.commit), self.log.last_index, order.replica.closed_ts)
+        change = Entry(closing.term, Index(closing.index + 1), EntryKind.CONFIGURATION, encode_configuration(members))
+        hard = HardState(closing.term, NodeId(order.node), self.hard.commit)
+        return [*self.log.append_ops([closing, change]), hard_state_op(self.shard, hard)]
+
+
+def _survey(own: NodeId, alone: Configuration, disks: dict[ShardId, _StoredReplica]) -> Survivor:
+    """What this node would answer to `makoctl recover` if it were started."""
+    of_shards, of_metadata = Knowledge([]), Knowledge([])
+    for shard, disk in disks.items():
+        knowledge = of_metadata if shard == METADATA else of_shards
+        tell_known(disk.saved, knowledge)
+        knowledge.learn(disk.saved.facts)
+    watermarks, facts = gather_evidence(of_shards, of_metadata, (disk.history() for disk in disks.values()))
+    notes = notes_of(alone)
+    return Survivor(
+        node=own,
+        cluster_id=notes.cluster_id,
+        running=[],
+        lost=notes.lost,
+        leaving=[],
+        number=notes.number,
+        shard_set=notes.shard_set or first_set(max([1, *disks])),
+        replicas={shard: disk.state() for shard, disk in disks.items()},
+        watermarks=watermarks,
+        shown_ts=of_shards.global_ts,
+        facts=facts,
+    )
+
+
+def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Address, name: str) -> Configuration:
+    """The configuration for all groups. Raises: Fatal if a shard is missing."""
+    own, cluster = store.identity.node_id, groups.get(METADATA, Configuration())
+    alone = located(Configuration(voters=(own,)), {own: address}, store.identity.format_version)
+    lost, overrides = {**notes_of(cluster).lost, **store.identity.lost}, placement_of(cluster).overrides
+    lost |= dict.fromkeys(sorted(cluster.members() - {own}), max(lost.values(), default=0) + 1)
+    placement = Placement(overrides=overrides) if overrides else None
+    notes = changed(notes_of(alone), cluster_id=secrets.token_hex(16), lost=lost, placement=placement)
+    alone = with_notes(alone, notes)
+    logged = [notes_of(present).shard_set for present in groups.values()]
+    sets = [each for each in (*logged, stored_set(store.engine)) if each is not None]
+    if not sets:
+        return alone
+    newest = max(sets, key=lambda each: each.version)
+    missing = [int(shard) for shard in newest.replicated() if shard not in groups]
+    if placement_of(cluster).replicas and (gone := sorted({*missing} - {*newest.founding})):
+        raise Fatal(
+            f"--alone: node {name} has no replica of shard {', '.join(map(str, gone))}; start all survivors and run "
+            "makoctl recover --lost, or restore a backup"
+        )
+    # A shard follows only what is newer than its own log, which may be ahead of the metadata group's.
+    newest = changed(newest, version=max(newest.version, *map(set_version_of, groups.values())))
+    latest = max(groups.values(), key=lambda each: notes_of(each).number)
+    latest = with_notes(latest, changed(notes_of(latest), last_node=max(notes_of(cluster).last_node, *lost, own)))
+    return numbered(latest, with_shards(alone, refounded(newest, missing, own)))
+
+
+def _stored_group(store: Store, shard: ShardId) -> tuple[ShardLog, Configuration]:
+    """A group's log, and the last configuration on the disk."""
+    loaded = load_log(store.engine, shard)
+    metadata = StateTable(store.engine, shard).checkpoint.metadata
+    present = Configuration() if metadata is None else metadata.configuration
+    for entry in loaded.entries:
+        if entry.kind == EntryKind.CONFIGURATION and (metadata is None or entry.index > metadata.index):
+            present = decode_configuration(entry.payload)
+    return loaded.log, present
