@@ -27,5 +27,16 @@ CHANGE_FEED: Final = 3
 COLD_VALUES: Final = 3
 """A leader says why it cannot send a value."""
 
-LEVEL_MAX: Final = 3
+HOME_LAST: Final = 4
+"""Shards lend keys to the leader that runs a script."""
+CLIENT_MEMORY: Final = 4
+"""`maxmemory-clients`, and `cold-values` as a shared setting."""
+COLD_PARTS: Final = 4
+"""Lists and streams keep only their used parts in memory."""
+STANDBY: Final = 4
+"""A cluster follows another one."""
+AUDIT: Final = 4
+"""The audit log, and users that a certificate names."""
+
+LEVEL_MAX: Final = 4
 """CONTRIBUTING.md says how to add a level."""

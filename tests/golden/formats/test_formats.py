@@ -35,7 +35,7 @@ from makoredis.txn.commit.messages import Fate, Refusal, Way
 from tests.golden.formats.shapes import broken_forms, by_name, shapes
 from tests.unit.storage.conftest import open_test_store
 
-RELEASED_LEVEL = 2
+RELEASED_LEVEL = 3
 """The files up to this level never change again."""
 
 OTHER_FORMS = [
