@@ -18,7 +18,14 @@ from makoredis.base.levels import FIRST_LEVEL, LEVEL_MAX
 from makoredis.version import VERSION
 from tests.cluster.every_type import differences, read_all, write_round
 from tests.cluster.processes import WAIT_SECONDS, Node, wait_for
-from tests.cluster.release import ROLLING_FROM, THIRD_RELEASE, UpgradableCluster, extract_release, run_python
+from tests.cluster.release import (
+    FOURTH_RELEASE,
+    ROLLING_FROM,
+    THIRD_RELEASE,
+    UpgradableCluster,
+    extract_release,
+    run_python,
+)
 from tests.cluster.shards_chaos import SETTINGS, SHORT_LOGS, check_end, check_history, has_done_enough
 from tests.cluster.shards_workload import (
     Workload,
@@ -224,10 +231,15 @@ def test_a_cluster_is_upgraded_under_load_with_a_way_back(
         print(f"\nrolling upgrade: {sum(work.done.values()):,} transactions; other nodes' clients waited up to {waits}")
 
 
-def test_the_agreed_order_begins_under_cross_shard_load(
-    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(("commit", "level"), [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3)], ids=["0.2.0", "0.3.0"])
+def test_the_commit_protocol_of_a_release_is_upgraded_under_cross_shard_load(
+    commit: str,
+    level: int,
+    tmp_path: Path,
+    tmp_path_factory: pytest.TempPathFactory,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
-    old = sources_of(THIRD_RELEASE, tmp_path_factory)
+    old = sources_of(commit, tmp_path_factory)
     with UpgradableCluster(tmp_path, **SETTINGS).use(old).start().wait_spread() as cluster:
         open_accounts(cluster)
         close_ring(cluster)
@@ -235,7 +247,7 @@ def test_the_agreed_order_begins_under_cross_shard_load(
             operator = Operator(work, capsys)
             for id in (1, 2, 3):
                 operator.restart(id, None)
-            assert f"from 2 to {LEVEL_MAX}" in operator.makoctl("finalize")
+            assert f"from {level} to {LEVEL_MAX}" in operator.makoctl("finalize")
             work.wait_for_more()
             wait_for(lambda: has_done_enough(work), "there is something to be checked")
         assert not work.failures, work.failures[:3]
