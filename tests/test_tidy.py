@@ -74,6 +74,7 @@ SET_LATER = {
     "batch": "the batch that one request is in",
     "rounds": "the rounds that one group commit is in",
     "on_event": "the handler of one socket",
+    "hold": "set only while values may be on disk, so that other requests pay one test for None",
 }
 """Attributes that may be given a callback from outside their object, each with its reason."""
 
@@ -350,6 +351,15 @@ def test_the_folders_of_the_server_import_one_way() -> None:
     assert not wrong, "\n".join(wrong)
 
 
+def _alternatives(value: ast.expr) -> list[ast.expr]:
+    """The expressions that a conditional, an `and` or an `or` may evaluate to."""
+    if isinstance(value, ast.IfExp):
+        return [*_alternatives(value.body), *_alternatives(value.orelse)]
+    if isinstance(value, ast.BoolOp):
+        return [each for operand in value.values for each in _alternatives(operand)]
+    return [value]
+
+
 def _callbacks_set_later(path: Path) -> Iterator[tuple[int, str]]:
     """Line and attribute wherever another object is given `self`, a function of this file, a lambda or a partial."""
     nodes = list(ast.walk(_tree(path)))
@@ -360,8 +370,8 @@ def _callbacks_set_later(path: Path) -> Iterator[tuple[int, str]]:
         for target in node.targets if isinstance(node, ast.Assign) else ():
             for slot, value in zip(getattr(target, "elts", [target]), getattr(node.value, "elts", [node.value])):
                 if isinstance(slot, ast.Attribute) and ast.unparse(slot.value) != "self":
-                    text = ast.unparse(value)
-                    if text in own or text.startswith(("lambda", "partial(")):
+                    texts = map(ast.unparse, _alternatives(value))
+                    if any(text in own or text.startswith(("lambda", "partial(")) for text in texts):
                         yield node.lineno, slot.attr
 
 
@@ -369,3 +379,4 @@ def test_collaborators_arrive_through_constructors() -> None:
     paths = _files("makoredis/cluster", "makoredis/server", "makoredis/admin", "makoredis/library")
     found = [(f"{_name(path)}:{line}", name) for path in paths for line, name in _callbacks_set_later(path)]
     assert [each for each in found if each[1] not in SET_LATER] == []
+    assert set(SET_LATER) <= {name for _, name in found}, "an exception that is not needed any more"
