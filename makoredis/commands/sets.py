@@ -1,7 +1,5 @@
 """Commands on one set. Those that combine sets are in `sets_combined`."""
 
-from random import Random
-
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, pick_count, ranged
 from makoredis.commands.registry import command
 from makoredis.commands.scan_options import parse_cursor, parse_scan_options
@@ -107,19 +105,6 @@ def spop(access: Access, key: bytes, *counts: bytes) -> Reply:
     member = members[random_place(access.rng, len(members))]
     remove(access, key, value, [member], b"spop")
     return member
-
-
-def _pick_one_by_one(rng: Random, members: list[bytes], count: int) -> list[bytes]:
-    """What `count` SPOPs would take, each of which has the last member move into the gap (`Set.discard`)."""
-    size = len(members)
-    moved: dict[int, bytes] = {}
-    chosen = []
-    for _ in range(count):
-        at = int(rng.random() * size)
-        size -= 1
-        chosen.append(moved.get(at, members[at]))
-        moved[at] = moved.get(size, members[size])
-    return chosen
 
 
 def _pop_many(access: Access, key: bytes, counts: tuple[bytes, ...]) -> Reply:

@@ -16,8 +16,9 @@ Left out: an older log that has lost all its records looks like one that never h
 import os
 import struct
 from collections.abc import Iterator
-from functools import cache
 from pathlib import Path
+
+import anycrc
 
 from makoredis.base.record import record
 from makoredis.storage.wal import WriteAheadLog
@@ -32,6 +33,7 @@ _BATCH = struct.Struct("<QI")
 """Begins a record of a write-ahead log: the sequence number of its first operation, and their count."""
 _COMPARATOR, _LOG_NUMBER = 1, 2
 """Tags with which a record of the manifest may begin, in this order."""
+_CRC32C = anycrc.Model("CRC32-ISCSI")
 
 
 @record
@@ -143,16 +145,5 @@ def _log_number(edit: bytes) -> int:
 
 def _checksum(content: bytes) -> int:
     """CRC-32C, masked as LevelDB stores it."""
-    table, crc = _crc_table(), 0xFFFFFFFF
-    for byte in content:
-        crc = table[(crc ^ byte) & 0xFF] ^ crc >> 8
-    crc ^= 0xFFFFFFFF
+    crc: int = _CRC32C.calc(content)
     return ((crc >> 15 | crc << 17) + 0xA282EAD8) & 0xFFFFFFFF
-
-
-@cache
-def _crc_table() -> list[int]:
-    table = list(range(256))
-    for _ in range(8):
-        table = [each >> 1 ^ (0x82F63B78 if each & 1 else 0) for each in table]
-    return table

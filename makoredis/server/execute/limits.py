@@ -18,4 +18,3 @@ PIPELINE_SECONDS_MAX: Final = 0.02
 """The same for a request outside a batch, and the most that a script may take inside one."""
 UNLIMITED: Final = 1 << 30
 """Seconds that no request reaches."""
-UNLIMITED_BYTES: Final = 1 << 50
