@@ -93,6 +93,7 @@ MEANINGS = {
     "acl-pubsub-default": "Which channels a new user may use.",
     "aclfile": "File of users, read at start, and by `ACL LOAD` and `ACL SAVE`.",
     "acllog-max-len": "Maximum number of entries in `ACL LOG`.",
+    "audit-log": "File that gets a JSON line for each login and administrative command ([audit log](security.md)).",
     "aof-load-truncated": "Whether the first start accepts an append-only file whose last command is cut off.",
     "appenddirname": "Where the first start looks for Redis's append-only files. They are never written.",
     "appendfilename": "Base name of Redis's append-only files.",
@@ -171,6 +172,7 @@ MEANINGS = {
     "stream-node-max-entries": "Maximum number of entries in a stream node.",
     "tcp-backlog": "Length of the queue of connections that wait to be accepted.",
     "tcp-keepalive": "Idle seconds before TCP keepalive probes are sent to a client; 0 = off.",
+    "tls-auth-clients-user": "`CN` logs a client in as the user that its certificate's common name names.",
     "tls-auth-clients": "Whether clients need a certificate: `yes`, `no`, or `optional`.",
     "tls-ca-cert-dir": "Directory of trusted CA certificates, named by hash.",
     "tls-ca-cert-file": "File of trusted CA certificates.",
@@ -236,7 +238,7 @@ without a byte order mark, or UTF-16.
 | path | `~/mk`, `${HOME}/mk`, `$HOME/mk` | A variable that is not set is an error; `$$` is a dollar sign. |
 | secret | `s3cr$t`, `{env: NAME}`, `{file: PATH}` | Nothing is expanded. A trailing newline is dropped. |
 
-Paths are `dir`, `previous_dir`, `logfile`, `pidfile`, `aclfile`, `unixsocket` and the TLS files, also in a
+Paths are `dir`, `previous_dir`, `logfile`, `pidfile`, `aclfile`, `audit-log`, `unixsocket` and the TLS files, also in a
 redis.conf and on the command line. A path is not expanded if the node's data, or the file, exists under its literal
 name.
 

@@ -17,7 +17,7 @@ from makoredis.server.config.parameters import ALIASES, PARAMETERS, BadValue, Pa
 MARK = "# Written by CONFIG REWRITE. What stands below replaces every other `parameters:` of this file.\n"
 _PARAMETERS = re.compile(r"^parameters:.*\n?(?:(?:#.*\n|[ \t]*\n)*[ \t]+\S.*\n?)*", re.MULTILINE | re.IGNORECASE)
 """The block whose values are in the new one: all lines that are indented, and what is between them."""
-_PATHS = re.compile(r"aclfile|logfile|pidfile|unixsocket|tls-.*-(file|dir)")
+_PATHS = re.compile(r"aclfile|audit-log|logfile|pidfile|unixsocket|tls-.*-(file|dir)")
 _IN_SECONDS = ("timeout", "tcp-keepalive")
 _IN_MILLISECONDS = ("busy-reply-threshold", "latency-monitor-threshold")
 

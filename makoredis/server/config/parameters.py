@@ -118,9 +118,10 @@ def _permissions(parameter: Parameter, value: str) -> str:
 
 
 def _choice(parameter: Parameter, value: str) -> str:
-    if value.lower() not in parameter.choices:
-        raise BadValue("argument(s) must be one of the following: " + ", ".join(parameter.choices))
-    return value.lower()
+    for choice in parameter.choices:
+        if choice.lower() == value.lower():
+            return choice
+    raise BadValue("argument(s) must be one of the following: " + ", ".join(parameter.choices))
 
 
 def _shutdown_flags(parameter: Parameter, value: str) -> str:
