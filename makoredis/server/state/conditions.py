@@ -39,7 +39,8 @@ class Conditions:
         """Whether this node has reached `maxmemory`, and may evict nothing."""
         self.out_of_memory_error = OUT_OF_MEMORY
         self.holds_writes = False
-        """Whether writes wait until a checkpoint lets values leave the memory."""
+        """Whether writes wait until a checkpoint lets values leave the memory, or a compaction returns disk space."""
+        self._lacking: set[str] = set()
         self.full_shards: set[int] = set()
         """The shards with a replica on such a node."""
         self.is_busy = False
@@ -71,6 +72,13 @@ class Conditions:
             or self.is_busy
             or self.oversize.is_measured()
         )
+
+    def hold_writes(self, resource: str, is_held: bool) -> None:
+        """Has writes wait, or no longer, for one resource. They go on when none is lacking."""
+        if (resource in self._lacking) is not is_held:
+            self._lacking ^= {resource}
+            self.holds_writes = len(self._lacking) > 0
+            self.refresh()
 
     def is_paused(self) -> bool:
         return self.paused_until_ms > self.clock.now_ms
