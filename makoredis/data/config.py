@@ -75,4 +75,6 @@ class DataConfig:
     """Whether the change feed has a consumer. It implies the feature level `CHANGE_FEED`."""
     is_followed_in_part: bool = False
     """Whether a consumer takes only some keys, so that no effect may refer to another key's value."""
+    is_standby: bool = False
+    """Whether the cluster follows another one. Then no deadline passes: the source's deletions arrive as commands."""
     filters: FilterConfig = field(default_factory=FilterConfig)

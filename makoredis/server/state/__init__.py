@@ -1,5 +1,6 @@
 """The state of the node that stages consult.
 
 `conditions` refuse requests, and `oversize` those that are too large for the log. `monitors` is MONITOR. `topology` is
-the cluster as clients are shown it. `outage` has the errors for shards without a leader.
+the cluster as clients are shown it. `outage` has the errors for shards without a leader, and `standby` those of
+a cluster that follows another.
 """
