@@ -654,17 +654,6 @@ class Keyspace:
         """Nothing expires before this, in any database; None when nothing is scheduled."""
         return min([due for each in self.by_id if (due := each.next_due()) is not None], default=None)
 
-    def take(self, other: "Keyspace") -> None:
-        """Takes another keyspace's content in place of its own."""
-        for mine, theirs in zip(self.by_id, other.by_id):
-            mine.exchange(theirs)
-        self.databases[:] = [self.by_id[database.id] for database in other.databases]
-        self.libraries.clear()
-        self.libraries.update(other.libraries)
-        self.catalog.clear()
-        self.catalog.update(other.catalog)
-        self.slot_table = other.slot_table
-
     def release(self) -> None:
         """Frees the keys and indexes when it is out of use. Reference cycles, such as a former leader's, may keep the
         keyspace itself for ever (`makoredis.admin.start.collector`)."""

@@ -89,7 +89,7 @@ class ColdValues:
 
     def relieve(self, used: int, limit: int) -> int:
         """Before each turn while there is a limit. Returns about how many bytes it has freed."""
-        excess, little = used - int(TARGET_SHARE * limit), limit // LITTLE_SHARE
+        excess, little = used - int(TARGET_SHARE * limit), max(limit // LITTLE_SHARE, VALUE_BYTES_MIN)
         if excess <= 0:
             self._relax()
             return 0
@@ -113,10 +113,7 @@ class ColdValues:
         self._hold_writes(False)
 
     def _hold_writes(self, is_held: bool) -> None:
-        is_held = is_held and self._node.full_disk.refusal is None
-        if self._conditions.holds_writes is not is_held:
-            self._conditions.holds_writes = is_held
-            self._conditions.refresh()
+        self._conditions.hold_writes("memory", is_held and self._node.full_disk.refusal is None)
 
     def _checkpointers(self) -> list[ShardCheckpointer]:
         """Of the shards whose values can be dropped."""

@@ -71,10 +71,10 @@ def test_effects_and_their_inverses(effect, keys):
     assert ordered(access) == [b"a", b"c"]
 
 
-def test_a_snapshot_replaces_the_index():
+def test_an_exchange_of_databases_replaces_the_index():
     access = filled([b"old"])
     assert ordered(access) == [b"old"]
-    access.space.take(filled([b"new"]).space)
+    access.database.exchange(filled([b"new"]).database)
     assert ordered(access) == [b"new"]
 
 
