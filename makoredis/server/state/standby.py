@@ -6,6 +6,8 @@ from makoredis.base.errors import ClientError
 from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.session import Session
 
+STANDBY: Final = b"standby"
+"""The key of the shared setting. Its value is an encoded `transfer.standby.Mark`, or None."""
 READ_ONLY: Final = ClientError("READONLY You can't write against a read only replica.")
 COPYING: Final = ClientError("LOADING this standby has no complete copy of its source yet")
 

@@ -1,0 +1,144 @@
+"""A node's part in a standby cluster (docs/adr/0140). The copying is a client's (`makoredis.admin.standby`).
+
+The cluster is a standby while its shared settings have a `Mark`. Only sessions that show the mark's token may write, so
+a new mark fences the previous writer. The position is a key, which that writer sets in each of its transactions.
+"""
+
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+
+from makoredis.base.errors import ClientError
+from makoredis.base.record import Wire, wire_decoder
+from makoredis.cluster.node import Node
+from makoredis.server.net.reactor import Reactor
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from makoredis.server.state.conditions import Conditions
+from resp.decode import ReplyParser
+from resp.encode import encode_command
+from resp.replies import Map, Reply
+
+POSITION_KEY = b"__table__::standby"
+"""The feed leaves out keys with this prefix. The value begins with the position's timestamp."""
+TS_DIGITS = 16
+POLL_SECONDS = 0.5
+FENCED = "ERR this cluster was promoted, or another process follows its source"
+_READ_BYTES = 1 << 16
+
+
+class Mark(Wire):
+    """Fields are a file format."""
+
+    token: bytes
+    source: str
+    """Its address."""
+    history: str
+    """Of the source (`archives.Description`)."""
+    consumer: str
+    """The name under which the source keeps its log."""
+    database: int
+    """Of `POSITION_KEY`."""
+    is_copying: bool
+
+
+decode_mark: Callable[[bytes], Mark] = wire_decoder(Mark)
+
+
+def ts_of(position: object) -> int:
+    """Of a value of `POSITION_KEY`; 0 for anything else."""
+    digits = position[:TS_DIGITS] if isinstance(position, bytes) else b""
+    return int(digits) if digits.isdigit() else 0
+
+
+class Standby:
+    """Of one node."""
+
+    def __init__(self, node: Node, conditions: Conditions, clients: ClientTable, reactor: Reactor) -> None:
+        self.mark: Mark | None = None
+        self._node = node
+        self._conditions = conditions
+        self._clients = clients
+        self._reactor = reactor
+        self._poll_due = 0.0
+        self._polled_ts = 0
+        self._poll: tuple[socket.socket, ReplyParser] | None = None
+        """A read of the position that is under way."""
+
+    def configure(self, encoded: bytes) -> None:
+        """Takes the mark from the shared settings; empty if there is none. `Conditions.refresh` has to follow."""
+        mark, role = decode_mark(encoded) if encoded else None, self._conditions.standby
+        if mark is None or self.mark is None or mark.token != self.mark.token:
+            fenced, role.writers = role.writers, set()
+            for id in fenced & self._clients.by_id.keys():
+                self._clients.close(self._clients.by_id[id], "it may no longer write to this standby")
+        self.mark, role.is_copying = mark, mark is not None and mark.is_copying
+        self._conditions.config.data.is_standby = mark is not None
+
+    def attach(self, session: Session, token: bytes) -> None:
+        """Lets a session write. Raises: ClientError."""
+        if self.mark is None or self.mark.token != token:
+            raise ClientError(FENCED)
+        role = self._conditions.standby
+        role.writers = {session.id, *(role.writers & self._clients.by_id.keys())}
+
+    def info(self) -> dict[str, int]:
+        """Fields of INFO. Without a complete copy, the lag counts from 1970."""
+        if self.mark is None:
+            return {"standby": 0, "standby_complete_ms": 0, "standby_lag_ms": 0}
+        complete_ms = self._complete_ts(self.mark) // 1000
+        lag_ms = max(0, self._node.shards.wall_us // 1000 - complete_ms)
+        return {"standby": 1, "standby_complete_ms": complete_ms, "standby_lag_ms": lag_ms}
+
+    def status(self) -> Reply:
+        """For MAKO STATUS."""
+        if self.mark is None:
+            return None
+        ts = self._complete_ts(self.mark)
+        return Map(
+            [
+                (b"source", self.mark.source.encode()),
+                (b"is_copying", int(self.mark.is_copying)),
+                (b"complete_ts", ts or None),
+                (b"lag_ms", max(0, self._node.shards.wall_us - ts) // 1000 if ts else None),
+            ]
+        )
+
+    def _complete_ts(self, mark: Mark) -> int:
+        shards = self._node.shards
+        shard = shards.slots.shard_of(POSITION_KEY)
+        if mark.is_copying:
+            return 0
+        if not shards.holds(shard):
+            return self._polled_ts
+        databases = shards.snapshot.local[shard].space.databases
+        return ts_of(databases[mark.database].get(POSITION_KEY)) if mark.database < len(databases) else 0
+
+    def tick(self) -> None:
+        """A node without a replica of the position's shard reads it as a client does."""
+        if self._poll is not None:
+            self._take_reply(*self._poll)
+        if self.mark is None or self._poll is not None or self._node.now() < self._poll_due:
+            return
+        shards, self._poll_due = self._node.shards, self._node.now() + POLL_SECONDS
+        if not shards.holds(shards.slots.shard_of(POSITION_KEY)):
+            with suppress(OSError):  # no descriptor is free
+                own, other = socket.socketpair()
+                own.sendall(encode_command((b"GET", POSITION_KEY)))
+                own.setblocking(False)
+                self._poll = own, ReplyParser()
+                self._reactor.adopt(other, min(self.mark.database, self._conditions.config.databases - 1))
+
+    def _take_reply(self, sock: socket.socket, parser: ReplyParser) -> None:
+        try:
+            data = sock.recv(_READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        replies = parser.parse(data)
+        if replies and (replies[0] is None or isinstance(replies[0], bytes)):
+            self._polled_ts = ts_of(replies[0])
+        if replies or not data:
+            sock.close()
+            self._poll = None
