@@ -10,6 +10,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from copy import copy
 from typing import Any
 
 from makoredis.admin.common import arguments
@@ -122,6 +123,10 @@ class Restore:
         lasting = (entry for entry in entries if not field_deadlines(entry.value))  # others may go with their fields
         self._deadlines.update((entry.db, entry.deadline_ms // MINUTE_MS) for entry in lasting)
         return entries
+
+    def select_again(self, space: Keyspace, moment_ms: int) -> list[Entry]:
+        """The same keys in a second reading of the backup."""
+        return copy(self._selection).take(space, moment_ms)
 
     def requests(self, entries: Iterable[Entry]) -> Iterator[Request]:
         for entry in entries:
