@@ -95,6 +95,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no recent restorable moment"
           description: See the log of `makoctl archive`, and `makoctl archive-status`.
+      - alert: MakoredisStandbyLag
+        expr: min by (job) (makoredis_standby_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.job }} is behind its source, or has no complete copy"
+          description: See the log of `makoredis follow`, and `makoctl status`.
       - alert: MakoredisConsumerLag
         expr: min by (job) (makoredis_feed_lag_seconds > 0) > 300
         for: 10m

@@ -93,6 +93,7 @@ CASES = {
     "stalled writes": ("healthy", {"makoredis_shard_watermark_lag_seconds": 9}, 2, {"WritesStalled"}),
     "a stalled archive": ("healthy", {"makoredis_archive_age_seconds": 900}, 2, {"ArchiveStalled"}),
     "a stopped consumer": ("healthy", {"makoredis_feed_lag_seconds": 900}, 2, {"ConsumerLag"}),
+    "a standby behind": ("healthy", {"makoredis_standby_lag_seconds": 900}, 2, {"StandbyLag"}),
     "a wrong clock": ("healthy", {"makoredis_refused_clocks": 1}, 2, {"ClockAhead"}),
 }
 """A scrape, the values that are changed in it, for how many hours it lasts, and the alerts."""

@@ -112,6 +112,8 @@ class NodeMetrics:
         yield _one("makoredis_archive_age_seconds", cast(int, sections["mako"]["archive_age_ms"]) / 1000, text)
         text = "Of the named consumer of the change feed that is furthest behind; 0 without one"
         yield _one("makoredis_feed_lag_seconds", cast(int, sections["mako"]["feed_lag_ms"]) / 1000, text)
+        text = "Age of the moment up to which a standby has everything; 0 if the cluster is no standby"
+        yield _one("makoredis_standby_lag_seconds", cast(int, sections["mako"].get("standby_lag_ms", 0)) / 1000, text)
         lags = GaugeMetricFamily("makoredis_consumer_lag_seconds", "Age of a consumer's position", labels=["consumer"])
         for name, lag_ms in server.archives.consumer_lags_ms().items():
             lags.add_metric([name], lag_ms / 1000)

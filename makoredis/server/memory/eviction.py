@@ -202,6 +202,8 @@ class Eviction:
 
     def _can_evict(self) -> bool:
         """Whether this node holds a key that the policy lets go, whoever leads its shard."""
+        if self.conditions.config.data.is_standby:
+            return False
         return self._policy is not None and any(self._evictable_counts(self._policy).values())
 
     def _evictable_counts(self, policy: Policy) -> dict[ShardId, int]:

@@ -30,6 +30,7 @@ from makoredis.server.settings.model import (
     edited,
     is_open,
 )
+from makoredis.server.state.standby import STANDBY
 from makoredis.server.users.user import DEFAULT, User
 from makoredis.storage.errors import Damaged
 
@@ -148,9 +149,12 @@ class LocalSettings:
         for key in self._in_force.keys() - entries.keys():
             if key.startswith(USER) and key != DEFAULT_USER:
                 self._acl.put_user(key.removeprefix(USER), None)
-        self._in_force = entries
-        if self._config.adopt(parameters):
+        mark, self._in_force = self.standby_mark(), entries
+        if self._config.adopt(parameters) or self.standby_mark() != mark:
             self._on_change()
+
+    def standby_mark(self) -> bytes:
+        return b"".join(self._in_force.get(STANDBY) or ())
 
     # -- changes
 
@@ -207,7 +211,7 @@ class LocalSettings:
 
     def for_backup(self) -> Entries:
         """The cluster's entries. `requirepass` is in them only as the default user's hash."""
-        return {key: value for key, value in self._in_force.items() if key != REQUIREPASS}
+        return {key: value for key, value in self._in_force.items() if key not in (REQUIREPASS, STANDBY)}
 
     # -- the file
 

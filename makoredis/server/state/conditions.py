@@ -19,6 +19,7 @@ from makoredis.server.lookup.routes import Route
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.monitors import Monitors
 from makoredis.server.state.oversize import Oversize
+from makoredis.server.state.standby import StandbyRole
 from makoredis.server.state.topology import live_peers
 from makoredis.server.turn.clock import TurnClock
 
@@ -35,6 +36,7 @@ class Conditions:
         self.clock = clock
         self.monitors = monitors
         self.oversize = Oversize(node)
+        self.standby = StandbyRole()
         self.is_out_of_memory = False
         """Whether this node has reached `maxmemory`, and may evict nothing."""
         self.out_of_memory_error = OUT_OF_MEMORY
@@ -70,6 +72,7 @@ class Conditions:
             or self.lacks_replicas()
             or self.notes_misses
             or self.is_busy
+            or self.config.data.is_standby
             or self.oversize.is_measured()
         )
 
@@ -85,7 +88,10 @@ class Conditions:
 
     def may_delete(self) -> bool:
         """While nothing can or may be written, a key past its deadline is hidden instead of deleted."""
-        return self.node.full_disk.refusal is None and not self.is_paused()
+        return self.node.full_disk.refusal is None and not self.is_paused() and not self.config.data.is_standby
+
+    def standby_refusal(self, session: Session, route: Route) -> ClientError | None:
+        return self.standby.refusal(session, route) if self.config.data.is_standby else None
 
     def redirects(self, session: Session) -> bool:
         """Whether a client gets MOVED for keys that are led elsewhere. It keeps a cluster client's slot map current."""

@@ -27,7 +27,7 @@ function showVerdict(tone, verdict, reasons) {
   byId("reasons").replaceChildren(...reasons.map(reason => element("li", {}, reason)));
 }
 
-function showTotals({ nodes, shards, replication_factor, is_balancing, feature_level, archives, archive_restorable_ms, archive_age_ms }) {
+function showTotals({ nodes, shards, replication_factor, is_balancing, feature_level, archives, archive_restorable_ms, archive_age_ms, standby, standby_complete_ms, standby_lag_ms }) {
   const data = shards.filter(shard => shard.id);
   const facts = {
     "Nodes up": `${nodes.filter(node => node.health === "up").length} of ${nodes.length}`,
@@ -39,6 +39,7 @@ function showTotals({ nodes, shards, replication_factor, is_balancing, feature_l
     "Latency, p99": format.milliseconds(charts.latest("p99_ms")),
     "Feature level": `${feature_level}`,
     ...(archives && { "Restorable up to": archive_restorable_ms ? `${format.duration(archive_age_ms / 1000)} ago` : "nothing yet" }),
+    ...(standby && { "Standby lag": standby_complete_ms ? format.duration(standby_lag_ms / 1000) : "no complete copy" }),
   };
   byId("totals").replaceChildren(...Object.entries(facts).map(([name, value]) => fact(name, value, "card")));
 }
