@@ -352,8 +352,11 @@ def _each(client: Client, options: argparse.Namespace) -> Any:
     """Sends a command to every member, and returns the answers, and the errors of those that refuse, by node."""
     answers, errors, others = {}, {}, {}
     status = client.call("MAKO", "STATUS", "LOCAL")  # the leader may be busy with the script that is to be ended
-    for node in status["nodes"] or client.call("MAKO", "STATUS")["nodes"]:
+    nodes = status["nodes"] or client.call("MAKO", "STATUS")["nodes"]
+    for node in nodes:
         name, address = str(node["id"]), _address_for(client, node)
+        if node["id"] == status["answered_by"] and (address is None or len(nodes) == 1):
+            address = client.address.place  # a standalone node announces none
         if address is None:
             errors[name] = "its client address is unknown; check that it is running"
             continue
