@@ -74,6 +74,7 @@ SET_LATER = {
     "batch": "the batch that one request is in",
     "rounds": "the rounds that one group commit is in",
     "on_event": "the handler of one socket",
+    "on_reply": "the audit line of one command",
     "hold": "set only while values may be on disk, so that other requests pay one test for None",
 }
 """Attributes that may be given a callback from outside their object, each with its reason."""

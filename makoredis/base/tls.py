@@ -242,6 +242,12 @@ def _wrapped(context: ssl.SSLContext | None, sock: socket, *, is_server: bool) -
     return cast("TlsSocket", wrapped)
 
 
+def common_name(certificate: Any) -> bytes | None:
+    """The first common name in the subject of a verified certificate, as `getpeercert` gives it; NUL bytes are kept."""
+    names = [value for part in (certificate or {}).get("subject", ()) for kind, value in part if kind == "commonName"]
+    return names[0].encode(errors="replace") if names else None
+
+
 def begins_tls(sock: socket) -> bool:
     """Whether what has come first on a plain connection, and is not read yet, is a handshake."""
     try:

@@ -12,6 +12,7 @@ from typing import Any, Protocol
 import trio
 
 from makoredis.base.ids import NodeId
+from makoredis.base.tls import TlsSocket, common_name
 from makoredis.cluster.group.log_owner import nothing
 from makoredis.cluster.net.batch_messages import (
     AwaitKeys,
@@ -226,7 +227,7 @@ class Server(Stages):
         self.prefetch = Prefetch(node, conditions, self.router, self.reactor)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
-        self.archives = Archives(node, self.reclaimer.request)
+        self.archives = Archives(node, self.acl, self.reclaimer.request)
 
     def _add_receivers(self, node: Node) -> None:
         """Enters the stages in the node's table of peer messages."""
@@ -444,6 +445,8 @@ class Server(Stages):
             self.recovery.tick()
         self.settings.tick()
         self.admission.tick()
+        if self.acl.is_audited:
+            self.acl.audit.tick()
         if self.conditions.oversize.look():
             self.conditions.refresh()
         self.router.tick()
@@ -495,11 +498,15 @@ class Server(Stages):
         session.is_cluster_client, session.is_at_replica_port = self.listeners.kind_of(laddress)
         self.acl.log_out(session)
         self.by_id[session.id] = session
+        if isinstance(sock, TlsSocket):
+            self.acl.log_in_by_certificate(session, common_name(sock.getpeercert()))
         return session
 
     def session_closed(self, session: Session) -> None:
         """Forgets a session that is gone."""
         self.by_id.pop(session.id, None)
+        session.show_reply(b"")
+        self.archives.forget_reader(session)
         self.waiting.forget(session)
         self.requests.session_closed(session)
         self.pubsub.forget(session)
@@ -551,6 +558,7 @@ class Server(Stages):
         self.node.disconnect()
         self.listeners.close_unix()
         self.reactor.close_all()
+        self.acl.audit.close()
         self.prefetch.close()
         if self._has_cold:  # a last dump reads the store
             self.saves.close(may_save=self.saves_at_stop)

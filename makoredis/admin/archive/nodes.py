@@ -11,7 +11,8 @@ from typing import cast
 from makoredis.admin.archive.archive import REPORT_SECONDS, report
 from makoredis.admin.common.wire import Address, Refused, Wire, plain
 from makoredis.base.addresses import read_address
-from makoredis.base.record import wire_decoder, wire_encode
+from makoredis.base.levels import LEVEL_MAX
+from makoredis.base.record import changed, wire_decoder, wire_encode
 from makoredis.server.transfer.archives import Description, Entries, HoldRequest, ReadRequest
 
 REPLY_SECONDS = 2.0
@@ -49,7 +50,8 @@ class Link:
         self._wire: Wire | None = None
 
     def hold(self, request: HoldRequest) -> Description:
-        return _decode_description(self._ask(b"HOLD", wire_encode(request), REPLY_SECONDS))
+        encoded = wire_encode(changed(request, level_max=LEVEL_MAX))
+        return _decode_description(self._ask(b"HOLD", encoded, REPLY_SECONDS))
 
     def try_hold(self, request: HoldRequest) -> Description | None:
         """Reports a failure once, and its end."""

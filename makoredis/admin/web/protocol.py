@@ -11,6 +11,7 @@ import msgspec
 import trio
 
 from makoredis.base.record import record
+from makoredis.base.tls import common_name
 
 HEAD_BYTES_MAX = 32 * 1024
 """Of the request line and all headers."""
@@ -127,6 +128,10 @@ class Connection:
         self._stream = stream
         self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
         self._request: Request | None = None
+
+    def certificate_name(self) -> bytes | None:
+        """That of the client's certificate, once a request was read."""
+        return common_name(self._stream.getpeercert()) if isinstance(self._stream, trio.SSLStream) else None
 
     async def read_request(self) -> Request | None:
         """The next request; None when the client has closed the connection."""

@@ -17,6 +17,7 @@ from makoredis.admin.common.wire import error_text
 from makoredis.admin.web.bridge import Bridge
 from makoredis.admin.web.protocol import Connection, HttpError, Request
 from makoredis.base.addresses import address_text
+from makoredis.server.acl.control import user_name
 from makoredis.server.net.admission import refuse_connection
 from makoredis.server.server import Server
 from resp.decode import ReplyParser
@@ -99,9 +100,10 @@ async def open_session(
 ) -> AsyncIterator[Session]:
     """Raises: HttpError if the client is refused or cannot log in."""
     login = _login(request.headers.get("authorization"))
-    sock = await bridge.call(partial(_admit, server, cast(socket.socket, connection.socket)))
+    name = None if login else connection.certificate_name()
+    sock, user = await bridge.call(partial(_admit, server, cast(socket.socket, connection.socket), name))
     async with trio.SocketStream(trio.socket.from_stdlib_socket(sock)) as stream:
-        session = Session(stream, login[1] if login else b"default")
+        session = Session(stream, login[1] if login else user)
         try:
             await session.call(b"HELLO", b"3", *login)
         except CommandError as error:
@@ -123,8 +125,8 @@ def _login(authorization: str | None) -> list[bytes]:
     return [b"AUTH", user or b"default", password]
 
 
-def _admit(server: Server, client: socket.socket) -> socket.socket:
-    """On the node's loop: begins a session for an HTTP client. Returns the client's end of it."""
+def _admit(server: Server, client: socket.socket, certificate_name: bytes | None) -> tuple[socket.socket, bytes]:
+    """On the node's loop: begins a session for an HTTP client. Returns the client's end of it, and its user."""
     try:
         addresses = [address_text(*name[:2]) for name in (client.getpeername(), client.getsockname())]
         refusal = refuse_connection(server.config, server.stats, server.acl, client, len(server.reactor.sessions))
@@ -134,5 +136,7 @@ def _admit(server: Server, client: socket.socket) -> socket.socket:
         raise CommandError(refusal.decode().removeprefix("-").rstrip())
     own, other = socket.socketpair()
     other.setblocking(False)
-    server.reactor.begin(server.new_session(other, *addresses))
-    return own
+    session = server.new_session(other, *addresses)
+    server.acl.log_in_by_certificate(session, certificate_name)
+    server.reactor.begin(session)
+    return own, user_name(session)

@@ -17,6 +17,7 @@ _UNKNOWN: Final = ClientError("ERR Unknown Redis command called from script")
 _WRONG_ARITY: Final = ClientError("ERR Wrong number of args calling Redis command from script")
 _NOT_ALLOWED: Final = ClientError("ERR This Redis command is not allowed from script")
 _READ_ONLY: Final = ClientError("ERR Write commands are not allowed from read-only scripts.")
+_FLUSHES: Final = frozenset(("FLUSHALL", "FLUSHDB", "SWAPDB"))
 
 
 class RunEnded(Exception):
@@ -98,6 +99,10 @@ class Surroundings(ABC):
         """A command is about to run, whose keys the caller may cache."""
 
     @abstractmethod
+    def note_flush(self, row: CommandRow, number: int) -> None:
+        """A command has emptied or swapped databases, with that one selected. Raises: RunEnded."""
+
+    @abstractmethod
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         """Shows a command on the database with that number."""
 
@@ -128,7 +133,8 @@ class ScriptCommand:
         """Whether read-only scripts may not call it."""
         self.denies_oom = DENY_OOM in row.flags
         self.skip = 2 if "|" in row.name else 1
-        self.is_plain = handler is not None and not self.is_forbidden and not self.is_container and self.skip == 1
+        is_special = self.is_forbidden or self.is_container or row.name in _FLUSHES
+        self.is_plain = handler is not None and not is_special and self.skip == 1
         """Whether nothing but the arity has to be looked at, in a script that may do what it wants."""
         self.counters = Counters() if counters is None else counters
 
@@ -247,7 +253,10 @@ class ScriptRun:
         refusal = self._refusal(command, argv)
         if refusal is not None:
             return self._reject(command, refusal)
-        return self._execute(command, argv, protocol)
+        reply = self._execute(command, argv, protocol)
+        if command.is_write and command.name in _FLUSHES and self._surroundings is not None and reply is OK:
+            self._surroundings.note_flush(command.row, self._access.number)
+        return reply
 
     def _find(self, argv: Sequence[bytes]) -> ScriptCommand | None:
         """A command that is written in mixed case or has a subcommand."""

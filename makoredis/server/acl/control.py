@@ -16,10 +16,12 @@ from makoredis.base.yaml_text import as_utf8
 from makoredis.cluster.node import Node
 from makoredis.commands.table import CommandRow
 from makoredis.server.acl import unnamed as acl_unnamed
+from makoredis.server.acl.audit import Audit
 from makoredis.server.acl.log import AclLog
 from makoredis.server.config.config import Config
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session
+from makoredis.server.stats.redaction import HIDDEN
 from makoredis.server.users.selector import BadRule, has_spaces
 from makoredis.server.users.user import DEFAULT, Denied, User, hash_of, join_selectors, password_rules, user_from
 
@@ -49,11 +51,15 @@ class AccessControl:
         self.config = config
         self.clients = clients
         self.log = log
+        self.audit = Audit(node, config)
+        self.is_audited = self.audit.is_on
         self.on_change = on_change
         self.default = _default_user()
         self.users: dict[bytes, User] = {DEFAULT: self.default}
         self.early_logins: dict[int, bytes] | None = None
         """By session, the hash of its password, while the users here may be outdated after a start."""
+        self._early_certificates: dict[int, bytes] = {}
+        """The same for the name in its certificate."""
 
     def allows_all_channels(self) -> bool:
         """What users begin with."""
@@ -181,7 +187,7 @@ class AccessControl:
             return None
         denied = self.check(session, row, argv, "multi")
         if denied is None:
-            return self.unnamed_refusal(session, row, argv)
+            return self.unnamed_refusal(session, row, argv, "multi")
         return ClientError(
             "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This "
             f"command is no longer allowed for the following reason: {EXEC_REASONS[denied]}"
@@ -190,11 +196,19 @@ class AccessControl:
     def permits(self, session: Session, row: CommandRow, argv: list[bytes]) -> bool:
         """Whether a client may run this request; nothing is noted."""
         user = session.user
-        return user is None or (user.check(row, argv) is None and self.unnamed_refusal(session, row, argv) is None)
+        if user is None:
+            return True
+        catalog = self.node.definitions().catalog
+        return user.check(row, argv) is None and acl_unnamed.refusal(user, row, argv, catalog) is None
 
-    def unnamed_refusal(self, session: Session, row: CommandRow, argv: list[bytes]) -> ClientError | None:
+    def unnamed_refusal(
+        self, session: Session, row: CommandRow, argv: list[bytes], context: str = "toplevel"
+    ) -> ClientError | None:
         """Why a client may not run a request that names no forbidden key. It is looked at when the command runs."""
-        return acl_unnamed.refusal(session.user, row, argv, self.node.definitions().catalog)
+        refusal = acl_unnamed.refusal(session.user, row, argv, self.node.definitions().catalog)
+        if refusal is not None:
+            self.audit.denied(session, row, "key", context)
+        return refusal
 
     def text_of(self, session: Session, row: CommandRow, denied: Denied) -> str:
         """What a client is told of why it may not."""
@@ -208,6 +222,7 @@ class AccessControl:
         reason, at = found
         shown = row.name.lower().encode() if reason is Denied.COMMAND else argv[at]
         self.log.add(session, reason.name.lower(), context, shown, user.name)
+        self.audit.denied(session, row, reason.name.lower(), context)
         return reason
 
     def log_in(self, session: Session, name: bytes, password: bytes) -> None:
@@ -218,17 +233,49 @@ class AccessControl:
                 context = "toplevel" if session.multi is None else "multi"
                 word = session.last_command[0] if session.last_command else b"AUTH"
                 self.log.add(session, "auth", context, word, name)
+                if self.is_audited:
+                    shown = HIDDEN if user is None and self._is_password(name) else name
+                    self.audit.login(session, shown, "AUTH", has_succeeded=False)
             raise ClientError("WRONGPASS invalid username-password pair or user is disabled.")
         if self.early_logins is not None:
             self.early_logins[session.id] = hash_of(password)
+            self._early_certificates.pop(session.id, None)
+        self._become(session, user, "AUTH")
+
+    def _is_password(self, word: bytes) -> bool:
+        """Clients mix up the two arguments of AUTH."""
+        hashed = hash_of(word)
+        return any(hashed in user.passwords for user in self.users.values())
+
+    def log_in_by_certificate(self, session: Session, name: bytes | None) -> None:
+        """With `tls-auth-clients-user CN`, makes a new session the user that its verified certificate names.
+
+        A session stays the default user's if there is no such user, or it is disabled. No user's name has a NUL byte.
+        """
+        if name is None or self.config.table["tls-auth-clients-user"] != "CN":
+            return
+        if self.early_logins is not None:
+            self._early_certificates[session.id] = name
+        user = self.users.get(name)
+        if user is not None and user.is_enabled:
+            self._become(session, user, "certificate")
+        else:
+            self.log.add(session, "tls-cert", "toplevel", b"", name)
+            self.audit.login(session, name, "certificate", has_succeeded=False)
+
+    def _become(self, session: Session, user: User, command: str) -> None:
         session.user = user
         session.authenticated = session.parser.authenticated = True
         session.refresh_special()
+        if self.is_audited and session.sock is not None:
+            self.audit.login(session, user.name, command, has_succeeded=True)
 
     def log_out(self, session: Session) -> None:
         """Back to the state of a new connection."""
         if self.early_logins:
             self.early_logins.pop(session.id, None)
+        if self._early_certificates:
+            self._early_certificates.pop(session.id, None)
         session.user = self.default
         session.authenticated = session.parser.authenticated = self.is_open()
         session.refresh_special()
@@ -236,14 +283,22 @@ class AccessControl:
     def check_early_logins(self) -> None:
         """The users are current now. Logs out the sessions that only outdated ones have admitted."""
         for session in self.clients.by_id.values():
-            if session.user is not None and not session.user.is_open() and not self.has_early_password(session):
+            named = self.users.get(self._early_certificates.get(session.id, b"\0"))
+            if named is not None and named.is_enabled:
+                if named is not session.user or not session.authenticated:
+                    self._become(session, named, "certificate")
+            elif session.user is not None and not session.user.is_open() and not self.has_early_password(session):
                 self.log_out(session)
         self.early_logins = None
+        self._early_certificates.clear()
 
     def has_early_password(self, session: Session) -> bool:
-        """Whether a session has logged in, before the users were current, with a password that is valid here now."""
+        """Whether a session has logged in, before the users were current, with credentials that are valid here now."""
         user = session.user
-        return user is not None and user.is_enabled and (self.early_logins or {}).get(session.id) in user.passwords
+        if user is None or not user.is_enabled:
+            return False
+        is_named = self._early_certificates.get(session.id) == user.name
+        return is_named or (self.early_logins or {}).get(session.id) in user.passwords
 
     def has_passwords(self) -> bool:
         """Whether the default user needs one."""

@@ -15,6 +15,7 @@ from makoredis.base.addresses import address_text, read_address
 from makoredis.base.config import checked_key
 from makoredis.base.errors import Busy, ClientError, NotLeader, printable
 from makoredis.base.ids import NODE_ID_MAX, NodeId, ShardId
+from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import changed
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet, draining, grown
 from makoredis.cluster.membership.members import (
@@ -75,6 +76,7 @@ def local_status(server: "Server") -> Map:
     clients, with_tls = _own_addresses(server, has_tls=False), _own_addresses(server, has_tls=True)
     notes, view = notes_of(status.configuration), PlacementView(server)
     versions = Versions(server.node)
+    outdated = [f"{text}: restart it with this version" for text in server.archives.outdated(server.node.levels.active)]
     nodes: list[Reply] = []
     for node in sorted(status.configuration.members()):
         seen = shown if node in main.peers or node not in status.peers else replace(status, leader=main.leader)
@@ -93,7 +95,7 @@ def local_status(server: "Server") -> Map:
             (b"goal", notes.goal),
             (b"nodes", nodes),
             (b"shards", shards_status(server)),
-            (b"warnings", [text.encode() for text in (*warnings(server), versions.reminder()) if text]),
+            (b"warnings", [text.encode() for text in (*warnings(server), versions.reminder(), *outdated) if text]),
             (b"shard_set", None if notes.shard_set is None else _set_status(notes.shard_set)),
             (b"placement", view.status()),
             *versions.cluster_status(),
@@ -528,6 +530,11 @@ def mako_undrain(server: "Server", session: Session, *ids: bytes) -> Reply:
 
 @session_command("MAKO|FINALIZE", "Ends a rolling upgrade by raising the cluster's feature level.")
 def mako_finalize(server: "Server", session: Session) -> Reply:
+    if server.node.levels.active < LEVEL_MAX and (outdated := server.archives.outdated(LEVEL_MAX)):
+        raise ClientError(
+            f"ERR cannot raise the feature level to {LEVEL_MAX}: {'; '.join(outdated)}. Restart these tools with the "
+            "new version, or stop them"
+        )
     return _propose(server, session, [b"MAKO", b"FINALIZE"], server.node.levels.finalized)
 
 
@@ -561,7 +568,7 @@ def mako_backup(server: "Server", session: Session, action: bytes) -> Reply:
 
 @session_command("MAKO|ARCHIVE", "Keeps and returns this node's log for `makoctl archive`, or forgets an archive.")
 def mako_archive(server: "Server", session: Session, action: bytes, argument: bytes) -> Reply:
-    return server.archives.command(action.upper(), argument)
+    return server.archives.command(session, action.upper(), argument)
 
 
 # -- changes

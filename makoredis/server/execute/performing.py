@@ -198,10 +198,11 @@ class Performer:
             request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
             return
         execution.is_bounded, access.space.scripting = False, scripting.engine
-        scripting.session = session if session is not None and needs_caller(scripting, session) else scripting.nobody
+        has_caller = session is not None and (scripting.acl.is_audited or needs_caller(scripting, session))
+        scripting.session, scripting.lacks_caller = session if has_caller else scripting.nobody, False
         with lent(self.node.definitions(), access) as changes:
             execution.run(request)
-        if access.lacks_key_order:  # the coordinator waits for the index (`ranges`)
+        if access.lacks_key_order or scripting.lacks_caller:  # its client's node has the caller, and waits for the index
             access.rollback()
             request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
         elif changes:

@@ -127,6 +127,8 @@ class Dispatcher:
                 return
             if route is not None:
                 route.rejected += 1
+                if self.acl.is_audited:
+                    self.acl.audit.refused(session, route, argv, refusal)
             if session.multi is not None:
                 session.multi_failed = True
             if argv[0].upper() == b"EXEC":
@@ -152,7 +154,11 @@ class Dispatcher:
         if self.feed.holds(session, route, argv):
             return
         session.reply_mode_waiting = session.reply_mode
+        if self.acl.is_audited:
+            self.acl.audit.begin(session, route, argv)
         self.call(session, route, argv)
+        if session.on_reply is not None:
+            self.acl.audit.settle(session)
         _end_command(session, route)
 
     def _may_be_repeat(self, session: Session, route: Route, argv: list[bytes], refusal: ClientError) -> bool:

@@ -120,6 +120,8 @@ class Scripting(Surroundings):
         """Who calls scripts that are run for clients of any node."""
         self.disk_refusal: str | None = None
         """The error for writes of the present request, as the shards' leaders say. No batch runs while they refuse."""
+        self.lacks_caller = False
+        """Whether a run without its client has done what the audit log records. It has to be rolled back."""
         self._held: list[Callable[[], None]] | None = None
         """What scripts have said, and nobody may hear yet."""
         self._counted: list[Counters] = []
@@ -227,7 +229,7 @@ class Scripting(Surroundings):
         denied = acl.check(session, row, list(argv), "lua")
         if denied is not None:
             return ClientError(f"ERR ACL failure in script: {acl.text_of(session, row, denied)}")
-        return acl.unnamed_refusal(session, row, list(argv))
+        return acl.unnamed_refusal(session, row, list(argv), "lua")
 
     def is_permitted(self, row: CommandRow, argv: Sequence[bytes]) -> bool:
         user = None if self.caller is None else self.caller.user
@@ -260,6 +262,14 @@ class Scripting(Surroundings):
     def note_command(self, row: CommandRow, argv: Sequence[bytes]) -> None:
         if self.caller is not None and self.caller.tracking is not None:
             self.tracking.script_calls(self.caller, row, argv)
+
+    def note_flush(self, row: CommandRow, number: int) -> None:
+        if not self.acl.is_audited:
+            return
+        if self.caller is None or self.caller is self.nobody:
+            self.lacks_caller = True
+            raise RunEnded("ERR the audit log needs this script to run on its client's node")
+        self._show(partial(self.acl.audit.script_flushed, self.caller, row, number))
 
     def monitor(self, row: CommandRow, number: int, argv: Sequence[bytes]) -> None:
         if self.caller is not None:

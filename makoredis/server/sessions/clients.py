@@ -50,6 +50,8 @@ class ClientTable:
     def reply(self, session: Session, data: bytes, now: float = 0.0) -> None:
         """Ends a client's wait with replies, forgets its request, and goes on with what it has sent meanwhile."""
         session.clear()
+        if session.on_reply is not None:
+            session.show_reply(data)
         if session.tracking is not None and session.tracking.awaited_ts:
             self.held_replies.append((session, data, self._now()))
             return

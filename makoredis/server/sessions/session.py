@@ -245,6 +245,8 @@ class Session(Request):
         """Whether the client has shut down its side while there was more to do for it; it is closed behind that."""
         self.closed_reason: str | None = None
         self.is_special = False
+        self.on_reply: Callable[[bytes], None] | None = None
+        """Gets the next reply, even one that CLIENT REPLY hides (`acl.audit`)."""
 
     def refresh_special(self) -> None:
         """To be called after any change of what decides about the fast path."""
@@ -342,8 +344,16 @@ class Session(Request):
 
     def answer(self, reply: Any) -> None:
         """Sends a reply, unless CLIENT REPLY says not to."""
+        if self.on_reply is not None:
+            self.show_reply(encode(reply, self.protocol))
         if self.reply_mode not in ("off", "skip"):
             self.send_reply(reply)
+
+    def show_reply(self, data: bytes) -> None:
+        """Calls `on_reply`, once."""
+        on_reply, self.on_reply = self.on_reply, None
+        if on_reply is not None:
+            on_reply(data)
 
     def end_command(self) -> None:
         """CLIENT REPLY SKIP is about one command."""

@@ -17,14 +17,17 @@ from makoredis.base import console
 from makoredis.base.errors import ClientError, StorageError
 from makoredis.base.files import replace_file
 from makoredis.base.ids import NodeId, ShardId
-from makoredis.base.levels import ARCHIVE, CHANGE_FEED, RESTORE
-from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
+from makoredis.base.levels import ARCHIVE, CHANGE_FEED, LEVEL_MAX, RESTORE
+from makoredis.base.record import Wire, changed, field, record, wire_decoder, wire_encode
 from makoredis.cluster.directory.shard_set import METADATA, ShardSet
 from makoredis.cluster.net.messages import Advance, Holds
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.log_files import Range, read_rows
 from makoredis.cluster.state.log_retention import Hold, KeptLog
+from makoredis.commands.table import TABLE
 from makoredis.consensus.types import EntryKind
+from makoredis.server.acl.control import AccessControl
+from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import log_key
@@ -66,6 +69,8 @@ class HoldRequest(Wire):
     """Of the archive. An archiver of level 2 sends none."""
     closes_logs: bool = True
     wants_facts: bool = False
+    level_max: int = 0
+    """The highest feature level that the tool supports. Versions 0.2.0 and 0.3.0 send none."""
 
 
 class Description(Wire):
@@ -119,6 +124,15 @@ class _Saved(Wire):
     forgotten_us: dict[str, int] = field(default_factory=dict)
 
 
+@record
+class _Reader:
+    """The tool at the other end of a connection."""
+
+    kind: str
+    name: str
+    level_max: int
+
+
 _decode_hold: Callable[[bytes], HoldRequest] = wire_decoder(HoldRequest)
 _decode_read: Callable[[bytes], ReadRequest] = wire_decoder(ReadRequest)
 _decode_saved: Callable[[bytes], _Saved] = wire_decoder(_Saved)
@@ -127,13 +141,16 @@ _decode_saved: Callable[[bytes], _Saved] = wire_decoder(_Saved)
 class Archives:
     """Of one node."""
 
-    def __init__(self, node: Node, reclaim: Callable[[], None]) -> None:
+    def __init__(self, node: Node, acl: AccessControl, reclaim: Callable[[], None]) -> None:
         """
         Args:
             reclaim: has the store return the disk space of what was deleted.
         """
         self._node = node
+        self._acl = acl
         self._reclaim = reclaim
+        self._readers: dict[int, _Reader] = {}
+        """By session."""
         self._config = node.shards.definitions.local[METADATA].space.config
         self._retention = node.keepers.retention
         self._path = node.store.directory.path / HOLDS_FILE
@@ -210,21 +227,50 @@ class Archives:
 
     # -- the archiver's requests
 
-    def command(self, action: bytes, argument: bytes) -> Reply:
+    def command(self, session: Session, action: bytes, argument: bytes) -> Reply:
         """MAKO ARCHIVE. Without it a node has no holds, so it writes nothing new. Raises: ClientError."""
         self._node.levels.require(ARCHIVE, "MAKO ARCHIVE")
         try:
             if action == b"HOLD":
-                return _in_parts(self._hold(_decode_hold(argument)))
+                request = _decode_hold(argument)
+                description = self._hold(request)
+                if request.hold is not None:
+                    level_max = request.level_max or (CHANGE_FEED if request.id else ARCHIVE)
+                    kind = "consumer" if request.hold.is_consumer else "archiver"
+                    self._note_reader(session, _Reader(kind, request.location, level_max))
+                return _in_parts(description)
             if action == b"READ":
-                return _in_parts(self._read(_decode_read(argument)))
+                entries = self._read(_decode_read(argument))
+                if session.id not in self._readers:
+                    self._note_reader(session, _Reader("consumer", "", LEVEL_MAX))
+                return _in_parts(entries)
             if action == b"FORGET":
+                self._check_may_retire(session)
                 return int(self._forget(argument.decode()))
             if action == b"BACKUP":
                 return self._want_backup(argument.decode())
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise ClientError("ERR invalid archive request") from None
         raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET name | BACKUP name")
+
+    def _check_may_retire(self, session: Session) -> None:
+        """ACL rules cannot tell the actions apart, and a consumer must not end the continuous backup."""
+        if self._acl.check(session, TABLE["MAKO|REMOVE"], [b"MAKO", b"REMOVE"], "toplevel") is not None:
+            raise ClientError("NOPERM MAKO ARCHIVE FORGET also needs the permission +mako|remove")
+
+    def _note_reader(self, session: Session, reader: _Reader) -> None:
+        if self._readers.get(session.id) != reader:
+            self._readers[session.id] = reader
+            self._acl.audit.consumer(session, reader.kind, reader.name)
+
+    def forget_reader(self, session: Session) -> None:
+        """Its connection is gone."""
+        self._readers.pop(session.id, None)
+
+    def outdated(self, level: int) -> list[str]:
+        """A sentence on each connected archiver and consumer that does not support a feature level."""
+        old = [each for each in self._readers.values() if each.level_max < level]
+        return sorted({f"the {each.kind} {each.name} supports up to level {each.level_max}" for each in old})
 
     def _hold(self, request: HoldRequest) -> Description:
         node = self._node

@@ -1,0 +1,226 @@
+"""The audit log of one node. `tests/cluster/test_audit.py` has replicas and shards."""
+
+import re
+import resource
+from contextlib import suppress
+from hashlib import sha256
+
+import pytest
+import redis
+
+from makoredis.server.acl.audit_file import SOURCE_FAILURES_MAX
+from resp.encode import encode_command
+from tests.audit import AuditLog
+from tests.cluster.archiving import ctl
+from tests.cluster.processes import wait_for
+from tests.http_client import Http, basic
+from tools.ports import free_ports
+
+LIBRARY = "#!lua name=lib\nredis.register_function('wipe', function() return redis.call('FLUSHDB') end) -- hidden"
+
+
+@pytest.fixture
+def log(tmp_path):
+    return AuditLog(tmp_path / "audit.log")
+
+
+@pytest.fixture
+def server(new_server, log):
+    settings = {"nodes": {"n1": {"id": 1, "http_port": free_ports(1)[0]}}, "http_api": True, "disk_ballast_bytes": 0}
+    parameters = {"audit-log": log.path, "requirepass": "hidden-root"}
+    return new_server(parameters=parameters, settings=settings).start()
+
+
+@pytest.fixture
+def admin(server, log):
+    client = server.client(password="hidden-root")
+    client.execute_command("ACL", "SETUSER", "bob", "on", ">hidden-bob", "~bob:*", "+@all", "-@admin", "-flushall")
+    log.take()
+    return client
+
+
+def attempt(client, *words):
+    with suppress(redis.RedisError):
+        client.execute_command(*words)
+
+
+def test_a_line_says_who_did_what(server, log):
+    client = server.client(password="hidden-root")
+    client.execute_command("ACL", "SETUSER", "bob", "on", ">hidden-bob", "+get")
+    client.set("key", "hidden")
+    client.config_get("*")
+    login, change = log.lines()
+    assert (login["event"], login["outcome"]) == ("login", "ok")
+    assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", change.pop("time"))
+    assert change == {
+        **{"node": 1, "event": "users", "user": "default", "address": client.client_info()["addr"]},
+        **{"command": "ACL SETUSER", "outcome": "ok", "context": "toplevel"},
+        "arguments": ["bob", "on", "(redacted)", "+get"],
+    }
+    assert log.path.stat().st_mode & 0o777 == 0o600
+
+
+def test_each_kind_of_event_has_its_outcome(server, admin, log):
+    for words, *expected in [
+        (["CONFIG", "SET", "timeout", 60], "parameters", "ok", ["timeout"]),
+        (["CONFIG", "SET", "maxmemory", "much"], "parameters", "failed", ["maxmemory"]),
+        (["FUNCTION", "LOAD", LIBRARY], "functions", "ok", ["lib"]),
+        (["FCALL", "wipe", 0], "flush", "ok", None),
+        (["FUNCTION", "DELETE", "lib"], "functions", "ok", ["lib"]),
+        (["FUNCTION", "DELETE", "lib"], "functions", "failed", ["lib"]),
+        (["FLUSHALL"], "flush", "ok", None),
+        (["FLUSHDB", "NOW"], "flush", "failed", None),
+        (["SWAPDB", 0, 1], "flush", "ok", ["0", "1"]),
+        (["EVAL", "redis.pcall('FLUSHALL', 'NOW') redis.call('fLuShAlL')", 0], "flush", "ok", None),
+        (["SAVE"], "backup", "started", None),
+        (["MAKO", "REMOVE", 2], "members", "failed", ["2"]),
+        (["DEBUG", "RELOAD"], "admin", "failed", None),
+        (["ACL", "LOG", "RESET"], "admin", "ok", None),
+        (["ACL", "DELUSER", "bob"], "users", "ok", ["bob"]),
+    ]:
+        attempt(admin, *words)
+        assert log.take("event", "outcome", "arguments") == [tuple(expected)], words
+
+
+def test_denials_and_failed_logins(server, admin, log):
+    with server.connect() as stranger:
+        stranger.sendall(b"GET a\r\n")
+        assert stranger.recv(100).startswith(b"-NOAUTH")
+    bob = server.client(username="bob", password="hidden-bob")
+    for words in ["FLUSHALL"], ["GET", "a"], ["PUBLISH", "a", "b"], ["EVAL", "redis.call('GET', 'a')", 0]:
+        attempt(bob, *words)
+    for words in ["MAKO", "RANGE", "a", "z"], ["AUTH", "default", "wrong"], ["HELLO", 3, "AUTH", "nobody", "wrong"]:
+        attempt(bob, *words)
+    with pytest.raises(redis.RedisError):
+        bob.pipeline().set("bob:1", 1).get("a").execute()
+    assert log.take("user", "command", "outcome", "reason", "context") == [
+        ("default", "GET", "denied", "auth", "toplevel"),
+        ("bob", "AUTH", "ok", None, None),
+        ("bob", "FLUSHALL", "denied", "command", "toplevel"),
+        ("bob", "GET", "denied", "key", "toplevel"),
+        ("bob", "PUBLISH", "denied", "channel", "toplevel"),
+        ("bob", "GET", "denied", "key", "lua"),
+        ("bob", "MAKO RANGE", "denied", "key", "toplevel"),
+        ("default", "AUTH", "failed", None, None),
+        ("bob", "AUTH", "ok", None, None),  # redis-py connects again after WRONGPASS
+        ("nobody", "AUTH", "failed", None, None),
+        ("bob", "AUTH", "ok", None, None),
+        ("bob", "GET", "denied", "key", "multi"),
+    ]
+
+
+def test_a_block_names_the_user_and_outcome_of_each_command(admin, log):
+    def block(*commands):
+        for words in ["MULTI"], *commands, ["EXEC"]:
+            attempt(admin, *words)
+        return [line for line in log.take("user", "command", "outcome", "database") if line[1] != "AUTH"]
+
+    assert block(["CONFIG", "SET", "timeout", "x"], ["SELECT", 3], ["AUTH", "bob", "hidden-bob"], ["FLUSHDB"]) == [
+        ("default", "CONFIG SET", "failed", None),
+        ("bob", "FLUSHDB", "ok", 3),
+    ]
+    assert block(["FLUSHDB"], ["NONSENSE"]) == [("bob", "FLUSHDB", "aborted", 3)]
+    assert block(["SET", "bob:1", 1]) == []
+
+
+def test_a_client_that_takes_no_reply_leaves_a_line(server, log):
+    with server.connect() as connection:
+        connection.sendall(b"AUTH hidden-root\r\nCLIENT REPLY OFF\r\nFLUSHALL\r\nCONFIG SET timeout x\r\n")
+    wait_for(lambda: len(log.lines()) == 3, "all commands have run")
+    assert log.take("command", "outcome")[1:] == [("FLUSHALL", "ok"), ("CONFIG SET", "failed")]
+
+
+def test_http_requests_are_those_of_their_user_and_address(server, admin, log):
+    http = Http(server.settings["nodes"]["n1"]["http_port"])
+    assert http("GET", "/kv/a").status == http("GET", "/kv/a", None, basic("bob", "wrong")).status == 401
+    assert http("PUT", "/kv/a", "hidden", basic("bob", "hidden-bob")).status == 403
+    assert all(line["address"].startswith("127.0.0.1:") for line in log.lines())
+    assert log.take() == [
+        ("denied", "default", "HELLO", "denied"),
+        ("login", "bob", "AUTH", "failed"),
+        ("login", "bob", "AUTH", "ok"),
+        ("denied", "bob", "SET", "denied"),
+    ]
+
+
+def test_backups_and_restores(server, admin, log, tmp_path):
+    admin.set("key", "hidden")
+    ctl("--port", server.port, "-a", "hidden-root", "backup", tmp_path / "backup")
+    assert log.take("event", "command").count(("backup", "MAKO BACKUP")) == 1
+    ctl("--port", server.port, "-a", "hidden-root", "restore", "--replace", tmp_path / "backup")
+    assert {("restore", "MAKO RESTORE"), ("flush", "FLUSHALL")} <= set(log.take("event", "command"))
+
+
+def test_no_password_or_value_appears_and_no_text_forges_a_line(server, admin, log):
+    hashed = sha256(b"hidden").hexdigest()
+    forged = b'x"}\n{"event":"forged"}\r\xe2\x80\xa8\xff\x00\x1b'
+    for words in [
+        ["ACL", "SETUSER", "eve", "hidden"],
+        ["ACL", "SETUSER", ">hidden"],
+        ["ACL", "SETUSER", "eve", "(>hidden)"],
+        ["ACL", "SETUSER", "eve", f"#{hashed}", f"!{hashed}", ">hidden", "<hidden"],
+        ["CONFIG", "SET", "masterauth", "hidden", "masteruser", "hidden"],
+        ["CONFIG", "SET", "hidden", "requirepass"],
+        ["CONFIG", "SET", "maxmemory", "hidden"],
+        ["AUTH", "hidden"],
+        ["AUTH", "hidden-bob", "bob"],
+        ["FUNCTION", "LOAD", LIBRARY + "\nerror('hidden')"],
+        ["MAKO", "JOIN", "ADD", "hidden", "hidden"],
+        ["AUTH", forged, "hidden"],
+        ["AUTH", "x" * 100_000, "hidden"],
+        ["ACL", "DELUSER", forged, *range(1000)],
+    ]:
+        admin.ping()  # after WRONGPASS, it logs in again
+        log.take()
+        attempt(admin, *words)
+        assert len(log.take()) == 1, words
+    text = log.path.read_bytes().decode("ascii")
+    assert "hidden" not in text and hashed not in text
+    assert all(line.isprintable() and len(line) < 1000 for line in text.split("\n"))
+
+
+def test_the_file_can_be_rotated(admin, log):
+    log.path.rename(log.path.with_suffix(".1"))
+    admin.flushall()
+    assert [line["command"] for line in log.lines()] == ["FLUSHALL"]
+    log.path.write_bytes(b"")
+    admin.flushdb()
+    assert [line["command"] for line in log.lines()] == ["FLUSHDB"]
+
+
+def test_a_flood_is_counted_and_hides_nobody_else(server, admin, log):
+    with server.connect() as flood, flood.makefile("rb") as replies:
+        flood.sendall(b"".join(encode_command([b"AUTH", b"user%d" % number, b"x"]) for number in range(3000)))
+        assert all(replies.readline().startswith(b"-WRONGPASS") for _ in range(3000))
+    wait_for(lambda: sum(line.get("lost", 0) for line in log.lines()) == 3000 - SOURCE_FAILURES_MAX, "the gap shows")
+    assert log.take("event").count(("login",)) == SOURCE_FAILURES_MAX
+    attempt(server.client(username="bob", password="hidden-bob"), "FLUSHALL")
+    admin.flushall()
+    assert log.take("user", "outcome") == [("bob", "ok"), ("bob", "denied"), ("default", "ok")]
+
+
+def test_a_full_disk_leaves_whole_lines_and_a_gap(new_server, log):
+    """A limit on the size of files stands in for it. The audit log is by far the node's longest."""
+    log.path.write_bytes(b"{%b}\n" % (b" " * 4_000_000))
+    server = new_server(parameters={"audit-log": log.path}, settings={"disk_ballast_bytes": 0}).start()
+    client, before = server.client(), resource.prlimit(server.pid, resource.RLIMIT_FSIZE)
+    resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (log.path.stat().st_size + 20, before[1]))
+    assert client.flushall() and client.flushall() and client.set("key", 1)
+    resource.prlimit(server.pid, resource.RLIMIT_FSIZE, before)
+    client.flushdb()
+    assert log.take("event", "lost")[1:] == [("gap", 2), ("flush", None)]
+    assert server.read_output().count("loses lines") == 1
+
+
+def test_logins_leave_the_reserve_of_the_data_directory_alone(new_server, log):
+    settings = {"disk_free_bytes_min": 1 << 50, "disk_ballast_bytes": 0}
+    server = new_server(parameters={"audit-log": log.path, "requirepass": "secret"}, settings=settings).start()
+    server.client(password="secret").config_set("timeout", 60)
+    assert log.take("event", "reasons") == [("gap", {"the disk is short of space": 1}), ("parameters", None)]
+
+
+def test_a_client_cannot_move_the_file_and_a_bad_path_stops_the_start(new_server, admin, tmp_path):
+    with pytest.raises(redis.ResponseError, match="immutable"):
+        admin.config_set("audit-log", "")
+    output = new_server(parameters={"audit-log": tmp_path / "missing/audit.log"}).start_refused()
+    assert "audit-log" in output and "No such file or directory" in output and "Traceback" not in output
