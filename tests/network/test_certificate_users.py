@@ -101,7 +101,8 @@ def test_a_restarted_node_judges_early_connections_by_the_clusters_users(authori
         wait_for(lambda: admin.execute_command("ACL", "SETUSER", "gone", "off"), "a user is disabled")
         for other in cluster.nodes[:2]:
             other.pause()
-        wait_for(lambda node=node.start(): node.info("server"), "the node has started")
+        node.start()
+        wait_for(lambda: node.info("server"), "the node has started")
         ann, gone = (connect(node.settings["tls_port"], authority.client_options(name)) for name in ("ann", "gone"))
         assert gone.acl_whoami() in ("gone", b"gone")
         for other in cluster.nodes[:2]:

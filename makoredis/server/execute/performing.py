@@ -202,7 +202,7 @@ class Performer:
         scripting.session, scripting.lacks_caller = session if has_caller else scripting.nobody, False
         with lent(self.node.definitions(), access) as changes:
             execution.run(request)
-        if access.lacks_key_order or scripting.lacks_caller:  # its client's node has the caller, and waits for the index
+        if access.lacks_key_order or scripting.lacks_caller:  # the coordinator has the caller, and awaits the index
             access.rollback()
             request.set_result(b"", 0, NO_NANOS, Stop.DECLINED)
         elif changes:

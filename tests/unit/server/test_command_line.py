@@ -70,7 +70,7 @@ def test_redirections_name_other_nodes(tmp_path: Path, capsys: pytest.CaptureFix
     assert "needs shows_cluster: true" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("command", "module"), [("main", "command_line"), ("makoctl", "admin.makoctl")])
+@pytest.mark.parametrize(("command", "module"), [("main", "command_line"), ("makoctl", "admin.ctl.makoctl")])
 def test_ctrl_c_while_modules_are_loaded_ends_the_process_in_silence(command: str, module: str) -> None:
     interrupted = f"""
 import os, signal, sys
