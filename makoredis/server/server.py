@@ -104,6 +104,7 @@ from makoredis.server.transfer.backups import Backups
 from makoredis.server.transfer.client_thread import ClientThread
 from makoredis.server.transfer.full_copy import FullCopies
 from makoredis.server.transfer.saves import Saves
+from makoredis.server.transfer.standby import Standby
 from makoredis.server.turn.agenda import ALL_STAGES, FEED, LONG_VALUES, SETTINGS, WAITS, Agenda
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.polls import Polls
@@ -228,6 +229,7 @@ class Server(Stages):
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
         self.archives = Archives(node, self.acl, self.reclaimer.request)
+        self.standby = Standby(node, conditions, clients, self.reactor)
 
     def _add_receivers(self, node: Node) -> None:
         """Enters the stages in the node's table of peer messages."""
@@ -289,6 +291,7 @@ class Server(Stages):
 
     def config_changed(self) -> None:
         """Has the stages take over the parameters."""
+        self.standby.configure(self.settings.local.standby_mark())
         self.accounts.configure()
         self.requests.configure()
         self.eviction.configure()
@@ -455,6 +458,7 @@ class Server(Stages):
         self.prefetch.tick()
         self.backups.tick()
         self.archives.tick()
+        self.standby.tick()
         self.polls.tick()
         self.answer_saves()
         self.reclaimer.tick()

@@ -100,6 +100,7 @@ def local_status(server: "Server") -> Map:
             (b"placement", view.status()),
             *versions.cluster_status(),
             *server.archives.status(),
+            (b"standby", server.standby.status()),
         ]
     )
 

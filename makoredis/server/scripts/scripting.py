@@ -28,6 +28,7 @@ from makoredis.server.notify.tracking import TrackingTable
 from makoredis.server.sessions.request import Request
 from makoredis.server.sessions.session import INTERNAL, Session
 from makoredis.server.state.conditions import NO_REPLICAS, OUT_OF_MEMORY, Conditions
+from makoredis.server.state.standby import READ_ONLY
 from makoredis.server.stats.counters import Stats, reply_of
 from makoredis.server.turn.clock import TurnClock
 from resp.replies import OK, Error, Reply
@@ -240,6 +241,8 @@ class Scripting(Surroundings):
     ) -> ClientError | None:
         if is_write and self.disk_refusal is not None:
             return ClientError(self.disk_refusal)
+        if is_write and self.config.data.is_standby:
+            return READ_ONLY
         if is_write and self.conditions.lacks_replicas():
             return NO_REPLICAS
         if denies_oom and self.conditions.lacks_memory(row or TABLE["EVAL"], argv or self.command):
