@@ -178,10 +178,10 @@ def bitop(access: Access, operation: bytes, destination: bytes, *sources: bytes)
     length = max(map(len, operands))
     if length:
         result = bytes(operands[0].translate(_INVERTED)) if name == b"NOT" else _combine(_OPERATIONS[name], operands)
-        access.get(destination)
+        access.find(destination, is_use=True)
         access.apply(SetString(access.database.id, destination, result))
         access.notify(events.STRING, b"set", destination)
-    elif access.get(destination) is not None:
+    elif access.find(destination, is_use=True) is not None:
         access.apply(Delete(access.database.id, destination))
         access.notify(events.GENERIC, b"del", destination)
     return length

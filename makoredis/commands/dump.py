@@ -41,7 +41,7 @@ def dump(access: Access, key: bytes) -> bytes | None:
 @command("RESTORE", "Creates a key from the serialized representation of a value.")
 def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *words: bytes) -> Reply:
     options = _options(words)
-    exists = access.get(key) is not None
+    exists = access.find(key, is_use=True) is not None
     if exists and not options.replaces:
         raise KEY_EXISTS
     ttl_ms = int64(time_to_live)

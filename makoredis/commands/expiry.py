@@ -39,7 +39,9 @@ def _expire(
         deadline_ms += base_ms
     if not fits_int64(deadline_ms):
         raise ClientError(f"ERR invalid expire time in '{name}' command")
-    if access.get(key) is None or (chosen and not _is_allowed(chosen, access.deadline(key), deadline_ms)):
+    if access.find(key, is_use=True) is None:
+        return 0
+    if chosen and not _is_allowed(chosen, access.deadline(key), deadline_ms):
         return 0
     if deadline_ms <= access.now_ms:
         access.apply(Delete(access.database.id, key))
@@ -104,7 +106,7 @@ def pexpiretime(access: Access, key: bytes) -> int:
 
 @command("PERSIST", "Removes the expiration time of a key.")
 def persist(access: Access, key: bytes) -> int:
-    if access.get(key) is None or not access.deadline(key):
+    if access.find(key, is_use=True) is None or not access.deadline(key):
         return 0
     access.apply(SetDeadline(access.database.id, key, 0))
     access.notify(events.GENERIC, b"persist", key)

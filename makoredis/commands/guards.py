@@ -128,9 +128,10 @@ class Guards:
             self._store(access, replies)
 
     def _holds(self, access: Access, at: int) -> bool:
-        word, value = self._exec_words[at].upper(), access.peek(self._exec_words[at + 1])
+        word, key = self._exec_words[at].upper(), self._exec_words[at + 1]
         if word in (b"NX", b"XX"):
-            return (value is None) == (word == b"NX")
+            return (access.find(key) is None) == (word == b"NX")
+        value = access.peek(key)
         if value is not None and not isinstance(value, bytes | bytearray):
             raise WRONG_TYPE
         return (value == self._exec_words[at + 2]) == (word == b"IFEQ")
@@ -158,7 +159,7 @@ class Guards:
         if size > REPLY_BYTES_MAX:
             raise aborted(f"the replies have {size} bytes, and MAKO ONCE stores at most {REPLY_BYTES_MAX}")
         key, access.notes_misses = self._commands[at][-2], False
-        if access.peek(key) is not None:
+        if access.find(key) is not None:
             raise aborted("another command of the transaction writes the key of MAKO ONCE")
         array = b"".join([b"*%d\r\n" % len(replies), *replies[:at], _REPEATED, *replies[at + 1 :]])
         record = OnceRecord(access.protocol, self._digest, array)

@@ -70,7 +70,7 @@ def _rename(access: Access, source: bytes, destination: bytes, overwrites: bool)
         raise NO_SUCH_KEY
     if source == destination:
         return False
-    is_taken = access.get(destination) is not None
+    is_taken = access.find(destination, is_use=True) is not None
     if is_taken and not overwrites:
         return False
     _move(access, source, value, access, destination, is_taken=is_taken)
@@ -109,7 +109,7 @@ def copy(access: Access, source: bytes, destination: bytes, *options: bytes) -> 
         return 0
     access.notes_misses = False
     target = access if number == access.number else access.in_database(number)
-    is_taken = target.get(destination) is not None
+    is_taken = target.find(destination, is_use=True) is not None
     if is_taken and not replaces:
         return 0
     target.apply(PutValue(target.database.id, destination, encode_moved(value), access.deadline(source)))
@@ -147,7 +147,7 @@ def move(access: Access, key: bytes, database: bytes) -> int:
     if value is None:
         return 0
     target = access.in_database(number)
-    if target.get(key) is not None:
+    if target.find(key, is_use=True) is not None:
         return 0
     _move(access, key, value, target, key, is_taken=False)
     access.notify(events.GENERIC, b"move_from", key)

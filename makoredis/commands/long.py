@@ -57,8 +57,8 @@ def _weigh_keys(access: Access, row: CommandRow, arguments: tuple[bytes, ...]) -
         payload = arguments[2]
         is_compressed = payload[:1] and payload[0] in _COMPRESSED
         return len(payload) // (BYTES_PER_COMPRESSED_ELEMENT if is_compressed else BYTES_PER_ELEMENT)
-    get = access.database.get
-    return sum([weight(get(key)) for key in row.keys((b"", *arguments))])
+    stored = access.database.stored
+    return sum([weight(stored(key)) for key in row.keys((b"", *arguments))])
 
 
 def _weigh_databases(access: Access, row: CommandRow, arguments: tuple[bytes, ...]) -> int:

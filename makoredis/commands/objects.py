@@ -10,6 +10,7 @@ from makoredis.commands.help import help_reply
 from makoredis.commands.registry import command
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
+from makoredis.data.keyspace import Cold
 from makoredis.data.values import ModuleValue, Stream, Value
 from resp.numbers import parse_integer
 from resp.replies import Reply
@@ -62,13 +63,18 @@ def string_encoding(value: bytes) -> bytes:
 
 @command("OBJECT|ENCODING", "Returns the internal encoding of an object.")
 def object_encoding(access: Access, key: bytes) -> bytes | None:
-    value = access.peek(key)
+    content = access.find(key)
+    if isinstance(content, Cold) and content.size > 2 * _EMBEDDED_STRING_MAX and content.kind in (bytes, bytearray):
+        return b"raw"
+    value = access.peek(key) if isinstance(content, Cold) else content
     return None if value is None else encoding_of(value, access.space.config)
 
 
 @command("OBJECT|REFCOUNT", "Returns the reference count of a value of a key.")
 def object_refcount(access: Access, key: bytes) -> int | None:
-    value = access.peek(key)
+    value = access.find(key)
+    if isinstance(value, Cold) and value.size <= _INTEGER_DIGITS_MAX:
+        value = access.peek(key)
     if value is None:
         return None
     number = parse_integer(value) if isinstance(value, bytes) else None

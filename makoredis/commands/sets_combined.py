@@ -97,7 +97,7 @@ def _store(access: Access, destination: bytes, keys: Sequence[bytes], combine: _
     """Replaces what `destination` held by the result, whatever it was; an empty result only deletes it."""
     members = list(combine([access.set(key) for key in keys]))
     access.notes_misses = False
-    is_new = access.get(destination) is None
+    is_new = access.find(destination, is_use=True) is None
     if members:
         access.apply(PutValue(access.database.id, destination, encode_members(members)))
         access.notify(events.SET, event, destination)

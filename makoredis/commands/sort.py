@@ -172,11 +172,11 @@ def _store(access: Access, destination: bytes, result: list[Any]) -> int:
     """Makes the result a list; what was missing becomes an empty string."""
     access.notes_misses = False
     if result:
-        access.get(destination)
+        access.find(destination, is_use=True)
         elements = [b"" if element is None else element for element in result]
         access.apply(PutValue(access.database.id, destination, encode_value(List(elements))))
         access.notify(events.LIST, b"sortstore", destination)
-    elif access.get(destination) is not None:
+    elif access.find(destination, is_use=True) is not None:
         access.apply(Delete(access.database.id, destination))
         access.notify(events.GENERIC, b"del", destination)
     return len(result)

@@ -138,6 +138,11 @@ class Access:
                 return None
         return self.get(key) if is_use else self.peek(key)
 
+    def scan(self, key: bytes) -> Value | None:
+        """The same as `peek` for one of many keys: a value that is on disk is read, and does not stay in memory."""
+        content = self.find(key)
+        return self.database.scan(key) if isinstance(content, Cold) else content
+
     def _live(self, key: bytes, value: Value) -> Value | None:
         """A value as it is now, after what has expired."""
         database = self.database

@@ -5,12 +5,13 @@ comes near. The letters are a file format.
 """
 
 from io import BytesIO
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from makoredis.data.deadlines import Deadlines
 from makoredis.data.encoding_stream import decode_stream, encode_stream
+from makoredis.data.keyspace import Cold, Content
 from makoredis.data.rdb.module import read_module, write_module
 from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import Writer
@@ -18,6 +19,7 @@ from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Strea
 from makoredis.data.values.module import BYTES_PER_ELEMENT
 
 _STRING, _CHANGED_STRING = b"sr"
+_STORED_ELEMENT_BYTES: Final = 32
 
 _pack = msgspec.msgpack.Encoder().encode
 _unpack_list = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -61,10 +63,12 @@ def encode_apart(value: Value) -> tuple[int, bytes]:
     return encoded[0], encoded[1:]
 
 
-def weight(value: Value | None) -> int:
+def weight(value: Content | None) -> int:
     """How many elements a collection has; a string counts for as many as take as long to copy."""
     if value is None:
         return 0
+    if isinstance(value, Cold):
+        return value.size // _STORED_ELEMENT_BYTES
     return len(value) // BYTES_PER_ELEMENT if isinstance(value, bytes | bytearray) else len(value)
 
 

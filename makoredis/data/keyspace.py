@@ -74,7 +74,10 @@ class ColdSource(Protocol):
     """Where the values of a database's markers are."""
 
     def load(self, key: bytes, marker: Cold) -> Value:
-        """Raises: Unreadable."""
+        """For a value that comes back into memory. Raises: Unreadable."""
+
+    def scan(self, key: bytes, marker: Cold) -> Value:
+        """For one that does not. Raises: Unreadable."""
 
 
 Content = Value | Cold
@@ -214,6 +217,14 @@ class Database:
         value = self.cold.load(key, marker)
         self.put(key, value)
         return value
+
+    def scan(self, key: bytes) -> Value | None:
+        """The same for a job that goes over many keys: a value that is on disk stays there, and this is a copy."""
+        content = self.stored(key)
+        if isinstance(content, Cold):
+            assert self.cold is not None
+            return self.cold.scan(key, content)
+        return content
 
     def stored(self, key: bytes) -> Content | None:
         """The same without reading the disk."""

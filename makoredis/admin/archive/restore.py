@@ -1,7 +1,7 @@
 """`makoctl restore --at`: writes the state of one moment into a cluster.
 
 The cluster is changed only when everything is downloaded, verified and replayed. Until then the RESTORE requests wait
-in a temporary file, so that memory is needed for one shard at a time.
+in a temporary file, so that memory is needed for a few keys at a time.
 """
 
 import argparse
@@ -13,9 +13,10 @@ from contextlib import ExitStack, closing
 from makoredis.admin.archive.archive import Archive
 from makoredis.admin.archive.format import FullBackup, Manifest
 from makoredis.admin.archive.moments import LATEST, moment_text
-from makoredis.admin.archive.replay import Replay, Spool
+from makoredis.admin.archive.replay import Replay
 from makoredis.admin.archive.sealing import Damaged
 from makoredis.admin.common.progress import Progress
+from makoredis.admin.common.spool import Spool
 from makoredis.admin.common.wire import Address, Failed, Words
 from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.loader.load import ending_with
@@ -91,8 +92,9 @@ def _prepare(
         shards = replay.shards()
         phases.begin(f"replaying up to {moment_text(ts)}", spool.size)
         for shard in shards:
-            for request in restoring.requests(restoring.select(replay.keyspace(shard), ts // 1000)):
-                spool.add(("requests", 0), wire_encode(request))
+            for space in replay.pieces(shard):
+                for request in restoring.requests(restoring.select(space, ts // 1000)):
+                    spool.add(("requests", 0), wire_encode(request))
         definitions, settings = replay.definitions()  # this reads the spool, so all of that is written by now
     except Damaged as damage:
         advice = "`makoctl archive-status --verify` lists all damage and what can still be restored"

@@ -3,5 +3,6 @@
 * `wire`, `tls_options`: a connection to a running server
 * `arguments`: durations, sizes, times and places on a command line
 * `new_file`: replaces a file only with a complete one
+* `spool`: lists in a temporary file
 * `progress`: a progress bar
 """

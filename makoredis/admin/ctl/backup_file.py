@@ -1,24 +1,25 @@
-"""Reads a backup file back into one keyspace. `makoredis.cluster.state.backup` describes the file.
+"""Reads a backup file back, a few keys at a time. `makoredis.cluster.state.backup` describes the file.
 
 Nothing of a file is used before its checksum is verified.
 """
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from io import SEEK_END
+from itertools import islice
 from typing import BinaryIO
 from zlib import crc32
 
 import msgspec
 
+from makoredis.admin.loader.replay import ShardReplay
 from makoredis.base.levels import LEVEL_MAX
 from makoredis.base.record import wire_decoder
-from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead, ShardPart
+from makoredis.cluster.state.backup import FORMAT_VERSION, MAGIC, NUMBER, BackupHead
 from makoredis.cluster.state.frames import FrameKind, read_frames
-from makoredis.cluster.state.loading import ShardLoader
 from makoredis.data.keyspace import Keyspace
-from makoredis.storage.state import Row, decode_row
+from makoredis.storage.state import decode_row
 from makoredis.txn.entries import decode_payload
-from makoredis.txn.state.replica import Replica
 from makoredis.txn.watermark.tracker import Knowledge
 from makoredis.upgrade import format2
 
@@ -32,26 +33,12 @@ class NotABackup(Exception):
     """Why a file cannot be used."""
 
 
-class _ShardReader:
-    """One shard's part. Its entries wait until all parts are read, because other shards decide which are void."""
+class _Run:
+    """Consecutive frames of one kind."""
 
-    def __init__(self, part: ShardPart, databases: int) -> None:
-        self._loader = ShardLoader(part.shard, Keyspace(databases), part.blob)
-        self._entries: list[tuple[int, bytes]] = []
-
-    def put(self, row: Row) -> None:
-        self._loader.put(row)
-
-    def take(self, index: int, payload: bytes) -> None:
-        self._entries.append((index, payload))
-
-    def replica(self, knowledge: Knowledge) -> Replica:
-        """The replica at the end of this part of the log. `knowledge` learns how its epochs ended."""
-        replica = self._loader.replica(knowledge)
-        for index, payload in self._entries:
-            replica.take(index, decode_payload(payload), knowledge)
-        self._entries = []
-        return replica
+    def __init__(self, offset: int = 0) -> None:
+        self.offset = offset
+        self.count = 0
 
 
 class BackupFile:
@@ -60,48 +47,66 @@ class BackupFile:
     def __init__(self, file: BinaryIO) -> None:
         """Reads all of it once. Raises: NotABackup."""
         self._file = file
+        self._runs: dict[tuple[int | None, int], _Run] = {}
+        """By shard and kind. Formats 1 and 2 have frames before the first shard."""
         self.head = self._check()
 
-    def load(self) -> Keyspace:
-        """The keyspace as of the moment of the backup."""
+    def definitions(self) -> Keyspace:
+        """The function libraries and the catalog. In formats 1 and 2 it has the keys of group 0 too."""
         head = self.head
         space = Keyspace(head.databases)
         space.libraries.update(head.libraries)
         space.catalog.update(head.catalog)
-        readers = {part.shard: _ShardReader(part, head.databases) for part in head.shards}
-        into: format2.Replay | _ShardReader
-        into = format2.Replay(space, head.checkpoint_index, format2.decode_blob(head.blob))
-        for kind, body in self._bodies():
-            if kind == FrameKind.SHARD:
-                into = readers[NUMBER.unpack(body)[0]]
-            elif kind == FrameKind.ROW:
-                into.put(decode_row(body))
-            elif kind == FrameKind.ENTRY:
-                into.take(NUMBER.unpack_from(body)[0], body[NUMBER.size :])
-        knowledge = Knowledge(list(readers))
-        knowledge.learn(head.facts)
-        for replica in [reader.replica(knowledge) for reader in readers.values()]:
-            replica.advance_to(head.ts, knowledge)
-            _copy_keys(replica.space, space)
+        replay = format2.Replay(space, head.checkpoint_index, format2.decode_blob(head.blob))
+        for body in self._read(None, FrameKind.ROW):
+            replay.put(decode_row(body))
+        for body in self._read(None, FrameKind.ENTRY):
+            replay.take(NUMBER.unpack_from(body)[0], body[NUMBER.size :])
         return space
 
-    def _check(self) -> BackupHead:
-        head: BackupHead | None = None
-        for kind, body in self._bodies():
-            if head is None:
-                head = decoded_head(kind, body, self._damaged)
-        if head is None:
-            raise self._damaged("the header is missing")
-        return head
+    def pieces(self) -> Iterator[Keyspace]:
+        """All keys as of the moment of the backup, a few at a time. Raises: NotABackup, OSError."""
+        head = self.head
+        yield self.definitions()
+        knowledge = Knowledge([part.shard for part in head.shards])
+        knowledge.learn(head.facts)
+        replays = {
+            part.shard: ShardReplay(part.shard, part.blob, head.databases, knowledge, head.ts) for part in head.shards
+        }
+        for shard in replays:  # other shards' logs decide which transactions are void
+            for payload in self._payloads(shard):
+                knowledge.learn(decode_payload(payload).facts)
+        for shard, replay in replays.items():
+            yield from replay.pieces(map(decode_row, self._read(shard, FrameKind.ROW)), partial(self._payloads, shard))
 
-    def _bodies(self) -> Iterator[tuple[int, bytes]]:
-        """All frames from the start. Raises: NotABackup at the latest behind the last one."""
-        file = self._file
+    def _payloads(self, shard: int) -> Iterator[bytes]:
+        return (body[NUMBER.size :] for body in self._read(shard, FrameKind.ENTRY))
+
+    def _read(self, shard: int | None, kind: int) -> Iterator[bytes]:
+        """One run at a time: they share the file's position."""
+        run = self._runs.get((shard, kind), _Run())
+        self._file.seek(run.offset)
+        for _, body in islice(read_frames(self._file, self._damaged, bytes_max=FRAME_BYTES_MAX), run.count):
+            yield body
+
+    def _check(self) -> BackupHead:
+        file, head, shard = self._file, None, None
         size = file.seek(0, SEEK_END)
         file.seek(0)
         if file.read(len(MAGIC)) != MAGIC:
             raise NotABackup("this is not a makoredis backup")
-        return read_frames(file, self._damaged, crc32(MAGIC), min(size, FRAME_BYTES_MAX))
+        offset = file.tell()
+        for kind, body in read_frames(file, self._damaged, crc32(MAGIC), min(size, FRAME_BYTES_MAX)):
+            if head is None:
+                head = decoded_head(kind, body, self._damaged)
+            elif kind == FrameKind.SHARD:
+                shard = int.from_bytes(body)
+            else:
+                self._runs.setdefault((shard, kind), _Run(offset)).count += 1
+            offset = file.tell()
+        if head is None:
+            raise self._damaged("the header is missing")
+        return head
 
     def _damaged(self, what: str) -> NotABackup:
         return NotABackup(f"the backup is damaged: {what} (at byte {self._file.tell():,})")
@@ -124,12 +129,3 @@ def decoded_head(kind: int, body: bytes, damaged: Callable[[str], NotABackup]) -
             f"this one supports up to level {LEVEL_MAX}"
         )
     return head
-
-
-def _copy_keys(source: Keyspace, target: Keyspace) -> None:
-    for mine, theirs in zip(source.by_id, target.by_id):
-        for key in list(mine.keys()):
-            value = mine.get(key)
-            if value is not None:
-                theirs.put(key, value)
-                theirs.set_deadline(key, mine.expires.get(key, 0))

@@ -1,13 +1,14 @@
 """`makoctl backup FILE` and `makoctl restore FILE`: the whole keyspace as of one moment, to a file and back.
 
 A backup is read through one node while the cluster goes on, and has at least everything that was acknowledged when it
-began. The restore is in `makoredis.admin.loader`; it needs as much memory here as the data.
+began. The restore is in `makoredis.admin.loader`; it reads the file once to check the target, and again to write.
 """
 
 import os
 import sys
 import time
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from threading import Timer
 from typing import Any
@@ -24,8 +25,8 @@ from makoredis.admin.common.wire import (
 from makoredis.admin.ctl.backup_file import BackupFile, NotABackup
 from makoredis.admin.loader.load import ending_with
 from makoredis.admin.loader.restore import NOTHING_RESTORED, Restore, Wanted, outcome_text
+from makoredis.admin.loader.target import Request
 from makoredis.cluster.state.backup import BackupHead
-from makoredis.data.keyspace import Keyspace
 
 RETRY_SECONDS = 0.2
 NOTICE_SECONDS = 4.0
@@ -127,9 +128,9 @@ def _download(wire: Wire, file: Any) -> None:
 
 def check(path: Path) -> Outcome:
     """Reads a backup to its end, and says what it is of. Raises: Failed, OSError."""
-    with path.open("rb") as file:
-        head, space = _load(path, file)
-    keys = sum(database.size for database in space.by_id)
+    with path.open("rb") as file, _reading(path):
+        backup = BackupFile(file)
+        head, keys = backup.head, sum(database.size for space in backup.pieces() for database in space.by_id)
     text = f"{path}: {_described(head)}, {keys:,} keys, is intact"
     return {"file": str(path), "keys": keys, **_facts(head), "text": text}
 
@@ -137,23 +138,29 @@ def check(path: Path) -> Outcome:
 def restore(address: Address, path: Path, wanted: Wanted) -> Outcome:
     """Raises: Failed."""
     with ExitStack() as stack:
-        with ending_with(NOTHING_RESTORED):
-            with path.open("rb") as file:
-                head, space = _load(path, file)
-            restoring = stack.enter_context(closing(Restore(address, wanted)))
-            entries = restoring.select(space, _moment_ms(head))
-            restoring.check(space, head.settings)
-        restoring.write(restoring.requests(entries))
+        with ending_with(NOTHING_RESTORED), _reading(path):
+            backup = BackupFile(stack.enter_context(path.open("rb")))
+            head, restoring = backup.head, stack.enter_context(closing(Restore(address, wanted)))
+            for space in backup.pieces():
+                restoring.select(space, _moment_ms(head))
+            restoring.check(backup.definitions(), head.settings)
+        restoring.write(_requests(path, backup, restoring))
     counts = restoring.outcome()
     text = f"{counts['keys']:,} keys and {counts['libraries']:,} function libraries restored: {_described(head)}"
     text += f", with {counts['users']:,} users and {counts['parameters']:,} parameters" if head.settings else ""
     return {"file": str(path), **counts, **_facts(head), "text": outcome_text(counts, text)}
 
 
-def _load(path: Path, file: Any) -> tuple[BackupHead, Keyspace]:
+def _requests(path: Path, backup: BackupFile, restoring: Restore) -> Iterator[Request]:
+    with _reading(path):
+        for space in backup.pieces():
+            yield from restoring.requests(restoring.select_again(space, _moment_ms(backup.head)))
+
+
+@contextmanager
+def _reading(path: Path) -> Iterator[None]:
     try:
-        backup = BackupFile(file)
-        return backup.head, backup.load()
+        yield
     except NotABackup as error:
         raise Failed(f"{path}: {error}") from None
 

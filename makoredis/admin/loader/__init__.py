@@ -6,5 +6,6 @@ A load reads its keys twice. The first pass proves that the target will take the
 * `requests`: the commands that create a key
 * `sizes`, `capacity`: what the keys will take, and whether the nodes have it
 * `load`: the two passes
+* `replay`: a backup's keys, a few at a time
 * `selection`, `settings`, `restore`: what a restore adds to a load
 """

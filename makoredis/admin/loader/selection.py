@@ -26,10 +26,13 @@ class Selection:
         self._matchers = [matcher(pattern) for pattern in patterns]
         self._databases = databases
         self._extension_ms = extension_ms
+        self._now_ms = 0
+        """Of the first `take`, so that a second reading selects the same keys."""
 
     def take(self, space: Keyspace, moment_ms: int) -> list[Entry]:
         """The selected keys of a keyspace as of a moment. Deadlines of fields are changed in place."""
-        return list(self._entries(space, moment_ms, time.time_ns() // 1_000_000))
+        self._now_ms = self._now_ms or time.time_ns() // 1_000_000
+        return list(self._entries(space, moment_ms, self._now_ms))
 
     def _entries(self, space: Keyspace, moment_ms: int, now_ms: int) -> Iterator[Entry]:
         def new(deadline_ms: int) -> int:

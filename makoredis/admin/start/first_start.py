@@ -90,7 +90,7 @@ def load_redis_files(config: Config, settings: NodeSettings, progress: Callable[
             source = files.append_directory if files.append_directory.is_dir() else files.single_append_file
         progress(f"loading {source}")
         try:
-            text = _load(config, settings, parts_of(files) if is_append_only else [source], is_append_only)
+            text = _load_within_limit(config, settings, parts_of(files) if is_append_only else [source], is_append_only)
         except (Failed, Refused, OSError) as error:
             raise NotLoaded(f"cannot load {source}: {error}. To start without it, move it away") from None
         progress(f"loaded {text} from {source} into {data}")
@@ -111,7 +111,19 @@ def _report_unknown(files: RedisFiles, data: Path, *, is_append_only: bool) -> N
         console.log("warning", f"not loaded, because this is not the first start: {', '.join(unknown)}; {advice}")
 
 
-def _load(config: Config, settings: NodeSettings, paths: list[Path], is_append_only: bool) -> str:
+def _load_within_limit(config: Config, settings: NodeSettings, paths: list[Path], is_append_only: bool) -> str:
+    """Within `maxmemory` if values may be cold. As in Redis, data that does not fit is loaded all the same."""
+    if config.data.cold_values and config.durability != "memory":
+        try:
+            return _load(config, settings, paths, is_append_only, config.table["maxmemory"])
+        except (Failed, Refused) as error:
+            if "maxmemory" not in str(error):
+                raise
+            console.log("warning", "the data does not fit into maxmemory, even with cold values; loading all of it")
+    return _load(config, settings, paths, is_append_only, None)
+
+
+def _load(config: Config, settings: NodeSettings, paths: list[Path], is_append_only: bool, limit: str | None) -> str:
     """Returns what was loaded. Raises: Failed, Refused, OSError, Fatal."""
     data = Path(config.directory)
     staging = data / STAGING
@@ -123,7 +135,7 @@ def _load(config: Config, settings: NodeSettings, paths: list[Path], is_append_o
         directory.begin_initialising(identity)
         staging.mkdir(mode=0o700)
         try:
-            with _private_server(config, staging) as address:
+            with _private_server(config, staging, limit) as address:
                 if is_append_only:
                     text = _replay(config, address, paths)
                 else:
@@ -183,15 +195,19 @@ def _locked(folder: Path) -> Iterator[int]:
 
 
 @contextmanager
-def _private_server(config: Config, staging: Path) -> Iterator[Address]:
-    """A server without a log, limits, users or renamed commands. It has saved its data when the block ends normally.
+def _private_server(config: Config, staging: Path, limit: str | None) -> Iterator[Address]:
+    """A server without users or renamed commands. It has saved its data when the block ends normally.
 
+    Args:
+        limit: its `maxmemory`, with cold values; None: it keeps all values in memory, and needs no log.
     Raises: Failed, OSError.
     """
     password, address_file, log = secrets.token_hex(), staging / "address", staging / "log"
     parameters = {name: config.table[name] for name in PARAMETERS if name.startswith(_OF_DATA)}
     parameters |= {"save": "", "requirepass": password}
     parameters |= dict.fromkeys(("proto-max-bulk-len", "client-query-buffer-limit"), str(UNLIMITED))
+    if limit is not None:
+        parameters |= {"appendonly": "yes", "cold-values": "yes", "maxmemory": limit}
     (staging / "redis.conf").write_bytes(b"\n".join(directive_line(*each) for each in parameters.items()))
     environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     paths = [str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH")]

@@ -108,6 +108,14 @@ class ColdRows:
         self.note_loaded(key, value, seconds)
         return value
 
+    def scan(self, key: bytes, marker: Cold) -> Value:
+        """For the loop. Raises: Unreadable."""
+        started = perf_counter()
+        value = self.read(key, marker)
+        self._reads.count += 1
+        self._reads.seconds += perf_counter() - started
+        return value
+
     def note_loaded(self, key: bytes, value: Value, seconds: float) -> None:
         reads = self._reads
         reads.count += 1

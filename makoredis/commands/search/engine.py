@@ -64,7 +64,8 @@ class _Kept:
             if not self._next:
                 self._next, self._noted = [*reversed(self._noted)], {}
             key = self._next.pop()
-            value = access.peek(key)
+            content = access.find(key)
+            value = access.scan(key) if content is not None and kind_of(content) is kind else None
             try:
                 document = self._read_document(key, value) if type(value) is kind else None
             except Unfit as error:
@@ -165,7 +166,7 @@ class SearchEngine:
             read, databases = texts_reader(definition), self.space.databases
 
             def texts_of(key: bytes, number: int) -> Sequence[str]:
-                return read(databases[0].get(key), number)
+                return read(databases[0].scan(key), number)
 
             kept = _Kept(definition, SearchIndex(definition, column_of, texts_of))
             kept.note(self._keys(access, definition))

@@ -39,7 +39,7 @@ def payload_reader(access: Access, definition: Definition) -> Callable[[bytes], 
     """What reads the payload of a key's document; only hashes have one."""
 
     def read(key: bytes) -> bytes:
-        value = access.peek(key)
+        value = access.scan(key)
         return (value.get(definition.payload_field) or b"") if isinstance(value, Hash) else b""
 
     return read

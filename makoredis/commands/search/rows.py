@@ -1,5 +1,6 @@
 """Reads of documents what an aggregation needs of them: a column for each property."""
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from makoredis.commands.json.path import parse_query
@@ -82,10 +83,10 @@ class Reader:
         known = texts_of(self._index, self._index.numbers[attribute.name])
         return list(map(known.__getitem__, places.tolist()))
 
-    def _values(self, places: "Places") -> list[Any]:
+    def _values(self, places: "Places") -> Iterator[Any]:
         """None for those that have expired by now."""
-        peek, keys = self._access.peek, self._index.keys
-        return [peek(keys[place]) for place in places.tolist()]
+        scan, keys = self._access.scan, self._index.keys
+        return (scan(keys[place]) for place in places.tolist())
 
     def _of_json(self, source: Source, places: "Places") -> list[Value]:
         """The first value of a path, or all of them as a text that `with_arrays` reads."""
@@ -93,7 +94,7 @@ class Reader:
             keys = self._index.keys
             return [keys[place] if source.path == _KEY else MISSING for place in places.tolist()]
         query = parse_query(source.path.decode(errors="surrogateescape"))
-        found = [query.values(value) for value in self._values(places)]
+        found = map(query.values, self._values(places))
         if self._has_arrays:
             return [encode(each) if each else MISSING for each in found]
         return [json_value(each[0]) if each else MISSING for each in found]

@@ -192,7 +192,7 @@ class Waiters:
 
     def _present(self, waiter: Waiter) -> list[Name]:
         databases = self.participant.space.databases
-        return [name for name in waiter.names if databases[name[0]].get(name[1]) is not None]
+        return [name for name in waiter.names if databases[name[0]].stored(name[1]) is not None]
 
     def _wake(self, waiter: Waiter, key: bytes | None = None) -> Gate:
         self.send(waiter.node, WakeWaiter(self.participant.shard, *waiter.origin, key))

@@ -25,7 +25,7 @@ from makoredis.base.ids import ShardId
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.cold_rows import SHORT_BYTES_MAX, ColdRows
 from makoredis.commands.table import COMPARISONS
-from makoredis.data.effects import REPLACES_VALUE, Effect, MoveValue
+from makoredis.data.effects import REPLACES_VALUE, Effect, MoveValue, SetDeadline
 from makoredis.data.keyspace import Cold, Database, Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.data.values import Value
@@ -56,9 +56,16 @@ SLOW_PERIOD_SECONDS_MAX = 60.0
 
 _WITHOUT_VALUE = frozenset((
     "DEL", "UNLINK", "EXISTS", "TYPE", "TOUCH", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "WATCH", "MSET", "SETEX",
-    "PSETEX", "SETNX", "MSETNX", "OBJECT|IDLETIME", "OBJECT|FREQ",
+    "PSETEX", "SETNX", "MSETNX", "OBJECT|IDLETIME", "OBJECT|FREQ", "OBJECT|REFCOUNT", "EXPIRE", "PEXPIRE", "EXPIREAT",
+    "PEXPIREAT", "PERSIST", "RESTORE", "MSETEX",
 ))  # fmt: skip
+_DESTINATION_AT = {"RENAME": 2, "RENAMENX": 2, "COPY": 2, "BITOP": 2} | dict.fromkeys((
+    "SUNIONSTORE", "SINTERSTORE", "SDIFFSTORE", "ZUNIONSTORE", "ZINTERSTORE", "ZDIFFSTORE", "ZRANGESTORE",
+    "GEOSEARCHSTORE",
+), 1)  # fmt: skip
+"""The word that names a key which is only overwritten."""
 _SET_READS = COMPARISONS | {b"GET"}
+_NEEDS_NO_VALUE = frozenset((*REPLACES_VALUE, SetDeadline))
 
 Job = Callable[[], Callable[[], None]]
 """Runs in a thread, and returns what the loop has to call."""
@@ -323,7 +330,7 @@ def _changed(space: Keyspace, effects: list[Effect]) -> Iterator[Place]:
     for effect in effects:
         if isinstance(effect, MoveValue):
             yield space.by_id[effect.source_db], effect.source
-        elif effect.key is not None and effect.db != SLOT_TABLE_DB and type(effect) not in REPLACES_VALUE:
+        elif effect.key is not None and effect.db != SLOT_TABLE_DB and type(effect) not in _NEEDS_NO_VALUE:
             yield space.by_id[effect.db], effect.key
 
 
@@ -332,4 +339,6 @@ def _names_read(request: Request) -> Iterator[Name]:
     for at, (route, argv) in enumerate(zip(request.routes, request.commands)):
         is_plain_set = route.name == "SET" and not any(word.upper() in _SET_READS for word in argv[3:])
         if not (is_plain_set or route.name in _WITHOUT_VALUE or route.kind in (MULTI, EXEC)):
-            yield from names_of(route, argv, request.context_at(at)[0])
+            place = _DESTINATION_AT.get(route.name, len(argv))
+            skipped = argv[place] if place < len(argv) and argv.count(argv[place]) == 1 else None
+            yield from (name for name in names_of(route, argv, request.context_at(at)[0]) if name[1] != skipped)

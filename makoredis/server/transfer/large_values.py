@@ -7,14 +7,12 @@ from collections.abc import Iterator
 
 from makoredis.cluster.shards import Shards
 from makoredis.data.encoding import weight
-from makoredis.data.keyspace import Cold
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
 
 WEIGHT_MIN = 8192
 """Elements of a value that takes DUMP some milliseconds."""
-_ELEMENT_BYTES = 32
 
 
 class LargeValue:
@@ -22,7 +20,7 @@ class LargeValue:
 
     def __init__(self, shards: Shards, local: Local, number: int, key: bytes) -> None:
         database = local.space.databases[number]
-        value = database.get(key)
+        value = database.scan(key)
         assert value is not None
         self.deadline_ms = database.expires.get(key, 0)
         self.form, pieces = value_pieces(value, local.space)
@@ -48,7 +46,7 @@ def holder(shards: Shards, number: int, key: bytes) -> Local | None:
     shard = shards.slots.shard_of(key)
     local = shards.snapshot.local.get(shard)
     content = None if local is None else local.space.databases[number].stored(key)
-    if local is None or (content.size // _ELEMENT_BYTES if isinstance(content, Cold) else weight(content)) < WEIGHT_MIN:
+    if local is None or weight(content) < WEIGHT_MIN:
         return None
     is_usable = shards.holds(shard) and local.is_whole and not local.stragglers()
     return local if is_usable and shards.slots.claims(shard, local.space, key) else None

@@ -151,7 +151,7 @@ class WriteTimes:
             if is_written or before.of(each, key) > ts:
                 return False
             database = space.by_id[each]
-            is_there = database.get(key) is not None and not (each == db and database.is_expired(key, swapped_ms))
+            is_there = database.stored(key) is not None and not (each == db and database.is_expired(key, swapped_ms))
             if is_there if both else database.is_expired(key, now_ms):
                 return False
         return True

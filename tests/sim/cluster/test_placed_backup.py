@@ -46,8 +46,8 @@ def placed(**settings: Any) -> World:
 
 
 def values(file: BackupFile) -> set[int]:
-    database = file.load().by_id[0]
-    return {int(database.get(key.encode())) for key in KEYS}
+    found = {key: space.by_id[0].get(key) for space in file.pieces() for key in space.by_id[0].keys()}  # noqa: SIM118
+    return {int(found[key.encode()]) for key in KEYS}
 
 
 def holds_nothing(world: World) -> bool:

@@ -1,6 +1,7 @@
 """The parts of continuous backup that need no cluster."""
 
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from typing import Any
 from zlib import crc32
@@ -195,7 +196,7 @@ def test_a_replay_leaves_out_what_is_void_later_or_of_a_removed_shard(tmp_path: 
     with closing(Spool()) as spool:
         replay = Replay(spool, 20, lambda size: None)
         replay.download(archive, manifest, full)
-        keys = {shard: list(replay.keyspace(shard).by_id[0].keys()) for shard in replay.shards()}
+        keys = {each: [*chain(*(space.by_id[0].keys() for space in replay.pieces(each)))] for each in replay.shards()}
     assert keys == {1: [b"final"], 2: [], 3: [b"added"]}
 
 

@@ -1,0 +1,167 @@
+"""From one shard's checkpoint and log to its keys as of one moment, a few keys at a time.
+
+An effect concerns one key, so keys can be replayed apart. Rows that the log leaves alone are passed on as they come.
+The others, and the effects, are partitioned by a hash of the key into a temporary file, as in a Grace hash join. Keys
+that `MoveValue` connects share a partition, and every partition gets the effects on whole databases.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from heapq import merge
+from itertools import chain
+from zlib import crc32
+
+from makoredis.admin.common.spool import Spool
+from makoredis.base.record import changed, wire_decoder, wire_encode
+from makoredis.cluster.state.loading import ShardLoader
+from makoredis.data.effects import Effect, MoveValue
+from makoredis.data.keyspace import Keyspace
+from makoredis.storage.state import NEXT_PART, Row, decode_row
+from makoredis.txn.entries import TransactionRecord, decode_payload
+from makoredis.txn.state.checkpoint import decode_checkpoint, tell_known
+from makoredis.txn.state.rows import apply_unless_included
+from makoredis.txn.watermark.tracker import Knowledge
+
+PIECE_BYTES = 2 << 20
+"""Of the rows and effects behind one keyspace, unless a key or a partition has more."""
+ROW_BYTES = 100
+"""What a key costs in memory beside its name and its value."""
+PARTITIONS = 4096
+_FILTER_BYTES = 1 << 22
+
+Step = tuple[int, int, Effect]
+"""An effect's place in the log, its timestamp, and the effect."""
+_decode_step: Callable[[bytes], Step] = wire_decoder(Step)
+
+
+def valid_records(
+    records: Iterable[TransactionRecord], payloads: Iterable[bytes], ts: int, knowledge: Knowledge
+) -> Iterator[TransactionRecord]:
+    """Those up to a timestamp that are not void, of some records and then of a log."""
+    for record in chain(records, (each for payload in payloads for each in decode_payload(payload).transactions)):
+        if record.ts <= ts and not (record.cross and knowledge.any_broken(record.cross.dependencies)):
+            yield record
+
+
+class ShardReplay:
+    """Of one shard and one moment."""
+
+    def __init__(self, shard: int, blob: bytes, databases: int, knowledge: Knowledge, ts: int, after_ts: int = -1):
+        """Adds to `knowledge` what the checkpoint knows.
+
+        Args:
+            after_ts: transactions up to this timestamp are left out.
+        """
+        self._shard, self._databases, self._knowledge = shard, databases, knowledge
+        self._ts, self._after_ts = ts, after_ts
+        self._blob, self._undecided = b"", list[TransactionRecord]()
+        if blob:
+            saved = decode_checkpoint(blob)
+            tell_known(saved, knowledge)
+            self._undecided = [record for _, record in saved.undecided]
+            self._blob = wire_encode(changed(saved, undecided=[], requests=[], committed=[], gone=[]))
+        self._moved: dict[bytes, bytes] = {}
+        """A union-find forest of the keys that moves connect."""
+
+    def pieces(self, rows: Iterable[Row], payloads: Callable[[], Iterable[bytes]]) -> Iterator[Keyspace]:
+        """Each key is in one of them. The log is read twice, before the rows.
+
+        Raises: OSError, of the temporary file.
+        """
+        is_changed, on_databases = self._survey(self._steps(payloads()))
+        sizes = Counter[int]()
+        with closing(Spool()) as spool:
+
+            def put_aside(name: str, key: bytes, encoded: bytes) -> None:
+                number = crc32(self._root(key)) % PARTITIONS
+                spool.add((name, number), encoded)
+                sizes[number] += ROW_BYTES + len(encoded)
+
+            def unchanged() -> Iterator[Row]:
+                for row in rows:
+                    if is_changed[crc32(row[2]) % _FILTER_BYTES]:
+                        put_aside("rows", row[2], wire_encode(row))
+                    else:
+                        yield row
+
+            def items(name: str, number: int) -> Iterator[bytes]:
+                return chain.from_iterable(spool.blocks((name, number)))
+
+            for step in self._steps(payloads()):
+                if step[2].key is not None:
+                    put_aside("log", step[2].key, wire_encode(step))
+            for some in _runs(unchanged()):
+                yield self._replayed(some, on_databases)
+            for numbers in _groups(sizes):
+                logs = [map(_decode_step, items("log", number)) for number in numbers]
+                changed_rows = (decode_row(item) for number in numbers for item in items("rows", number))
+                yield self._replayed(changed_rows, merge(on_databases, *logs))
+
+    def _steps(self, payloads: Iterable[bytes]) -> Iterator[Step]:
+        records = valid_records(self._undecided, payloads, self._ts, self._knowledge)
+        effects = ((each.ts, effect) for each in records if each.ts > self._after_ts for effect in each.effects)
+        return ((number, ts, effect) for number, (ts, effect) in enumerate(effects))
+
+    def _survey(self, steps: Iterable[Step]) -> tuple[bytearray, list[Step]]:
+        """Returns a filter of the changed keys' hashes, and the effects on whole databases."""
+        is_changed, on_databases = bytearray(_FILTER_BYTES), list[Step]()
+        for step in steps:
+            effect = step[2]
+            if effect.key is None:
+                on_databases.append(step)
+                continue
+            is_changed[crc32(effect.key) % _FILTER_BYTES] = True
+            if isinstance(effect, MoveValue):
+                is_changed[crc32(effect.source) % _FILTER_BYTES] = True
+                if (source := self._root(effect.source)) != (root := self._root(effect.key)):
+                    self._moved[source] = root
+        return is_changed, on_databases
+
+    def _root(self, key: bytes) -> bytes:
+        moved = self._moved
+        while (parent := moved.get(key)) is not None:
+            moved[key] = moved.get(parent, parent)
+            key = parent
+        return key
+
+    def _replayed(self, rows: Iterable[Row], steps: Iterable[Step]) -> Keyspace:
+        loader = ShardLoader(self._shard, Keyspace(self._databases), self._blob)
+        for row in rows:
+            loader.put(row)
+        replica = loader.replica(self._knowledge)
+        for _, ts, effect in steps:
+            if ts > replica.rows_ts:
+                effect.apply(replica.space)
+            else:
+                apply_unless_included(replica.space, effect, ts, replica.rows, replica.rows_ts)
+        return replica.space
+
+
+def _runs(rows: Iterator[Row]) -> Iterator[Iterator[Row]]:
+    """Runs of whole keys, each to be used up before the next one."""
+    row = next(rows, None)
+
+    def run() -> Iterator[Row]:
+        nonlocal row
+        size = 0
+        while row is not None and (size < PIECE_BYTES or row[5] == NEXT_PART):
+            yield row
+            size += ROW_BYTES + len(row[2]) + len(row[-1])
+            row = next(rows, None)
+
+    while row is not None:
+        yield run()
+
+
+def _groups(sizes: Counter[int]) -> Iterator[list[int]]:
+    """Partitions that are replayed together."""
+    numbers, total = list[int](), 0
+    for number, size in sorted(sizes.items()):
+        if numbers and total + size > PIECE_BYTES:
+            yield numbers
+            numbers, total = [], 0
+        numbers.append(number)
+        total += size
+    if numbers:
+        yield numbers
