@@ -55,7 +55,7 @@ def restore(access: Access, key: bytes, time_to_live: bytes, payload: bytes, *wo
         raise BAD_FORMAT from None
     db = access.database.id
     deadline_ms = ttl_ms if options.is_absolute or not ttl_ms else access.now_ms + ttl_ms
-    if deadline_ms and deadline_ms <= access.now_ms:
+    if deadline_ms and access.has_passed(deadline_ms):
         if exists:
             access.apply(Delete(db, key))
             access.notify(events.GENERIC, b"del", key)

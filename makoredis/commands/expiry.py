@@ -43,7 +43,7 @@ def _expire(
         return 0
     if chosen and not _is_allowed(chosen, access.deadline(key), deadline_ms):
         return 0
-    if deadline_ms <= access.now_ms:
+    if access.has_passed(deadline_ms):
         access.apply(Delete(access.database.id, key))
         access.notify(events.GENERIC, b"del", key)
     else:
@@ -88,7 +88,7 @@ def ttl(access: Access, key: bytes) -> int:
 @command("PTTL", "Returns the expiration time in milliseconds of a key.")
 def pttl(access: Access, key: bytes) -> int:
     deadline_ms = pexpiretime(access, key)
-    return deadline_ms - access.now_ms if deadline_ms >= 0 else deadline_ms
+    return max(0, deadline_ms - access.now_ms) if deadline_ms >= 0 else deadline_ms
 
 
 @command("EXPIRETIME", "Returns the expiration time of a key as a Unix timestamp.")

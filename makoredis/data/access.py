@@ -99,7 +99,7 @@ class Access:
             database.note_use_now(key, self.now_ms)
         if value is not None:
             expires = database.expires  # what `_live` does, without the call
-            if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms:
+            if len(expires) > 0 and expires.get(key, _NEVER) <= self.now_ms and not self.space.config.is_standby:
                 self.expire(key)
                 value = None
             elif type(value) is Hash and value.deadlines is not None:
@@ -128,7 +128,7 @@ class Access:
         if database.cold_count:
             content = database.stored(key)
             if isinstance(content, Cold):
-                if not database.is_expired(key, self.now_ms):
+                if not self.has_expired(key):
                     if is_use:
                         database.note_use_now(key, self.now_ms)
                     return content
@@ -143,10 +143,16 @@ class Access:
         content = self.find(key)
         return self.database.scan(key) if isinstance(content, Cold) else content
 
+    def has_passed(self, deadline_ms: int) -> bool:
+        """On a standby no deadline has."""
+        return deadline_ms <= self.now_ms and not self.space.config.is_standby
+
+    def has_expired(self, key: bytes) -> bool:
+        return self.database.is_expired(key, self.now_ms) and not self.space.config.is_standby
+
     def _live(self, key: bytes, value: Value) -> Value | None:
         """A value as it is now, after what has expired."""
-        database = self.database
-        if database.is_expired(key, self.now_ms):
+        if self.has_expired(key):
             self.expire(key)
             return None
         if type(value) is Hash:
@@ -159,7 +165,7 @@ class Access:
         A replica may not delete, and reads a copy until the leader's deletion arrives.
         """
         deadlines = value.deadlines
-        if deadlines is None or (deadlines.next() or self.now_ms + 1) > self.now_ms:
+        if deadlines is None or not self.has_passed(deadlines.next() or _NEVER):
             return value
         due = deadlines.due(self.now_ms, len(value.fields))
         if self.is_replica:

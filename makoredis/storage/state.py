@@ -23,7 +23,7 @@ Measured with a million rows of 16-byte keys and 64-byte values (2 cores, `tools
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, islice
 from typing import NamedTuple, cast
 from zlib import crc32
 
@@ -41,7 +41,7 @@ DELETE_ROWS = 4096
 """How many rows one batch of a sweep deletes."""
 
 TOMBSTONE_BYTES = 300
-"""About what it takes in memory to remember a tombstone until it is purged."""
+"""About what it takes in memory to remember a tombstone until it is purged, beside its key."""
 
 TOMBSTONE = 0
 """Type tag of a row that says a key is gone."""
@@ -210,7 +210,7 @@ class StateTable:
 
     def tombstone_bytes(self) -> int:
         """About how much memory the record of tombstones takes."""
-        return TOMBSTONE_BYTES * len(self._tombstones)
+        return _tombstone_bytes(self._tombstones)
 
     def restate(self, blob: bytes) -> Ops:
         """The checkpoint that is there with another blob, because rows are about to be newer than the old one says."""
@@ -413,7 +413,7 @@ class CheckpointWriter:
 
     def own_tombstone_bytes(self) -> int:
         """The memory for tombstones that the table does not know of yet: those of a new generation."""
-        return 0 if self._generation == self._table.checkpoint.generation else TOMBSTONE_BYTES * len(self.tombstones)
+        return 0 if self._generation == self._table.checkpoint.generation else _tombstone_bytes(self.tombstones)
 
     def open_batch(self) -> Ops:
         """The batch that is being filled; not to be changed."""
@@ -517,6 +517,12 @@ class CheckpointWriter:
             self._ops = []
             self._size = 0
             self._undo_counts.append(len(self._undo) if self._held is None else self._undo_before_held)
+
+
+def _tombstone_bytes(tombstones: dict[KeyId, Index]) -> int:
+    """Judged by a few names."""
+    lengths = [len(key) for _, _, key in islice(reversed(tombstones), 16)]
+    return len(tombstones) * (TOMBSTONE_BYTES + sum(lengths) // max(1, len(lengths)))
 
 
 def _cut(value: bytes) -> Iterator[bytes]:

@@ -21,6 +21,7 @@ from makoredis.data.effects import DeleteDefinition, DeleteLibrary, Effect
 from makoredis.data.keyspace import Keyspace
 from makoredis.server.settings.model import REQUIREPASS, Entries, decode_settings
 from makoredis.server.settings.replication import KEY as SETTINGS_KEY
+from makoredis.server.state.standby import STANDBY
 from makoredis.storage.state import decode_row
 from makoredis.txn.watermark.tracker import Knowledge
 
@@ -145,7 +146,7 @@ class Replay:
             apply_again(space, record.effects)
         logged = space.by_id[0].get(SETTINGS_KEY)
         entries = decode_settings(logged).entries if isinstance(logged, bytes) else self.head.settings
-        return space, {key: value for key, value in entries.items() if key != REQUIREPASS}
+        return space, {key: value for key, value in entries.items() if key not in (REQUIREPASS, STANDBY)}
 
     def _items(self, section: Section) -> Iterator[bytes]:
         for block in self._spool.blocks(section):

@@ -244,7 +244,7 @@ class ShardCheckpointer:
         state, capture = self.state(), self._capture
         size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
-        size += state.written.journals.memory_bytes()
+        size += state.written.journals.memory_bytes() + state.written.watched_bytes()
         if capture is not None:
             size += key_set_bytes(capture.changed.values()) + capture.memory_bytes()
         return size

@@ -241,6 +241,10 @@ class WriteTimes:
         """About what both generations take."""
         return self._young_bytes + self._old_bytes + (0 if self._exchange is None else self._exchange[2].memory_bytes())
 
+    def watched_bytes(self) -> int:
+        """The same for the watched keys, which have their own limit."""
+        return self._watched_bytes if len(self._watched) > 0 else 0
+
     def shrink_to(self, bytes_max: int) -> None:
         """Forgets generations, the older one first, until they take no more than this."""
         while self.memory_bytes() > bytes_max:
