@@ -1,6 +1,7 @@
 """A small S3 server on loopback with one bucket, which enforces the rules that real servers are known for."""
 
 import threading
+import time
 from base64 import b64encode
 from hashlib import md5
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -22,6 +23,10 @@ class SmallS3(ThreadingHTTPServer):
         """Or `unquoted`, `ignored`, `only If-None-Match`, `not implemented`."""
         self.is_full = False
         """Until something is deleted."""
+        self.takes_md5 = True
+        """Otherwise it is like a directory bucket: 501 for `Content-MD5`, and a CRC32 for a multi-object delete."""
+        self.written_at = None
+        """With a dictionary, it allows one write a second per key, as R2 does."""
         self.lock = threading.Lock()
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 
@@ -62,6 +67,11 @@ class Handler(BaseHTTPRequestHandler):
     def refusal(self, body):
         if self.headers["X-Amz-Security-Token"] != self.server.token:
             return error(400, "ExpiredToken")
+        if not self.server.takes_md5:
+            if self.headers["Content-MD5"]:
+                return error(501, "NotImplemented")
+            lacks_checksum = self.command == "POST" and not self.headers["x-amz-checksum-crc32"]
+            return error(400, "InvalidRequest") if lacks_checksum else None
         if any("checksum" in name.lower() for name in self.headers):
             return error(400, "InvalidArgument")
         if self.command != "GET" and self.headers["Content-MD5"] != b64encode(md5(body).digest()).decode():
@@ -79,6 +89,10 @@ class Handler(BaseHTTPRequestHandler):
         objects, mode, expected = self.server.objects, self.server.conditions, self.headers["If-Match"]
         if self.server.is_full:
             return error(403, "QuotaExceeded")
+        if (written_at := self.server.written_at) is not None:
+            if time.monotonic() < written_at.get(key, 0) + 1:
+                return error(429, "TooManyRequests")
+            written_at[key] = time.monotonic()
         if mode == "not implemented" and (expected or self.headers["If-None-Match"]):
             return error(501, "NotImplemented")
         if mode != "ignored" and self.headers["If-None-Match"] and key in objects:

@@ -1,13 +1,14 @@
 """Archives in buckets whose servers have rules of their own."""
 
+import json
 import os
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from makoredis.admin.archive.archive import Archive, open_store
 from makoredis.admin.archive.format import Manifest
-from makoredis.admin.archive.stores import Conflict
+from makoredis.admin.archive.stores import Conflict, Unavailable
 from tests.cluster.archiving import Archiver, ctl
 from tests.cluster.processes import Cluster, wait_for
 from tests.small_s3 import SmallS3
@@ -66,6 +67,53 @@ def test_a_server_without_conditional_writes_is_refused(bucket, node, conditions
     bucket.conditions = conditions
     assert "does not enforce conditional writes" in ctl("-p", node.port, "archive", PLACE, status=1)["error"]
     assert not bucket.objects
+
+
+def test_a_bucket_without_content_md5_and_with_one_write_a_second_per_key(tmp_path, bucket, node):
+    bucket.takes_md5, bucket.written_at = False, {}
+    with Archiver(tmp_path, PLACE).start(node) as archiver, node.client() as client:
+        client.set("paced", 1)
+        archiver.wait()
+        assert archiver.stop() == 0
+        assert "warning" not in archiver.output()
+        assert not [name for name in bucket.objects if "probe" in name]
+        assert archiver.restore(node, "latest")["keys"] == client.delete("paced") == 1
+        assert client.execute_command("MAKO", "ARCHIVE", "FORGET", PLACE) == 1
+
+
+def test_no_failure_of_a_source_of_credentials_ends_the_archiver(tmp_path, bucket, node):
+    """The process's credentials expire within boto3's margin, so it runs for every request."""
+
+    def credentials(**changes):
+        expiry = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
+        fields = {"Version": 1, "AccessKeyId": "id", "SecretAccessKey": "secret", "SessionToken": "first"}
+        return f"echo '{json.dumps(fields | {'Expiration': expiry} | changes)}'"
+
+    def use(script):
+        (tmp_path / "next").write_text(script)
+        (tmp_path / "next").replace(tmp_path / "process")
+
+    use(credentials())
+    (tmp_path / "credentials").write_text(f"[default]\ncredential_process = sh {tmp_path}/process\n")
+    store = open_store(PLACE)
+    expired = credentials(Expiration="2001-01-01T00:00:00Z")
+    for script in ("exit 1", "echo text", "echo []", r"printf '\377'", credentials(Expiration="soon"), expired):
+        use(credentials())
+        assert store.get("manifest") is None
+        use(script)
+        for _ in range(2):  # with the old client, and with a new one
+            with pytest.raises(Unavailable):
+                store.get("manifest")
+
+    use(credentials())
+    with Archiver(tmp_path, PLACE).start(node) as archiver, node.client() as client:
+        archiver.wait()
+        use("echo text")
+        wait_for(lambda: "JSONDecodeError" in archiver.output(), "the failure is reported")
+        use(credentials())
+        archiver.wait()
+        assert archiver.stop() == 0
+        assert client.execute_command("MAKO", "ARCHIVE", "FORGET", PLACE) == 1
 
 
 def test_a_renewed_token_and_a_full_bucket(tmp_path, bucket, node):

@@ -1,19 +1,32 @@
 """A store in an S3 bucket. boto3 takes the endpoint, the region and the credentials from its usual sources.
 
-Servers differ. All take `Content-MD5`, which a bucket with Object Lock and a multi-object delete demand, and older ones
-refuse the newer checksums. Conditional writes are probed: some servers ignore them, and some want the ETag unquoted.
+Servers differ, and the store adapts to their first refusal:
+
+* A bucket with Object Lock and a multi-object delete demand a checksum. Older servers take only `Content-MD5`, and S3's
+  directory buckets answer 501 to it.
+* Some allow one write a second per key.
+* Conditional writes are probed: some servers ignore them, and some want the ETag unquoted.
 """
 
 import secrets
+import time
 from base64 import b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from hashlib import md5
 from typing import Any
 
 import boto3
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError, ParamValidationError
+from botocore.exceptions import (
+    BotoCoreError,
+    ClientError,
+    CredentialRetrievalError,
+    HTTPClientError,
+    IncompleteReadError,
+)
+from botocore.exceptions import ConnectionError as BotoConnectionError
 
 from makoredis.admin.archive.stores import Conflict, Full, Misconfigured, Unavailable
 from makoredis.admin.common.wire import Failed
@@ -21,6 +34,8 @@ from makoredis.admin.common.wire import Failed
 CONNECT_SECONDS = 5
 READ_SECONDS = 10
 """Without any byte from the server."""
+KEY_WRITE_SECONDS = 1.05
+"""Between two writes of one key, on a server that has throttled a quicker one."""
 _RETRIED_CODES = ("RequestTimeout", "SlowDown", "ExpiredToken", "ConditionalRequestConflict", "OperationAborted")
 _FULL_CODES = ("QuotaExceeded", "InsufficientStorage", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded")
 _NO_ETAG = f'"{"0" * 32}"'
@@ -37,30 +52,80 @@ class S3Store:
         self._prefix = "".join(f"{part}/" for part in prefix.split("/") if part)
         self.location = f"s3://{self._bucket}/{self._prefix}".removesuffix("/")
         self._strips_quotes = False
-        try:
-            self._client: Any = _new_client()
-        except (BotoCoreError, ValueError) as error:
-            raise Failed(f"{self.location}: {error}") from None
+        self._sends_md5 = True
+        self._is_paced = False
+        self._written_at: dict[str, float] = {}
+        """The names that were written within `KEY_WRITE_SECONDS`."""
+        self._client: Any = None
 
     @contextmanager
     def _connected(self) -> Iterator[Any]:
         """A client. After a refusal the next one is new, because boto3 reads a credentials file only once."""
         try:
-            self._client = client = self._client or _new_client()
+            self._client = client = self._client or self._new_client()
             yield client
         except ClientError as error:
-            status, text = error.response["ResponseMetadata"]["HTTPStatusCode"], f"{self.location}: {error}"
+            status, text = _status(error), f"{self.location}: {error}"
             if status == 507 or _code(error) in _FULL_CODES:
                 raise Full(text) from None
             if status in (400, 401, 403):
                 self._client = None
             is_passing = (status >= 500 and status != 501) or status in (408, 429) or _code(error) in _RETRIED_CODES
             raise (Unavailable if is_passing else Misconfigured)(text) from None
-        except (NoCredentialsError, ParamValidationError) as error:
-            self._client = None
-            raise Misconfigured(f"{self.location}: {error}") from None
-        except (BotoCoreError, OSError) as error:
+        except (HTTPClientError, BotoConnectionError, IncompleteReadError, ConnectionError, TimeoutError) as error:
             raise Unavailable(f"{self.location}: {error}") from None
+        except Conflict:
+            raise
+        except Exception as error:  # noqa: BLE001 - boto3 passes on whatever a source of credentials raises
+            self._client = None
+            text = str(error) if isinstance(error, BotoCoreError) else f"{type(error).__name__}: {error}"
+            kind = Unavailable if isinstance(error, CredentialRetrievalError | OSError) else Misconfigured
+            raise kind(f"{self.location}: {text}") from None
+
+    def _new_client(self) -> Any:
+        config = Config(
+            connect_timeout=CONNECT_SECONDS,
+            read_timeout=READ_SECONDS,
+            retries={"total_max_attempts": 1},
+            request_checksum_calculation="when_required",
+            response_checksum_validation="when_required",  # objects have their own
+        )
+        client = boto3.session.Session().client("s3", config=config)
+        for operation in ("PutObject", "DeleteObjects"):
+            client.meta.events.register(f"before-sign.s3.{operation}", self._add_md5)
+        return client
+
+    def _add_md5(self, request: Any, **_: object) -> None:
+        """boto3 builds the body of DeleteObjects itself, and has no option for `Content-MD5` in place of its CRC32."""
+        if self._sends_md5:
+            for header in ("x-amz-checksum-crc32", "x-amz-sdk-checksum-algorithm", "Content-MD5"):
+                del request.headers[header]
+            request.headers["Content-MD5"] = _md5(request.body)
+
+    def _write(self, names: Sequence[str], send: Callable[[], Any]) -> Any:
+        """Sends a request that changes objects, and once more if the server has a rule that was not known yet."""
+        due = max((self._written_at.get(name, 0.0) for name in names), default=0.0) + KEY_WRITE_SECONDS
+        if self._is_paced:
+            time.sleep(max(0.0, due - time.monotonic()))
+        began = time.monotonic()
+        try:
+            return send()
+        except ClientError as error:
+            if (_status(error) == 429 or _code(error) == "SlowDown") and began < due and not self._is_paced:
+                self._is_paced = True
+                return self._write(names, send)
+            if _status(error) != 501 or not self._sends_md5:
+                raise
+            self._sends_md5 = False
+            try:
+                return self._write(names, send)
+            except ClientError as second:
+                self._sends_md5 = _status(second) in (400, 501)  # then the 501 was about something else
+                raise (error if self._sends_md5 else second) from None
+        finally:
+            now = time.monotonic()
+            recent = {name: at for name, at in self._written_at.copy().items() if at > now - KEY_WRITE_SECONDS}
+            self._written_at = recent | dict.fromkeys(names, now)
 
     def lock(self) -> bool:
         return False
@@ -109,7 +174,7 @@ class S3Store:
 
     def put(self, name: str, content: bytes) -> None:
         with self._connected() as client:
-            client.put_object(Bucket=self._bucket, Key=self._prefix + name, Body=content, ContentMD5=_md5(content))
+            self._write([name], partial(client.put_object, Bucket=self._bucket, Key=self._prefix + name, Body=content))
 
     def swap(self, name: str, content: bytes, version: str | None) -> str:
         with self._connected() as client:
@@ -120,10 +185,9 @@ class S3Store:
         condition = {"IfNoneMatch": "*"}
         if version is not None:
             condition = {"IfMatch": version.strip('"') if self._strips_quotes else version}
+        send = partial(client.put_object, Bucket=self._bucket, Key=self._prefix + name, Body=content, **condition)
         try:
-            reply = client.put_object(
-                Bucket=self._bucket, Key=self._prefix + name, Body=content, ContentMD5=_md5(content), **condition
-            )
+            reply = self._write([name], send)
         except ClientError as error:
             if _code(error) in ("PreconditionFailed", "NoSuchKey"):
                 raise Conflict from None
@@ -139,33 +203,19 @@ class S3Store:
     def delete(self, names: Sequence[str]) -> None:
         objects = [{"Key": self._prefix + name} for name in names]
         with self._connected() as client:
-            reply = client.delete_objects(Bucket=self._bucket, Delete={"Objects": objects, "Quiet": True})
+            send = partial(client.delete_objects, Bucket=self._bucket, Delete={"Objects": objects, "Quiet": True})
+            reply = self._write(names, send)
         for failure in reply.get("Errors", ()):
             raise Misconfigured(f"{self.location}: {failure['Key']} cannot be deleted: {failure.get('Message')}")
 
 
-def _new_client() -> Any:
-    config = Config(
-        connect_timeout=CONNECT_SECONDS,
-        read_timeout=READ_SECONDS,
-        retries={"total_max_attempts": 1},
-        request_checksum_calculation="when_required",
-        response_checksum_validation="when_required",  # objects have their own
-    )
-    client = boto3.session.Session().client("s3", config=config)
-    client.meta.events.register("before-sign.s3.DeleteObjects", _use_md5)
-    return client
-
-
-def _use_md5(request: Any, **_: object) -> None:
-    """boto3 builds this request's body itself, and has no option for `Content-MD5` in place of its CRC32."""
-    for header in ("x-amz-checksum-crc32", "x-amz-sdk-checksum-algorithm", "Content-MD5"):
-        del request.headers[header]
-    request.headers["Content-MD5"] = _md5(request.body)
-
-
-def _md5(content: bytes) -> str:
+def _md5(body: Any) -> str:
+    content = body if isinstance(body, bytes) else body.getvalue()
     return b64encode(md5(content, usedforsecurity=False).digest()).decode()
+
+
+def _status(error: ClientError) -> int:
+    return int(error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
 
 
 def _code(error: ClientError) -> str:
