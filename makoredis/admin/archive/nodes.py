@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
@@ -17,6 +17,10 @@ from makoredis.server.transfer.archives import Description, Entries, HoldRequest
 
 REPLY_SECONDS = 2.0
 """A node that hangs delays the archive by so long."""
+GRACE_SECONDS = 0.05
+"""The same for a consumer, if the leaders of all groups have responded."""
+SHORT_READ_SECONDS = 0.5
+"""While another node has the same entries."""
 READ_SECONDS = 8.0
 READ_SECONDS_MAX = 600.0
 """For a node that has just responded. One entry can have hundreds of megabytes, so a timeout raises the next limit."""
@@ -45,6 +49,8 @@ class Link:
         self.failure = ""
         """Of the last `HOLD`."""
         self.paused_until = 0.0
+        self.confirmed: set[int] = set()
+        """The groups whose logs, on the present connection, are known to have the entries that were fetched."""
         self._report_due = 0.0
         self._slow_group_seconds: dict[int, float] = {}
         self._wire: Wire | None = None
@@ -67,8 +73,8 @@ class Link:
         self.failure = ""
         return description
 
-    def read(self, request: ReadRequest) -> Entries:
-        seconds = self._slow_group_seconds.get(request.shard, READ_SECONDS)
+    def read(self, request: ReadRequest, *, is_patient: bool = True) -> Entries:
+        seconds = self._slow_group_seconds.get(request.shard, READ_SECONDS) if is_patient else SHORT_READ_SECONDS
         try:
             entries = _decode_entries(self._ask(b"READ", wire_encode(request), seconds))
         except Refused as error:
@@ -105,6 +111,7 @@ class Link:
             raise
 
     def close(self) -> None:
+        self.confirmed.clear()
         if self._wire is not None:
             self._wire.close()
             self._wire = None
@@ -122,16 +129,39 @@ class Nodes:
         self.links = {seed.place: self.seed}
         self._members_at = -inf
         self._pool = ThreadPoolExecutor(THREADS)
+        self._requests: dict[Link, Future[Description | None]] = {}
+        """The last of each link. A link is not used until that has ended."""
 
-    def hold(self, request: HoldRequest) -> Answers:
+    def add(self, address: Address) -> None:
+        """A member that is known from an earlier run."""
+        self.links.setdefault(address.place, Link(address, self._report))
+
+    def hold(self, request: HoldRequest, *, is_patient: bool = True) -> Answers:
         """Sends a request to all nodes at once. Returns the descriptions of those that have taken it."""
+        late = wait(self._requests.values(), None if is_patient else 0).not_done
+        self._requests = {link: each for link, each in self._requests.items() if each in late}
         links = [link for link in self.links.values() if link.paused_until <= time.monotonic()]
-        replies = (self._pool.map if len(links) > 1 else map)(lambda link: link.try_hold(request), links)
-        answers = {link: reply for link, reply in zip(links, replies) if reply is not None}
+        links = [link for link in links if link not in self._requests]
+        if len(links) > 1:
+            answers = self._hold_all(request, links, is_patient=is_patient)
+        else:
+            answers = {link: reply for link in links if (reply := link.try_hold(request)) is not None}
         age = time.monotonic() - self._members_at
         if answers and age >= (MEMBERS_SECONDS if is_complete(answers) else MEMBERS_SECONDS_MIN):
             self._find_members(answers)
         return answers
+
+    def _hold_all(self, request: HoldRequest, links: list[Link], *, is_patient: bool) -> Answers:
+        sent = {link: self._pool.submit(link.try_hold, request) for link in links}
+        self._requests |= sent
+        done, late = wait(sent.values(), None if is_patient else GRACE_SECONDS)
+        while True:
+            answers = {link: reply for link, each in sent.items() if each in done and (reply := each.result())}
+            led = {shard for each in answers.values() for shard in each.led}
+            if not late or (0 in led and all(led.issuperset(each.shard_set.replicated()) for each in answers.values())):
+                return answers
+            more, late = wait(late, return_when=FIRST_COMPLETED)
+            done |= more
 
     def _find_members(self, answers: Answers) -> None:
         """The seed's node is not reached twice: the address that it announces may be one that only peers can use."""

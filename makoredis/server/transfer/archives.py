@@ -217,13 +217,15 @@ class Archives:
     def _age_ms(self, hold: Hold) -> int:
         return max(0, self._node.shards.wall_us - hold.restorable_ts) // 1000
 
-    def _kept_bytes(self) -> int:
-        """Of the log that is on the disk only for archivers."""
-        orphaned = sum(log.bytes for log in self._retention.orphans.values())
+    def _kept_bytes(self, hold: Hold | None = None) -> int:
+        """Of the log that is on the disk only for archivers; with a hold, of the groups where it is furthest behind."""
+        retention = self._retention
+        sizes = [(shard, log.bytes) for shard, log in retention.orphans.items()]
         logs = {shard: self._log(shard) for shard in {file[0] for file in self._files.sizes}}
         # Until a snapshot is installed, the old log may have the same entries.
-        moved = sum(size for (shard, base, _), size in self._files.sizes.items() if not _goes_on(logs[shard], base))
-        return orphaned + moved + sum(each.kept_bytes() for each in self._node.keepers.checkpointers())
+        sizes += [(file[0], size) for file, size in self._files.sizes.items() if not _goes_on(logs[file[0]], file[1])]
+        sizes += [(each.replica.shard, each.kept_bytes()) for each in self._node.keepers.checkpointers()]
+        return sum(size for at, size in sizes if hold is None or hold.fetched_index(at) <= retention.fetched_index(at))
 
     # -- the archiver's requests
 
@@ -486,10 +488,10 @@ class Archives:
 
     def _reason_to_lapse(self, hold: Hold) -> str:
         """Deleting needs a compaction, so the disk must have room for the kept log once more."""
-        node, kept = self._node, self._kept_bytes()
-        if kept > hold.bytes_max:
+        node, own, kept = self._node, self._kept_bytes(hold), self._kept_bytes()
+        if own > hold.bytes_max:
             return f"more than {hold.bytes_max:,} bytes were not fetched"
-        is_short = kept and node.store.space.free_bytes() < 2 * node.settings.disk_free_bytes_min + kept
+        is_short = own and node.store.space.free_bytes() < 2 * node.settings.disk_free_bytes_min + kept
         return "the disk is short of space" if is_short else ""
 
     # -- the file
