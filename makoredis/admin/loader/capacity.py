@@ -103,7 +103,7 @@ class Capacity:
         for node in self._nodes:
             if share := sum(sum(sizes.slot_bytes[run.start : run.stop]) for run in node.slots):
                 assumed = replace(node, info=node.info | parameters)
-                added = (sizes.key_bytes if node.info.get("cold_values") == "yes" else memory_bytes) * share // total
+                added = (sizes.key_bytes if assumed.info.get("cold_values") == "yes" else memory_bytes) * share // total
                 lack = self._memory_shortage(assumed, added, sizes, flushes=flushes, may_evict=may_evict)
                 if lack := lack or self._disk_shortage(node, share):
                     return f"{node.name}{self._hint} {lack}"

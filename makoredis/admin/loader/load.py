@@ -3,7 +3,7 @@
 import signal
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from enum import Enum, auto
 from functools import cached_property
@@ -66,6 +66,8 @@ class Load:
         """Keys that the target lacked. If one exists when its RESTORE is repeated, the first attempt has created it."""
         self._skipped: tuple[int, bytes] | None = None
         """The last key that was kept, whose pieces must not be added to it."""
+        self.unfinished = ""
+        """The key whose pieces are being written, if another attempt would keep it as it is."""
 
     def requests_of(self, entry: Entry) -> Iterator[Request]:
         """The same in both passes."""
@@ -137,7 +139,7 @@ class Load:
         """Checks what concerns all keys, and the other commands that will be sent."""
         target = self.target
         if not target.rehearse(commands) and (b"FLUSHALL",) in commands:
-            raise Failed(target.explained("NOPERM MULTI is needed to check the user's rights before data is deleted"))
+            raise Failed(target.explained("NOPERM MULTI or ACL DRYRUN has to check the rights before data is deleted"))
         try:
             if self._largest:
                 target.rehearse([self._largest])
@@ -178,22 +180,36 @@ class Load:
                     for request, reply in zip(batch, send(batch)):
                         self._check_reply(request, reply)
                 progress.show(self.written, f"{self.written:,} keys written")
+            self._note_unfinished(None)
         finally:
             progress.end()
 
     def _create(self, batch: list[Request]) -> None:
         replaces = self._existing in (Existing.FLUSHED, Existing.OVERWRITTEN)
         retries = self.target.retries
+        self._note_unfinished((batch[-1][0], batch[-1][1][1]))  # only a batch's last key can have pieces
         replies = self.target.send([(db, (*words, b"REPLACE")) for db, words in batch] if replaces else batch)
         for (db, words), reply in zip(batch, replies):
             is_taken = isinstance(reply, Error) and reply.text.startswith(b"BUSYKEY")
             is_own = is_taken and self.target.retries > retries  # its first attempt has created it
             if is_taken and self._existing is Existing.KEPT and not (is_own and (db, words[1]) in self._new_in_pieces):
                 self._skipped = (db, words[1])
+                if self._skipped in self._new_in_pieces:
+                    self._note_unfinished(None)
                 continue
             if not is_own:
                 self._check_reply((db, words), reply)
             self.written += 1
+
+    def _note_unfinished(self, name: tuple[int, bytes] | None) -> None:
+        """Prints it too, because a killed process can say nothing."""
+        if self.unfinished:
+            print(f"makoctl: done with {self.unfinished}", file=sys.stderr, flush=True)
+        self.unfinished = ""
+        if name is not None and name in self._new_in_pieces:
+            self.unfinished = f"{shown(name[1])} in database {name[0]}"
+            advice = "if this is killed before it is done, delete that key before you run it again"
+            print(f"makoctl: writing {self.unfinished} in pieces; {advice}", file=sys.stderr, flush=True)
 
     def _check_reply(self, request: Request, reply: Reply) -> None:
         if isinstance(reply, Error):
@@ -217,8 +233,9 @@ def _batches(requests: Iterable[Request]) -> Iterator[list[Request]]:
 
 
 @contextmanager
-def ending_with(consequence: str) -> Iterator[None]:
+def ending_with(consequence: str | Callable[[], str]) -> Iterator[None]:
     """Adds to the text of any failure or interruption what has become of the target."""
+    text = consequence if callable(consequence) else lambda: consequence
     is_main = threading.current_thread() is threading.main_thread()
     signals = [each for each in (signal.SIGTERM, signal.SIGHUP) if is_main and signal.getsignal(each) is signal.SIG_DFL]
     for number in signals:
@@ -226,14 +243,14 @@ def ending_with(consequence: str) -> Iterator[None]:
     try:
         yield
     except (Failed, Refused) as error:
-        raise Failed(f"{error}; {consequence}") from None
+        raise Failed(f"{error}; {text()}") from None
     except MemoryError:
-        raise Failed(f"this process has run out of memory; {consequence}") from None
+        raise Failed(f"this process has run out of memory; {text()}") from None
     except OSError as error:
         place = f"{error.filename}: " if error.filename else ""
-        raise Failed(f"{place}{error.strerror or error}; {consequence}") from None
+        raise Failed(f"{place}{error.strerror or error}; {text()}") from None
     except KeyboardInterrupt:
-        raise KeyboardInterrupt(f"interrupted; {consequence}") from None
+        raise KeyboardInterrupt(f"interrupted; {text()}") from None
     finally:
         for number in signals:
             signal.signal(number, signal.SIG_DFL)

@@ -14,7 +14,7 @@ from copy import copy
 from typing import Any
 
 from makoredis.admin.common import arguments
-from makoredis.admin.common.wire import Address, Failed, Refused, Words, database_sizes
+from makoredis.admin.common.wire import Address, Failed, Refused, Words, database_sizes, shown
 from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.admin.loader import settings
 from makoredis.admin.loader.load import Existing, Load, ending_with
@@ -23,6 +23,8 @@ from makoredis.admin.loader.target import Request, Target
 from makoredis.base.record import record
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb.file import Entry
+from makoredis.search.catalog import definitions as indexes_of
+from makoredis.search.catalog import index_entry
 from makoredis.server.settings.model import DEFAULT_USER, USER, Entries, is_open
 
 NOTHING_RESTORED = "nothing was restored"
@@ -144,6 +146,8 @@ class Restore:
         elif not self._load.total:
             hint = f"; {self._selection.expired:,} have expired since (--keep-expired)" * bool(self._selection.expired)
             raise Failed(f"the backup has no key that --match and --db select{hint}")
+        else:
+            self._before = self._missing_definitions(definitions.catalog)
         self._settings = self._wanted_settings(entries)
         commands = settings.commands_of(self._settings, self._target)
         capacity = self._load.check([*self._before, *commands])
@@ -151,12 +155,42 @@ class Restore:
             self._warnings.append("the target's memory and disk space are not checked, because INFO was refused")
         if self._load.eviction_warning:
             self._warnings.append(self._load.eviction_warning)
-        if commands:
-            settings.check_transactions(self._target)
+        settings.check_transactions(commands, self._target)
         for key, reason in settings.unsuitable(self._settings, capacity, self._load.sizes).items():
             del self._settings[key]
             self._warnings.append(f"the backup's {key.decode()} is left out: {reason}")
         self._deleted = self._count_present()  # clients may have written during a long download
+
+    def _missing_definitions(self, catalog: dict[bytes, bytes]) -> list[Words]:
+        """The commands that create the indexes and dictionaries which the target lacks, if all their keys are selected.
+
+        A flush of database 0 deletes them with the keys. Those that are left out get a warning.
+        """
+        wanted = self._wanted
+        if not catalog or (wanted.databases and 0 not in wanted.databases):
+            return []
+        (words,) = self._target.send([(0, (b"MAKO", b"DEFINITIONS"))])
+        present = dict(zip(words[::2], words[1::2])) if isinstance(words, list) else {}
+        missing = {name: content for name, content in catalog.items() if name not in present}
+        taken = {alias for each in indexes_of(present) for alias in (each.name, *each.aliases)}
+        clashing = {index_entry(each.name) for each in indexes_of(missing) if taken & {each.name, *each.aliases}}
+        if wanted.patterns and b"*" not in wanted.patterns:
+            reason, left_out = "only --match '*' restores them", set(missing)
+        elif not isinstance(words, list) or (missing and not self._may_define(*next(iter(missing.items())))):
+            reason, left_out = "the user needs +mako|definitions +mako|define", set(missing)
+        else:
+            reason, left_out = "another index has the name or an alias", clashing
+        if left_out:
+            names = ", ".join(shown(name[1:]) for name in sorted(left_out))
+            self._warnings.append(f"the backup's search indexes or dictionaries {names} are left out: {reason}")
+        return [(b"MAKO", b"DEFINE", name, content) for name, content in missing.items() if name not in left_out]
+
+    def _may_define(self, name: bytes, content: bytes) -> bool:
+        try:
+            self._target.rehearse([(b"MAKO", b"DEFINE", name, content)])
+        except Failed:
+            return False
+        return True
 
     def _wanted_settings(self, entries: Entries) -> Entries:
         users = {key: value for key, value in entries.items() if settings.is_of_users(key)}
@@ -176,10 +210,9 @@ class Restore:
         if self._wanted.is_dry_run:
             return
         target, load = self._target, self._load
-        partial = f"{target.address.place} may now have only part of the data: run the restore again with --replace"
-        print(f"makoctl: writing {load.total:,} keys; if this is killed, {partial}", file=sys.stderr, flush=True)
+        print(f"makoctl: writing {load.total:,} keys; if this is killed, {self._advice()}", file=sys.stderr, flush=True)
         limits = {key: value for key, value in self._settings.items() if settings.is_encoding_limit(key)}
-        with ending_with(f"the restore is partial, and {partial}"):
+        with ending_with(lambda: f"the restore is partial, and {self._advice()}"):
             for words in self._before:
                 target.ask(*words)
             settings.apply(settings.commands_of(limits, target), target)
@@ -189,6 +222,13 @@ class Restore:
         with ending_with("all keys were restored"):  # these may refuse writes, or end this connection
             others = {key: value for key, value in self._settings.items() if key not in limits}
             settings.apply(settings.commands_of(others, target), target)
+
+    def _advice(self) -> str:
+        """How to complete an interrupted restore. --replace would overwrite the keys that a partial one has kept."""
+        remedy = "run the restore again with --replace" if self._is_whole else "run the same command again"
+        if self._load.unfinished:
+            remedy = f"delete the incomplete key {self._load.unfinished}, then {remedy}"
+        return f"{self._target.address.place} may now have only part of the data: {remedy}"
 
     def _check_kept(self) -> None:
         lasting, later_ms = Counter[int](), time.time_ns() // 1_000_000 + CLOCK_MARGIN_MS
@@ -209,6 +249,7 @@ class Restore:
         return {
             "keys": keys,
             "libraries": self._libraries,
+            "indexes": sum(words[:2] == (b"MAKO", b"DEFINE") for words in self._before),
             "users": sum(key.startswith(USER) and value is not None for key, value in self._settings.items()),
             "parameters": sum(not key.startswith(USER) for key in self._settings),
             "deleted": self._deleted,
@@ -230,6 +271,7 @@ def outcome_text(counts: dict[str, Any], summary: str) -> str:
         "kept": f"existing keys {were} kept as they are (--replace overwrites them)",
         "expired": f"keys {were} left out because their deadline has passed (--keep-expired)",
         "extended": f"expired keys {were} given a new deadline",
+        "indexes": f"search indexes and dictionaries {were} created",
     }
     text = "; ".join([summary, *(f"{counts[name]:,} {note}" for name, note in notes.items() if counts[name])])
     return f"dry run, nothing was changed: {text}" if counts["dry_run"] else text

@@ -9,7 +9,7 @@ from makoredis.server.users.user import DEFAULT, user_from
 from resp.replies import Error
 
 _UNRESTRICTED = {"on", "nopass", "~*", "&*", "+@all"}
-_OF_MEMORY = {b"maxmemory": "maxmemory", b"maxmemory-policy": "maxmemory_policy"}
+_OF_MEMORY = {b"maxmemory": "maxmemory", b"maxmemory-policy": "maxmemory_policy", b"cold-values": "cold_values"}
 """With their fields in INFO."""
 
 
@@ -64,9 +64,14 @@ def _outdates_requirepass(rules: list[bytes], target: Target) -> bool:
     return bool(password) and not user_from(DEFAULT, rules).accepts(password)
 
 
-def check_transactions(target: Target) -> None:
+def _needs_transaction(commands: list[Words]) -> bool:
+    """Parameters alone fit into one CONFIG SET."""
+    return any(words[0] != b"CONFIG" for words in commands)
+
+
+def check_transactions(commands: list[Words], target: Target) -> None:
     """Raises: Failed if `apply` could not begin or end its transaction, Refused."""
-    for reply in target.wire().ask_all([(b"MULTI",), (b"EXEC",)]):
+    for reply in target.wire().ask_all([(b"MULTI",), (b"EXEC",)]) if _needs_transaction(commands) else ():
         if isinstance(reply, Error):
             raise Failed(target.explained(error_text(reply)))
 
@@ -75,7 +80,10 @@ def apply(commands: list[Words], target: Target) -> None:
     """In one transaction, because they may end the connection or take its rights. Raises: Failed, Refused."""
     if not commands:
         return
-    *queued, executed = target.wire().ask_all([(b"MULTI",), *commands, (b"EXEC",)])
+    requests = [(b"MULTI",), *commands, (b"EXEC",)]
+    if not _needs_transaction(commands):
+        requests = [(b"CONFIG", b"SET", *(word for words in commands for word in words[2:]))]
+    *queued, executed = target.wire().ask_all(requests)
     for reply in (*queued, *(executed if isinstance(executed, list) else [executed])):
         if isinstance(reply, Error):
             raise Failed(f"users or parameters cannot be restored: {target.explained(error_text(reply))}")

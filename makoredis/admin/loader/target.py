@@ -132,17 +132,34 @@ class Target:
     def rehearse(self, commands: Sequence[Words]) -> bool:
         """Queues commands in a transaction and discards it, which checks their names, rights and sizes.
 
-        Returns: False if the user may not begin a transaction.
+        Returns: False if the user may not begin a transaction, and some command could not be checked otherwise.
         Raises: Failed, Refused.
         """
         if self.look(b"MULTI") is None:
-            return False
+            return self._check_rights(commands)
         *replies, discarded = self._wire.ask_all([*commands, (b"DISCARD",)])
         if isinstance(discarded, Error):
             self._reconnect()
         for reply in replies:
             if isinstance(reply, Error) and not reply.text.startswith(b"OOM"):  # memory has a check of its own
                 raise Failed(self.explained(error_text(reply)))
+        return True
+
+    def _check_rights(self, commands: Sequence[Words]) -> bool:
+        """Without a transaction: by a request that can only fail, or else by ACL DRYRUN."""
+        probes = [probe for words in commands if (probe := _failing_form(words))]
+        for reply in self._wire.ask_all(probes):
+            if isinstance(reply, Error) and reply.text.startswith((b"NOPERM", b"ERR unknown")):
+                raise Failed(self.explained(error_text(reply)))
+        others = [words for words in commands if not _failing_form(words)]
+        user = self.look(b"ACL", b"WHOAMI") if others else ""
+        if user is None:
+            return False
+        for reply in self._wire.ask_all([(b"ACL", b"DRYRUN", user.encode(), *words) for words in others]):
+            if isinstance(reply, Error):
+                return False
+            if plain(reply) != "OK":
+                raise Failed(self.explained(f"NOPERM {plain(reply)}"))
         return True
 
     def explained(self, error: str) -> str:
@@ -159,6 +176,15 @@ class Target:
         }
         error = error.partition(", with args beginning with")[0]
         return "; ".join([error, *(remedy for start, remedy in remedies.items() if start in error)])
+
+
+def _failing_form(words: Words) -> Words:
+    """A request that needs the same rights, and is then refused for its syntax. Empty if none is known."""
+    if words[0] == b"RESTORE":
+        return b"RESTORE", words[1], b"-1", words[3], b"REPLACE"
+    if words[:2] in ((b"FLUSHALL",), (b"FUNCTION", b"FLUSH"), (b"FUNCTION", b"LOAD")):
+        return *words[:2], b"?"
+    return ()
 
 
 def _is_transient(reply: Reply) -> bool:
