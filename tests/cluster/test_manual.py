@@ -14,7 +14,8 @@ import yaml
 
 from makoredis.admin.ctl import makoctl, options
 from makoredis.base.config import load_config
-from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster
+from tests.cluster.archiving import ctl
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.test_tour import READY, Desk, steps_of
 from tools.ports import free_ports
 
@@ -75,6 +76,33 @@ def test_the_recipes_work_in_order(
                 pattern = re.escape(" ".join(line.split())).replace("…", ".*")
                 assert any(re.fullmatch(pattern, each) for each in printed), (step.command, line, printed)
     assert cluster[3].contents(is_replica=False) == data
+
+
+ON_ANY_DEPLOYMENT = """
+slots; snapshot; finalize; add-shard; rebalance --dry-run; rebalance; reshard 0 99 1; remove-shard LAST;
+backup monday.backup; check monday.backup; restore --replace monday.backup; restore --match * monday.backup;
+each CONFIG SET timeout 600; each CONFIG SET masterauth SECRET; each CONFIG REWRITE; each MAKO ARCHIVE FORGET NAME
+"""
+ON_SEVERAL_NODES = """
+plan; balancer off; balancer on; set preferred_leader 1; unset preferred_leader; transfer 1; transfer 1 --shard all;
+spread; drain 1; undrain 1
+"""
+
+
+@pytest.mark.parametrize(("nodes", "shards"), [(1, 1), (3, 1), (3, 2)], ids=["one node", "replicas", "shards"])
+def test_the_commands_work_on_every_deployment(tmp_path: Path, nodes: int, shards: int) -> None:
+    """Those that concern several nodes tell a standalone one how to get more."""
+    with Cluster(tmp_path, nodes, shards=shards, disk_ballast_bytes=0).start().wait_spread() as cluster:
+        node, data = cluster[1], {b"key:%d" % number: b"%d" % number for number in range(50)}
+        node.client().mset(data)
+        wait_for(lambda: ctl("-p", node.port, "status")["health"]["verdict"] == "healthy", "all nodes are up")
+        for line in ON_SEVERAL_NODES.split(";"):
+            outcome = ctl("-p", node.port, *line.split(), status=int(nodes == 1))
+            assert nodes > 1 or "add a node with `makoredis --join" in outcome["error"]
+        for line in ON_ANY_DEPLOYMENT.replace("LAST", str(shards + 1)).replace("monday", f"{tmp_path}/day").split(";"):
+            outcome = ctl("-p", node.port, *line.split())
+            assert "each" not in line or len(outcome["answers"]) == nodes
+        assert node.contents(is_replica=False) == data
 
 
 def test_the_metrics_and_fields_to_watch_exist(cluster: Cluster) -> None:
