@@ -138,7 +138,9 @@ MEANINGS = {
     "masterauth": "Shared secret of the nodes. A peer without it is refused. It is sent in clear text without "
     "`tls-cluster`.",
     "maxclients": "Maximum number of client connections.",
-    "maxmemory": "Memory limit. Above it, keys are evicted or writes that need memory get `-OOM`; 0 = no limit.",
+    "maxmemory": "Limit for the data. Above it, keys are evicted or writes that need memory get `-OOM`; 0 = no limit.",
+    "maxmemory-clients": "Limit for all connections of a node, in bytes or percent of `maxmemory`. The largest are "
+    "closed; 0 = no limit.",
     "maxmemory-eviction-tenacity": "Time limit of one round of eviction: 10 is 0.5 ms per command, 100 is no limit.",
     "cold-values": "`yes`: near `maxmemory`, rarely used values [stay on disk only](tuning.md#more-data-than-memory). "
     "`always` drops every value as soon as it may, for tests.",

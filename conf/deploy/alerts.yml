@@ -64,6 +64,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes for lack of disk space"
+      - alert: MakoredisOutOfMemory
+        expr: makoredis_out_of_memory == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes for lack of memory"
+          description: Raise `maxmemory`, delete keys, or set `cold-values` or an eviction policy.
       - alert: MakoredisClockAhead
         expr: makoredis_refused_clocks > 0
         for: 1m

@@ -29,10 +29,10 @@ POOL_MAX = 16
 SEARCH_KEYS_MAX = 256
 """So many keys are sampled in search of one that is no record of MAKO ONCE."""
 SMALL_OBJECT_BYTES = 78
-"""What a small object takes on average; see `makoredis.server.memory.meter`."""
+"""What a small object takes on average."""
 ENTRY_INDEX_BYTES = 24
 """What a stream's node keeps for each entry beside its content."""
-_SMALL_MAX = 512
+_ALIGNMENT = 16
 _TABLE_ENTRY_BYTES = 104
 _SAMPLES = 5
 """Elements of a collection that stand for all when its size is estimated."""
@@ -176,8 +176,7 @@ def footprint(key: bytes, value: Content) -> int:
 
 
 def _object_bytes(text: bytes | bytearray) -> int:
-    size = sys.getsizeof(text)
-    return size if size > _SMALL_MAX else SMALL_OBJECT_BYTES
+    return -(-sys.getsizeof(text) // _ALIGNMENT) * _ALIGNMENT
 
 
 def _value_bytes(value: Value) -> int:

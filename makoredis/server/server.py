@@ -7,6 +7,7 @@ way are the callbacks here. Only command handlers and INFO take the `Server`.
 import secrets
 import socket
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Protocol
 
 import trio
@@ -60,6 +61,7 @@ from makoredis.server.execute.replayable import Replay
 from makoredis.server.execute.snapshot_reads import SnapshotReads
 from makoredis.server.info.client_info import ClientInfo
 from makoredis.server.lookup.routes import Routes
+from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.eviction import Eviction
 from makoredis.server.memory.expiry import ActiveExpiry
 from makoredis.server.memory.meter import MemoryMeter
@@ -91,7 +93,7 @@ from makoredis.server.scripts.scripting import Scripting
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.settings.admission import Admission
-from makoredis.server.settings.local import LocalSettings
+from makoredis.server.settings.local import LocalSettings, has_cold_values
 from makoredis.server.settings.replication import SharedSettings
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.state.monitors import Monitors
@@ -139,6 +141,8 @@ class Server(Stages):
         """The node and the reporter call the server, so it builds them too. Raises: what `open_node` raises."""
         self.config = config
         self.memory = MemoryMeter()  # first, so that it counts what is recovered as data
+        config.data.cold_values |= has_cold_values(Path(config.directory))
+        self._has_cold = config.data.cold_values
         self.node = node = open_node(self)
         loaded_bytes = self.memory.used()
         self.run_id = secrets.token_hex(20)
@@ -153,7 +157,6 @@ class Server(Stages):
         self._last_session_id = node.settings.last_client_id
         self._clients_checked_at = 0.0
         self._timer_turns = 0
-        self._has_cold = False
         self._build_shared(config, node)
         self._build_request_path(config, node)
         self._build_background(config, node)
@@ -224,7 +227,10 @@ class Server(Stages):
         self.expiry = ActiveExpiry(node, self.clock, self.stats, self.conditions, self.latency)
         self.indexing = Indexing(node, self.clock, self.stats)
         self.saves = Saves(node, config, clock, self.routes, conditions, self.keys_loaded)
-        self.eviction = Eviction(node, config, clock, self.timer, conditions, self.latency, self.memory, clients)
+        accounts = MemoryAccounts(node, clients, self.tracking, self.scripting.engine.interpreter)
+        self.eviction = Eviction(
+            node, config, clock, self.timer, conditions, self.latency, self.memory, clients, accounts
+        )
         self.prefetch = Prefetch(node, conditions, self.router, self.reactor)
         self.backups = Backups(node, config, clock, self.stats, clients, self.settings.local)
         self.reclaimer = Reclaimer(node, clock, self.eviction, self.rates)
@@ -392,6 +398,8 @@ class Server(Stages):
             self.router.end_turn()
         if agenda.stages:
             self._visit_stages()
+        if self.eviction.client_limit.limit:
+            self.eviction.client_limit.enforce()
         if shards.snapshot.is_behind or shards.definitions.is_behind:
             self.clients.defer(nothing)  # the next turn goes on with it
 
@@ -555,6 +563,7 @@ class Server(Stages):
         self.stats.reset()
         self.routes.reset_statistics()
         self.eviction.evicted_count, self.eviction.exceeded_seconds = 0, 0.0
+        self.eviction.client_limit.evicted_count = 0
         self.node.summaries.reset_expired_counts()
 
     def close(self) -> None:

@@ -154,22 +154,6 @@ def test_a_watched_key_that_is_evicted_fails_the_transaction(client: Client) -> 
             pipeline.execute()
 
 
-def test_buffers_count(client: Client) -> None:
-    """Clients that do not read what they are sent take memory, for which keys go."""
-    for number in range(50):
-        client.setrange(f"key:{number}", 100_000, "x")
-    limit(client, "allkeys-lru", 10 << 20)
-    idle = [client.connection_pool.get_connection() for _ in range(20)]
-    for _ in range(40):
-        for connection in idle:
-            connection.send_command("MGET", *(f"key:{number}" for number in range(50)))
-        if client.info("stats")["evicted_keys"]:
-            break
-    assert client.info("stats")["evicted_keys"] > 0
-    for connection in idle:
-        connection.disconnect()
-
-
 def test_integers_are_not_shared_while_uses_decide(client: Client) -> None:
     client.set("number", 7)
     assert client.object("refcount", "number") > 1

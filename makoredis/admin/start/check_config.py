@@ -42,6 +42,8 @@ def describe(file: FileConfig, node: NodeConfig, config: Config) -> str:
     notes += [f"# {command} is {'renamed' if name else 'disabled'}\n" for command, name in config.renamed.items()]
     if table["bind"] != nodes[node.name]["host"]:
         notes.append(f"# {node.name} listens for clients on {table['bind']}\n")
+    if reason := config.why_cold_values_stay():
+        notes.append(f"# warning: {reason}\n")
     return yaml.safe_dump(shown, sort_keys=False, allow_unicode=True, width=1000) + "".join(notes)
 
 

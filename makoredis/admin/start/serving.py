@@ -40,6 +40,7 @@ from makoredis.server.memory.meter import release_free_pages, use_one_arena
 from makoredis.server.net.admission import room_for_clients
 from makoredis.server.net.listeners import Listeners
 from makoredis.server.server import Server
+from makoredis.server.settings.local import has_cold_values
 from makoredis.storage.directory import DataDirectory
 from makoredis.version import VERSION
 
@@ -186,7 +187,7 @@ def serve(
     is_ready = go_on_alone() if config.table["daemonize"] == "yes" and not has_supervisor else _nothing
     begin_log(config)
     _raise_open_files(config)
-    if config.data.cold_values:
+    if config.data.cold_values or has_cold_values(Path(config.directory)):
         use_one_arena()
     if supervision is not None:
         config.places = replace(config.places, workers=supervision.workers)

@@ -33,6 +33,7 @@ FIELDS = {
         "used_memory_rss": "redis_memory_used_rss_bytes",
         "maxmemory": "redis_memory_max_bytes",
         "mem_fragmentation_ratio": "redis_mem_fragmentation_ratio",
+        "maxmemory_writes_refused": "makoredis_out_of_memory",
         "values_in_memory": "makoredis_values_in_memory",
         "values_on_disk": "makoredis_values_on_disk",
         "values_on_disk_bytes": "makoredis_values_on_disk_bytes",
@@ -57,6 +58,7 @@ FIELDS = {
         "keyspace_misses": "redis_keyspace_misses_total",
         "expired_keys": "redis_expired_keys_total",
         "evicted_keys": "redis_evicted_keys_total",
+        "evicted_clients": "redis_evicted_clients_total",
         "pubsub_channels": "redis_pubsub_channels",
         "pubsub_patterns": "redis_pubsub_patterns",
     },
@@ -118,6 +120,7 @@ class NodeMetrics:
         for name, lag_ms in server.archives.consumer_lags_ms().items():
             lags.add_metric([name], lag_ms / 1000)
         yield lags
+        yield _accounts(sections["memory"])
         yield _instance(sections)
         yield from self._commands()
         yield from self._databases()
@@ -223,6 +226,14 @@ def _one(name: str, value: float, text: str = "") -> Metric:
     """A metric without labels."""
     kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
     return kind(name, text or name.replace("_", " "), value=value)
+
+
+def _accounts(memory: Lines) -> Metric:
+    family = GaugeMetricFamily("makoredis_memory_account_bytes", "Memory by what holds it", labels=["account"])
+    for field, size in memory.items():
+        if field.startswith("mem_account_"):
+            family.add_metric([field.removeprefix("mem_account_")], cast(int, size))
+    return family
 
 
 def _instance(sections: dict[str, Lines]) -> Metric:

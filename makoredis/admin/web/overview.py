@@ -71,6 +71,8 @@ class Layout:
     refuses_writes: bool = False
     feature_level: int = 1
     upgrade_reminder: str = ""
+    out_of_memory: list[int] = field(default_factory=list)
+    """The nodes that are at `maxmemory` and can evict nothing."""
 
     def voters_wanted(self, shard: int) -> int:
         if shard and self.replication_factor and not self.is_standalone:
@@ -85,6 +87,8 @@ def overview(layout: Layout, states: States) -> Facts:
     groups = (ShardSlots(0, 0, None), *layout.shards)
     shards = [_shard(each, best.get(each.id), layout, health, states) for each in groups]
     nodes = [_node(member, health[member.id], states.get(member.id), shards) for member in layout.members]
+    for node in nodes:
+        node["is_out_of_memory"] = node["id"] in layout.out_of_memory
     outages = list(_outages(layout, shards))
     reasons = [*outages, *_defects(layout, nodes, shards, states)]
     verdict = "unavailable" if outages else "degraded" if reasons else "healthy"
@@ -157,6 +161,7 @@ def _node(member: Member, health: str, state: NodeState | None, shards: list[Fac
     }
     for name in ("version", "uptime_seconds", "clients", "memory_bytes", "disk_free_bytes", "is_disk_full"):
         facts[name] = getattr(state, name, None)
+    facts["accounts"] = getattr(state, "accounts", None)
     facts["cold"] = None if state is None or state.cold is None else fields_of(state.cold)
     return facts
 
@@ -242,6 +247,8 @@ def _defects(layout: Layout, nodes: list[Facts], shards: list[Facts], states: St
         yield f"node {layout.node}: {layout.problem}"
     if ids := [node["id"] for node in nodes if node["is_disk_full"]]:
         yield f"the disk is full on {_names('node', ids)}"
+    if layout.out_of_memory:
+        yield f"writes are refused, because the data is at maxmemory on {_names('node', layout.out_of_memory)}"
     if ids := sorted({node for state in states.values() for node in state.refused_clocks} - states.keys()):
         yield f"the clock is too far ahead on {_names('node', ids)}"
     if (lag_us := min(state.watermark_lag_us for state in states.values())) > STALLED_US:

@@ -7,6 +7,7 @@ from makoredis.admin.web.overview import Layout, Member, ShardSlots
 from makoredis.admin.web.reports import ColdState, NodeState, ReplicaState, ShardState, SlotMove
 from makoredis.base.addresses import address_text
 from makoredis.base.ids import ShardId
+from makoredis.base.levels import CLIENT_MEMORY
 from makoredis.base.record import record
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.directory.slots import count_slots
@@ -112,6 +113,7 @@ def layout(server: Server) -> Layout:
         refuses_writes=node.identity.refusal is not None,
         feature_level=node.levels.active,
         upgrade_reminder=Versions(node).reminder(),
+        out_of_memory=server.eviction.pressure.full_nodes(),
     )
 
 
@@ -130,6 +132,7 @@ def node_state(server: Server, memory_bytes: int, watermark_lag_us: int) -> Node
         refused_clocks=sorted(node.clocks.ahead),
         shards=[_shard_state(server, shard, core.status()) for shard, core in node.cores().items()],
         cold=_cold_state(server),
+        accounts=server.eviction.recent_accounts() if node.levels.active >= CLIENT_MEMORY else None,
     )
 
 

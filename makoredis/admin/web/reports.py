@@ -98,6 +98,8 @@ class NodeState(Wire):
     """Those that it has a replica of."""
     cold: ColdState | None = None
     """None while `cold-values` is off and all values are in memory."""
+    accounts: dict[str, int] | None = None
+    """Bytes of memory; None below the feature level `CLIENT_MEMORY`."""
 
 
 class Report(Wire):

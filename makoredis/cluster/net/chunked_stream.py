@@ -227,6 +227,14 @@ class Lanes:
             return frame
         return None
 
+    def buffers(self) -> Iterator[Bytes]:
+        """What it keeps in memory. Lanes to other peers may have the same objects."""
+        for values in (self.values, self.lent, self.kept):
+            yield from values.values()
+        for parcels in self.by_name.values():
+            for parcel in parcels:
+                yield from parcel.parts
+
     def longest(self) -> int:
         """What is left of the longest message."""
         return max([parcel.left for parcels in self.by_name.values() for parcel in parcels], default=0)
@@ -303,6 +311,13 @@ class Assembly:
         self._begins_long = begins_long
         self._pieces: dict[int, list[bytes]] = {}
         self._values: dict[int, bytes] = {}
+
+    def buffers(self) -> Iterator[Bytes]:
+        """What it keeps in memory."""
+        for values in (self.borrowed, self.kept, self._values):
+            yield from values.values()
+        for pieces in self._pieces.values():
+            yield from pieces
 
     def take(self, frame: list[bytes]) -> bytes | None:
         """Keeps a piece. Returns the message that it was the last one of, if so.

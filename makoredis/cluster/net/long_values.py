@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.batch_messages import Submit
+from makoredis.cluster.net.chunked_stream import Bytes
 from makoredis.cluster.net.messages import PeerMessage
 from makoredis.cluster.net.outbox import Outbox
 from makoredis.consensus.types import Configuration
@@ -22,6 +23,7 @@ MORE_SECONDS = 1.0
 """So much more than a majority needed the others have, where all are waited for."""
 KEPT_SECONDS = 30.0
 """What no entry has by then is in none: the request has failed, for example."""
+CROWDED_SECONDS = 1.0
 
 
 class Ahead:
@@ -134,11 +136,39 @@ class LongValues:
 
     def tick(self) -> None:
         """Has others forget what no entry has had."""
-        transport, latest = self.outbox.transport, self._now() - KEPT_SECONDS
+        latest = self._now() - KEPT_SECONDS
         while self._ended and self._ended[0].ended_at < latest:
-            for node, number in self._ended.popleft().numbers:
-                if transport is not None:
-                    transport.forget(node, number)
+            self._forget(self._ended.popleft())
+
+    def keep_at_most(self, size: int) -> None:
+        """The same after `CROWDED_SECONDS` while more is in flight. A kept value may be in a message on its way."""
+        latest = self._now() - CROWDED_SECONDS
+        if self._ended and self._ended[0].ended_at < latest and self.transport_bytes() > size:
+            for ahead in [each for each in self._ended if each.ended_at < latest and not each.is_kept]:
+                self._ended.remove(ahead)
+                self._forget(ahead)
+
+    def _forget(self, ahead: Ahead) -> None:
+        if (transport := self.outbox.transport) is not None:
+            for node, number in ahead.numbers:
+                transport.forget(node, number)
+
+    def transport_bytes(self) -> int:
+        """The memory of everything on its way to or from other nodes. An object counts once, and whole."""
+        transport = self.outbox.transport
+        if transport is None:
+            return 0
+        buffers: list[Bytes] = []
+        for link in transport.links.values():
+            buffers += link.lanes.buffers()
+            buffers += [frame for _, frame in link.queue]
+            buffers += link.out
+        size = 0
+        for caller in transport.callers.by_fd.values():
+            buffers += caller.assembly.buffers()
+            size += caller.parser.held_bytes
+        views = [memoryview(each) for each in buffers]
+        return size + sum({id(view.obj): memoryview(view.obj).nbytes for view in views}.values())
 
     def peer_gone(self, sender: NodeId) -> None:
         """What a node has asked for on a connection that has ended it will ask for again."""

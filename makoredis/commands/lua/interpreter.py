@@ -283,6 +283,10 @@ class Interpreter:
     def memory_bytes(self) -> int:
         """What scripts keep: the Lua state without its libraries, and without garbage, which is collected now."""
         self._runtime.gccollect()
+        return self.allocated_bytes()
+
+    def allocated_bytes(self) -> int:
+        """The same with the garbage."""
         used: int = self._memory_used() - self._memory_at_start
         return max(0, used)
 

@@ -132,6 +132,14 @@ class Config:
         if unused:
             console.log("warning", f"without effect in makoredis: {', '.join(unused)}")
 
+    def why_cold_values_stay(self) -> str:
+        """Empty unless `cold-values` is set and can drop no value."""
+        if self.table["cold-values"] != "no" and self.durability == "memory":
+            return "cold-values drops no value with durability memory, which writes no checkpoints"
+        if self.table["cold-values"] == "yes" and not self.maxmemory_bytes:
+            return "cold-values drops no value without maxmemory"
+        return ""
+
     def set_many(self, pairs: list[tuple[str, str]], hooks: Hooks) -> None:
         """CONFIG SET. Raises: ClientError."""
         self.table.set_many(pairs, hooks)

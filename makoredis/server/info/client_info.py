@@ -4,6 +4,7 @@ import socket
 
 from makoredis.server.acl.control import user_name
 from makoredis.server.lookup.routes import Routes
+from makoredis.server.memory.clients import multi_bytes, session_bytes
 from makoredis.server.request.transactions import Transactions
 from makoredis.server.request.waiting import Waiting
 from makoredis.server.sessions.session import Session
@@ -36,7 +37,7 @@ class ClientInfo:
             asks: whose request this answers; in Redis its query buffer still holds that request.
         """
         queued = (session.in_exec or -1) if session.multi is None else len(session.multi)
-        held = session.parser.held_bytes + (request_bytes(session.last_command) if session is asks else 0)
+        own = request_bytes(session.last_command) if session is asks else 0
         waiting = session.output_bytes()
         fields = {
             "id": session.id,
@@ -52,16 +53,16 @@ class ClientInfo:
             "psub": len(session.patterns),
             "ssub": len(session.shard_channels),
             "multi": queued,
-            "qbuf": held,
+            "qbuf": session.parser.held_bytes + own,
             "qbuf-free": 0,
-            "argv-mem": 0,
-            "multi-mem": 0,
+            "argv-mem": sum(len(word) for argv in session.commands for word in argv),
+            "multi-mem": multi_bytes(session),
             "rbs": 0,
             "rbp": 0,
             "obl": 0,
             "oll": len(session.unsent),
             "omem": waiting,
-            "tot-mem": waiting + held,
+            "tot-mem": session_bytes(session) + own,
             "events": "rw" if session.writable_wanted else "r",
             "cmd": self.routes.display_name(session.last_command),
             "user": user_name(session).decode("latin-1"),

@@ -15,6 +15,7 @@ from makoredis.base.ids import ShardId
 from makoredis.search.catalog import definitions
 from makoredis.server.info.cluster import mako, raft, replication
 from makoredis.server.info.shards import Lines
+from makoredis.server.memory.clients import session_bytes
 from makoredis.server.memory.meter import STARTUP_BYTES, resident_bytes
 from makoredis.server.sessions.session import Session
 from makoredis.server.state.topology import covered_shards, shows_cluster
@@ -116,6 +117,8 @@ def _memory(server: "Server") -> Lines:
         "maxmemory": limit,
         "maxmemory_human": human_bytes(limit),
         "maxmemory_policy": server.config.table["maxmemory-policy"],
+        **{f"mem_account_{name}": size for name, size in server.eviction.by_account().items()},
+        "maxmemory_writes_refused": int(server.conditions.is_out_of_memory),
         **_cold_values(server),
         "mem_fragmentation_ratio": f"{resident / used:.2f}",
         "mem_allocator": "python",
@@ -124,7 +127,7 @@ def _memory(server: "Server") -> Lines:
         "lazyfreed_objects": 0,
         "mem_total_replication_buffers": 0,
         "mem_clients_slaves": 0,
-        "mem_clients_normal": sum(each.output_bytes() for each in server.by_id.values()),
+        "mem_clients_normal": sum(map(session_bytes, server.by_id.values())),
         "mem_cluster_links": 0,
         "mem_aof_buffer": server.node.disk.queued_bytes,
         "mem_replication_backlog": 0,
@@ -260,7 +263,7 @@ def _stats(server: "Server") -> Lines:
         "expired_time_cap_reached_count": 0,
         "expire_cycle_cpu_milliseconds": int(1000 * stats.expiry_seconds),
         "evicted_keys": eviction.evicted_count,
-        "evicted_clients": 0,
+        "evicted_clients": eviction.client_limit.evicted_count,
         "total_eviction_exceeded_time": int(1000 * (eviction.exceeded_seconds + exceeding)),
         "current_eviction_exceeded_time": int(1000 * exceeding),
         "keyspace_hits": hits,

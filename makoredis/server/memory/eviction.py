@@ -10,9 +10,9 @@ read in a fiftieth of the time at most, and `Usage` estimates what happens in be
 estimate; writes are refused only on a reading. What was deleted stays in memory for as long as the deletion
 could be undone: until then it counts as free, or far too much would go.
 
-The log and what storage needs have limits of their own and do not count (`mem_not_counted_for_evict`), as Redis's
-buffers of its log and for its replicas do not. While a snapshot is installed the node has a shard's data twice, so it
-neither evicts nor begins to refuse writes until that is over.
+Only the data counts: the other `accounts` have limits of their own (`mem_not_counted_for_evict`).
+While a snapshot is installed the node has a shard's data twice, so it neither evicts nor begins to refuse writes until
+that is over. Cold keys free little, so none is evicted for an excess that all of them could not make up.
 
 The limit is per node. What is to be freed is divided among the node's shards by their evictable keys. It evicts from
 those that it leads, and asks the leaders of the others (`pressure`), which deduct what they have evicted since. What is
@@ -22,19 +22,24 @@ none that a transaction has locked.
 
 import time
 from collections import deque
+from dataclasses import asdict
 from functools import partial
 from math import ceil
 
 from makoredis.base.ids import NodeId, ShardId
 from makoredis.cluster.net.messages import EvictRequest
 from makoredis.cluster.node import Node
+from makoredis.cluster.state.budget import BUFFER_SHARE, UNLIMITED
 from makoredis.data.eviction import POLICIES, Order, Policy
 from makoredis.data.usage import Reading, Usage
+from makoredis.search.catalog import definitions
 from makoredis.server.config.config import Config
+from makoredis.server.memory.accounts import MemoryAccounts
+from makoredis.server.memory.clients import ClientLimit
 from makoredis.server.memory.cold_values import ColdValues
-from makoredis.server.memory.meter import MemoryMeter
+from makoredis.server.memory.meter import STARTUP_BYTES, MemoryMeter, TimeShare
 from makoredis.server.memory.pressure import Pressure
-from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes
+from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes, sampled_bytes
 from makoredis.server.sessions.clients import ClientTable
 from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.latency import LatencyMonitor
@@ -44,10 +49,15 @@ from makoredis.storage.disk import copies_bytes_max
 
 MEASURING_SHARE = 50
 """Of the time, one in so many parts at most is spent on measuring."""
-MEASURING_SAVED_SECONDS = 0.02
-"""What was not spent is saved up to this, so that all is exact as long as there is little to do."""
+REPORTING_SHARE = 500
 NOISE_BYTES = 256 << 10
 """A reading may be off by this, for the objects of requests under way, and by half of the estimate of history."""
+GROWTH_FACTOR = 4
+CHANGE_BYTES_MAX = 1024
+"""A write is expected to add so many times its bytes on the disk at most, and this much."""
+LARGE_READ_SHARE = 64
+"""After a turn has read one part in so many of the limit from the disk, there is something to drop again."""
+SAMPLE_ERROR_FACTOR = 2
 SLACK_SHARE = 1024
 """Once memory is above the limit, so much of the limit is freed besides, so that not every turn has to evict."""
 EXPECTED_SECONDS = 0.2
@@ -90,6 +100,7 @@ class Eviction:
         latency: LatencyMonitor,
         memory: MemoryMeter,
         clients: ClientTable,
+        accounts: MemoryAccounts,
     ) -> None:
         self.node = node
         self.config = config
@@ -100,6 +111,14 @@ class Eviction:
         self.memory = memory
         self.pressure = Pressure(node, conditions)
         self.cold = ColdValues(node, conditions)
+        self.accounts = accounts
+        self.client_limit = ClientLimit(clients)
+        self._loaded_bytes = 0
+        """Of the values that were read from the disk, since the start."""
+        self._written = (0, 0)
+        """The data's version, and the bytes on the disk when it last changed: a follower logs before it applies."""
+        self._helps: bool | None = None
+        """Whether evicting can end the present excess; judged once in a tick."""
         self._beside_bytes = 0
         """History and storage, as of the last reading."""
         self._clients = clients
@@ -120,10 +139,9 @@ class Eviction:
         self._usage = Usage(Reading(0, 0, 0, 0, 0))
         self._version_run = 0
         """Of the data, before the previous turn: Redis has time to evict before each command."""
-        self._looked_at = 0.0
-        self._measuring_seconds = 0.0
-        """What measuring took the last time."""
-        self._saved_seconds = MEASURING_SAVED_SECONDS
+        self._time = TimeShare(MEASURING_SHARE)
+        self._report_time = TimeShare(REPORTING_SHARE)
+        self._reported: dict[str, int] = {}
         self._goes_on = False
         self._is_installing = False
 
@@ -139,16 +157,20 @@ class Eviction:
         for space in self.node.spaces():
             for database in space.by_id:
                 database.ranks_uses = ranks
-        self._measuring_seconds = 0.0  # measure at once
-        self._saved_seconds = MEASURING_SAVED_SECONDS
+        self.client_limit.configure(table["maxmemory-clients"], self.limit)
+        self._time.reset()
+        self._helps = None
         self._goes_on = self.limit > 0
         if not self.limit:
             self._within_limit()
             self.pressure.set_full(False)
             return
         if self.limit != limit_before:
-            self._usage, self.node.keepers.cold_reads.loaded_bytes = Usage(self._read()), 0
+            self._start_over()
         self.timer.wake_at(self.clock.now_ms)
+
+    def _start_over(self) -> None:
+        self._usage, self.node.keepers.cold_reads.loaded_bytes = Usage(self._read()), 0
 
     def next_deadline_ms(self) -> int | None:
         """When there is more to be evicted, even if no client asks for anything; Unix milliseconds."""
@@ -166,17 +188,11 @@ class Eviction:
         self._goes_on = False
         count_before = self.evicted_count
         now = time.perf_counter()
-        saved_max = max(MEASURING_SAVED_SECONDS, self._measuring_seconds)
-        self._saved_seconds = min(self._saved_seconds + (now - self._looked_at) / MEASURING_SHARE, saved_max)
-        self._looked_at = now
-        reads = self.node.keepers.cold_reads
         was_installing, self._is_installing = self._is_installing, self.node.keepers.is_installing()
         if was_installing and not self._is_installing:
-            self._usage, reads.loaded_bytes = Usage(self._read()), 0
-        if reads.loaded_bytes:
-            self._usage.note_eviction(-reads.loaded_bytes, 0)
-            reads.loaded_bytes = 0
-        if self._saved_seconds >= self._measuring_seconds:
+            self._start_over()
+        self._note_loaded()
+        if self._time.is_due():
             self._measure()
         version = self.version()
         changes, self._version_run = version - self._version_run, version
@@ -192,6 +208,15 @@ class Eviction:
         self.pressure.set_full(is_last_resort and not self._can_evict() and self._is_measured_above())
         return self.evicted_count > count_before
 
+    def _note_loaded(self) -> None:
+        reads = self.node.keepers.cold_reads
+        if size := reads.loaded_bytes:
+            reads.loaded_bytes = 0
+            self._loaded_bytes += size
+            self._usage.note_eviction(-size, 0)
+            if size >= self.limit // LARGE_READ_SHARE:
+                self.cold.is_exhausted = False
+
     def _drop_values(self, version: int) -> bool:
         """Returns whether that cannot free any more memory."""
         freed = self.cold.relieve(self._usage.estimate(version) + self._beside_bytes, self.limit)
@@ -201,10 +226,19 @@ class Eviction:
         return self.cold.is_exhausted
 
     def _can_evict(self) -> bool:
-        """Whether this node holds a key that the policy lets go, whoever leads its shard."""
-        if self.conditions.config.data.is_standby:
+        """Whether this node holds a key that the policy lets go, whoever leads its shard, and whether that helps."""
+        if self._policy is None or self.config.data.is_standby:
             return False
-        return self._policy is not None and any(self._evictable_counts(self._policy).values())
+        if not any(self._evictable_counts(self._policy).values()):
+            return False
+        excess = self._usage.bytes - self.limit
+        if excess <= 0 or not self.cold.is_on:
+            return True
+        if self._helps is None:
+            has_indexes = any(True for _ in definitions(self.node.definitions().catalog))  # their size is not known
+            is_all_in_memory = not self.cold.counts()[1]
+            self._helps = has_indexes or is_all_in_memory or excess <= SAMPLE_ERROR_FACTOR * self._sampled_bytes()
+        return self._helps
 
     def _evictable_counts(self, policy: Policy) -> dict[ShardId, int]:
         """By shard. A replica that has left its group never sees an eviction."""
@@ -215,6 +249,23 @@ class Eviction:
     def counted_bytes(self) -> int:
         """What counts against the limit. Without a limit this reads the allocator."""
         return max(0, self._usage.bytes if self.limit else self._read().low)
+
+    def by_account(self) -> dict[str, int]:
+        """The process's memory, by account. The interpreter's is the program itself, which `used_memory` leaves out."""
+        buffers, memory = self.accounts.buffers(), self.memory
+        return {
+            "data": max(0, memory.used() - buffers.total()),
+            **asdict(buffers),
+            "interpreter": memory.interpreter_bytes + memory.static_bytes - STARTUP_BYTES,
+        }
+
+    def recent_accounts(self) -> dict[str, int]:
+        """The same for health checks and the console, which must not keep a node with a large heap busy."""
+        if self._report_time.is_due():
+            started = time.thread_time()
+            self._reported = self.by_account()
+            self._report_time.spend(time.thread_time() - started)
+        return self._reported
 
     def version(self) -> int:
         """How many requests have changed the data here."""
@@ -227,28 +278,38 @@ class Eviction:
     def _is_measured_above(self) -> bool:
         """Whether a reading says that the limit is passed. Where nothing can be evicted, what is written until the next
         reading would stay: so near the limit that is taken now, on time that is still to be saved."""
-        if self._usage.may_have_crossed(self.limit, self.version()) and self._saved_seconds > -MEASURING_SAVED_SECONDS:
+        if self._usage.may_have_crossed(self.limit, self.version()) and self._time.may_borrow():
             self._measure()
         return self._usage.bytes > self.limit
 
     def _measure(self) -> None:
         started = time.thread_time()
         self._usage.follow(self._read())
-        self._measuring_seconds = time.thread_time() - started
-        self._saved_seconds -= self._measuring_seconds
+        self._time.spend(time.thread_time() - started)
 
     def _read(self) -> Reading:
-        """The heap without history, storage, and what is about to be freed."""
+        """The heap without the other accounts, and what is about to be freed."""
         node = self.node
+        self.accounts.release_arguments()
         # Other threads fill and free the storage's buffers meanwhile. The queue only gets shorter.
         copies = copies_bytes_max(node.disk.queued_bytes)
-        before = node.memory_beside_data()
-        used = self.memory.used() - self._freeing_bytes()
-        least, most = sorted((before, node.memory_beside_data()))
-        self._beside_bytes = most
-        noise = NOISE_BYTES + node.keepers.history_bytes() // 2
-        key_count = sum(database.size for space in node.spaces() for database in space.by_id)
-        return Reading(used - most - copies, used - least, noise, self.version(), key_count)
+        buffers = self.accounts.buffers()
+        used = self.memory.used() - self._freeing_bytes() - (buffers.total() - buffers.storage)
+        least, most = sorted((buffers.storage, self.accounts.storage_bytes()))
+        self._beside_bytes = node.memory_beside_data()
+        low, high = used - most - copies, used - least
+        if not self.memory.sees_frees:
+            sampled = STARTUP_BYTES + self._sampled_bytes()
+            low, high = min(low, sampled), min(high, sampled)
+        version, key_count = self.version(), sum(database.size for space in node.spaces() for database in space.by_id)
+        if version != self._written[0]:
+            self._written = (version, node.disk.submitted_bytes)
+        explained = GROWTH_FACTOR * self._written[1] + CHANGE_BYTES_MAX * version + self._loaded_bytes
+        noise = NOISE_BYTES + buffers.log // 2
+        return Reading(low, high, noise, version, key_count, explained, node.now(), self.accounts.is_working())
+
+    def _sampled_bytes(self) -> int:
+        return sum(sampled_bytes(space, self.node.rng) for space in self.node.spaces())
 
     def _freeing_bytes(self) -> int:
         """What is deleted and still in memory, and what other leaders are expected to delete."""
@@ -323,4 +384,6 @@ class Eviction:
         for shard, victims in list(self._of_shards.items()):
             if shard not in replicas or replicas[shard].participant is not victims.participant:
                 del self._of_shards[shard]
+        self._helps = None
         self.pressure.tick()
+        self.node.long_values.keep_at_most(self.limit // BUFFER_SHARE if self.limit else UNLIMITED)

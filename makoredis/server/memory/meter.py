@@ -1,18 +1,19 @@
-"""How much memory the data takes.
+"""How much memory the process has allocated.
 
 Redis counts every allocation; CPython doesn't, and the resident size of the process hardly shrinks when keys are
-deleted, so a `maxmemory` measured by it would refuse writes for ever. What is in use is known well enough: glibc counts
-its own allocations, and CPython the blocks of its allocator for objects up to 512 bytes, which take 78 bytes on average
-(measured with a million keys of up to 100 bytes). The interpreter and the code, some 50 MB, are no data: what they take
+deleted, so a `maxmemory` measured by it would refuse writes for ever. But the allocators know what is in use: malloc,
+and CPython's own for objects up to 512 bytes. The interpreter and the code, some 50 MB, are no data: what they take
 before anything is loaded is left out, so that a `maxmemory` that was chosen for Redis means about the same here.
 
 With another allocator in `LD_PRELOAD`, glibc's counters stand still. So the meter tries at its start which counter
-follows an allocation: glibc's, then jemalloc's. If neither does, it warns and uses the resident size.
+follows an allocation: glibc's, then jemalloc's. If none does, it warns and uses the anonymous resident memory.
 """
 
 import ctypes
+import re
 import resource
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -20,7 +21,9 @@ from makoredis.base import console
 
 PAGE_BYTES = resource.getpagesize()
 BLOCK_BYTES = 78
-"""Average size of CPython's small blocks."""
+"""Average size of CPython's small blocks, for a build that does not report their sum."""
+SAVED_SECONDS_MAX = 0.02
+"""Unspent time for measuring is saved up to this, so that all is exact as long as there is little to do."""
 STARTUP_BYTES = 1 << 20
 """What an empty server says it uses: about what an empty redis-server does."""
 PROBE_BLOCKS, PROBE_BLOCK_BYTES = 16, 64 << 10
@@ -30,6 +33,8 @@ PROBE_ATTEMPTS = 3
 _LIBC = ctypes.CDLL(None)
 _MADV_PAGEOUT = 21
 _M_ARENA_MAX = -8
+_SMALL_BLOCKS = re.compile(rb"# bytes in allocated blocks *= *([\d,]+)")
+_MALLOC_TOTAL = re.compile(rb'type="(\w+)"(?: count="\d+")? size="(\d+)"')
 
 _FIELDS = (
     "arena",
@@ -56,6 +61,34 @@ def _glibc_bytes() -> int:
     return int(info.uordblks) + int(info.hblkhd)
 
 
+def _report_of(write: Callable[[ctypes.c_void_p], object]) -> bytes:
+    """What a C function writes to a `FILE`."""
+    text, size = ctypes.c_char_p(), ctypes.c_size_t()
+    _LIBC.open_memstream.restype = ctypes.c_void_p
+    file = ctypes.c_void_p(_LIBC.open_memstream(ctypes.byref(text), ctypes.byref(size)))
+    if not file:
+        raise MemoryError
+    write(file)
+    _LIBC.fclose(file)
+    report = text.value or b""
+    _LIBC.free(text)
+    return report
+
+
+def _old_glibc_bytes() -> int:
+    """Before 2.33, whose `mallinfo` wraps at 4 GB. The totals are at the end of the report."""
+    report = _report_of(lambda file: _LIBC.malloc_info(0, file)).rpartition(b"</heap>")[2]
+    sizes = {name: int(size) for name, size in _MALLOC_TOTAL.findall(report)}
+    return sizes.get(b"current", 0) + sizes.get(b"mmap", 0) - sizes.get(b"fast", 0) - sizes.get(b"rest", 0)
+
+
+def _small_object_bytes() -> int:
+    """From the report that `sys._debugmallocstats` prints. It is empty with `PYTHONMALLOC=malloc`."""
+    write = getattr(ctypes.pythonapi, "_PyObject_DebugMallocStats", None)
+    found = None if write is None else _SMALL_BLOCKS.search(_report_of(write))
+    return BLOCK_BYTES * sys.getallocatedblocks() if found is None else int(found[1].replace(b",", b""))
+
+
 def _jemalloc_bytes() -> int:
     """0 if it was built without statistics. Writing `epoch` refreshes them (jemalloc(3))."""
     epoch, allocated = ctypes.c_uint64(1), ctypes.c_size_t(0)
@@ -75,7 +108,8 @@ def _heap_counter() -> Callable[[], int] | None:
     """What counts the bytes that this process has from `malloc`."""
     if hasattr(_LIBC, "mallinfo2"):
         _LIBC.mallinfo2.restype = _MallInfo
-    for symbol, counter in (("mallinfo2", _glibc_bytes), ("mallctl", _jemalloc_bytes)):
+    counters = {"mallinfo2": _glibc_bytes, "malloc_info": _old_glibc_bytes, "mallctl": _jemalloc_bytes}
+    for symbol, counter in counters.items():
         if hasattr(_LIBC, symbol) and any(_follows_allocations(counter) for _ in range(PROBE_ATTEMPTS)):
             return counter
     return None
@@ -90,10 +124,14 @@ class MemoryMeter:
             console.log(
                 "warning",
                 "the memory allocator does not report its use, so used_memory is the resident size, which hardly falls "
-                "when keys are deleted; for maxmemory, use the allocator of glibc 2.33 or later, or jemalloc",
+                "when keys are deleted, and maxmemory goes by a sample of the keys; use glibc's allocator or jemalloc",
             )
+        self.sees_frees = self._heap_bytes is not None
+        """Whether `used` falls when memory is freed."""
         self.peak = STARTUP_BYTES
         self.interpreter_bytes = self._allocated()
+        self.static_bytes = max(0, anonymous_bytes() - self.interpreter_bytes)
+        """What the program takes outside the allocators: the libraries' variables, and stacks."""
 
     def used(self) -> int:
         """INFO's used_memory, bytes."""
@@ -108,8 +146,40 @@ class MemoryMeter:
 
     def _allocated(self) -> int:
         if self._heap_bytes is None:
-            return resident_bytes()
-        return self._heap_bytes() + BLOCK_BYTES * sys.getallocatedblocks()
+            return anonymous_bytes()
+        return self._heap_bytes() + _small_object_bytes()
+
+
+class TimeShare:
+    """Keeps a recurring measurement within one part in so many of the time."""
+
+    def __init__(self, share: int) -> None:
+        self._share = share
+        self._looked_at = 0.0
+        self.reset()
+
+    def reset(self) -> None:
+        """The next one is due at once."""
+        self._saved_seconds, self._last_seconds = SAVED_SECONDS_MAX, 0.0
+
+    def is_due(self) -> bool:
+        now = time.perf_counter()
+        earned, self._looked_at = (now - self._looked_at) / self._share, now
+        self._saved_seconds = min(self._saved_seconds + earned, max(SAVED_SECONDS_MAX, self._last_seconds))
+        return self._saved_seconds >= self._last_seconds
+
+    def may_borrow(self) -> bool:
+        """Whether an urgent one may run on time that is still to be saved."""
+        return self._saved_seconds > -SAVED_SECONDS_MAX
+
+    def spend(self, seconds: float) -> None:
+        self._last_seconds = seconds
+        self._saved_seconds -= seconds
+
+
+def anonymous_bytes() -> int:
+    """The resident bytes that are no pages of files."""
+    return resident_bytes() - mapped_bytes()
 
 
 def resident_bytes() -> int:

@@ -47,6 +47,11 @@ class Pressure:
             self._look()
             self._refresh()
 
+    def full_nodes(self) -> list[int]:
+        """Those that refuse writes for lack of memory, as far as this node knows."""
+        own = [self._node.settings.id] if self._conditions.is_out_of_memory else []
+        return sorted([*own, *(peer for peer, shards in self._of_peers.items() if shards)])
+
     def tick(self) -> None:
         """Replicas come and go, and a node that is down takes no writes anyway."""
         gone = [peer for peer in self._of_peers if not self._node.is_connected(peer)]

@@ -8,7 +8,7 @@ from makoredis.data import events
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetString
 from makoredis.data.effects.base import PutBack
 from makoredis.data.eviction import Chooser, Policy, footprint, has_evictable
-from makoredis.data.keyspace import Content, Keyspace
+from makoredis.data.keyspace import Content, Database, Keyspace
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
@@ -22,6 +22,7 @@ RECENT_MAX = 4096
 """So many evictions are remembered. A follower that lags further is not listened to."""
 KEY_TABLES_BYTES = 200
 """What a key takes in its slot and in the record of last uses. A deadline takes as much again."""
+SAMPLE_KEYS = 64
 
 
 class Victims:
@@ -58,7 +59,7 @@ class Victims:
             database = access.space.by_id[id]
             value = database.stored(key)
             assert value is not None
-            freed += footprint(key, value) + KEY_TABLES_BYTES * (2 if key in database.expires else 1)
+            freed += _key_bytes(database, key, value)
             access.select(numbers[id])
             access.apply(Delete(id, key))
             access.notify(events.EVICTED, b"evicted", key)
@@ -84,6 +85,20 @@ def evictable_count(space: Keyspace, policy: Policy, rng: Random) -> int:
     """About how many keys a policy lets go; 0 if there are only records of MAKO ONCE."""
     databases = [each for each in space.by_id if each.size and has_evictable(policy, each, rng)]
     return sum(len(each.expires) if policy.only_volatile else each.size for each in databases)
+
+
+def _key_bytes(database: Database, key: bytes, value: Content) -> int:
+    return footprint(key, value) + KEY_TABLES_BYTES * (2 if key in database.expires else 1)
+
+
+def sampled_bytes(space: Keyspace, rng: Random) -> int:
+    """About what deleting all keys would free, without their indexes. A sample may miss a few large values."""
+    size = 0
+    for database in space.by_id:
+        found = [(key, database.stored(key)) for key in database.sample(rng, SAMPLE_KEYS)]
+        sizes = [_key_bytes(database, key, value) for key, value in found if value is not None]
+        size += sum(sizes) * database.size // max(1, len(sizes))
+    return size
 
 
 def replaced_bytes(local: Local) -> int:

@@ -7,20 +7,24 @@ metadata group's log is applied, and with durability `memory`.
 
 from collections.abc import Callable, Iterable
 from math import inf
+from pathlib import Path
 from zlib import crc32
 
 from makoredis.base import console
 from makoredis.base.errors import printable
 from makoredis.base.files import replace_file
+from makoredis.base.levels import CLIENT_MEMORY
 from makoredis.base.record import Wire, changed, field, wire_decoder, wire_encode
 from makoredis.cluster.node import Node
 from makoredis.server.acl.control import AccessControl
 from makoredis.server.config.config import Config
 from makoredis.server.config.parameters import ALIASES
 from makoredis.server.settings.model import (
+    COLD_VALUES,
     DEFAULT_USER,
     REQUIREPASS,
     SHARED_PARAMETERS,
+    SINCE_CLIENT_MEMORY,
     USER,
     Edit,
     Entries,
@@ -82,7 +86,7 @@ class LocalSettings:
         named = self._acl.start()
         self.stated = self.parameters(self._config.stated) | self.users(named)
         self._digests = {key: digest(value) for key, value in self.stated.items()}
-        stored = self._read()
+        stored = _read(self._path)
         known = Settings() if stored is None else stored.settings
         self.committed = logged if logged.version > known.version else known
         if stored is not None:
@@ -163,8 +167,19 @@ class LocalSettings:
         default = self._acl.default.rules()
         return [
             Edit(key, value, default_user=default if key == REQUIREPASS else None, source=source)
-            for key, value in entries.items()
+            for key, value in self.shareable(entries).items()
         ]
+
+    def shareable(self, entries: Entries) -> Entries:
+        """Those that the active feature level shares."""
+        is_active = self._node.levels.active >= CLIENT_MEMORY
+        return {key: value for key, value in entries.items() if is_active or key not in SINCE_CLIENT_MEMORY}
+
+    def share_cold_values(self) -> None:
+        """A cluster whose `maxmemory` is shared gets `cold-values` too if this node has it, as after an upgrade."""
+        is_missing = COLD_VALUES not in self._in_force and b"maxmemory" in self._in_force
+        if is_missing and self._config.data.cold_values and (edits := self.edits(self.parameters(["cold-values"]))):
+            self.submit(edits)
 
     def submit(self, edits: list[Edit]) -> None:
         """Records edits that a command has made on this node."""
@@ -218,16 +233,6 @@ class LocalSettings:
     def _stored(self) -> Stored:
         return Stored(self.committed, self.pending, self._digests)
 
-    def _read(self) -> Stored | None:
-        """Raises: Damaged, OSError."""
-        content = self._path.read_bytes() if self._path.exists() else b""
-        if not content:
-            return None
-        if content[:_CRC_BYTES] != _checksum(content[_CRC_BYTES:]):
-            raise Damaged(str(self._path), "has a wrong checksum; it may be deleted, and is then rebuilt from the log")
-        stored: Stored = _decode_stored(content[_CRC_BYTES:])
-        return stored
-
     def save(self) -> None:
         """Writes the file, or sets `failure`."""
         content = wire_encode(self._stored())
@@ -240,6 +245,29 @@ class LocalSettings:
             self.failure = error.strerror or str(error)
         else:
             self.failure = ""
+
+
+def _read(path: Path) -> Stored | None:
+    """Raises: Damaged, OSError."""
+    content = path.read_bytes() if path.exists() else b""
+    if not content:
+        return None
+    if content[:_CRC_BYTES] != _checksum(content[_CRC_BYTES:]):
+        raise Damaged(str(path), "has a wrong checksum; it may be deleted, and is then rebuilt from the log")
+    stored: Stored = _decode_stored(content[_CRC_BYTES:])
+    return stored
+
+
+def has_cold_values(directory: Path) -> bool:
+    """Whether the settings in a data directory turn them on. The start has to know that before it loads the keys."""
+    try:
+        stored = _read(directory / FILE)
+    except (Damaged, OSError):
+        return False  # the start reports it
+    if stored is None:
+        return False
+    entries = stored.settings.entries | {edit.key: edit.value for edit in stored.pending}
+    return entries.get(COLD_VALUES, [b"no"]) != [b"no"]
 
 
 def _rules_of(user: User | None) -> list[bytes] | None:

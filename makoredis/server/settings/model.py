@@ -14,8 +14,11 @@ ENCODING_LIMITS = (
     *("set-max-intset-entries", "set-max-listpack-entries", "set-max-listpack-value"),
     *("zset-max-listpack-entries", "zset-max-listpack-value", "stream-node-max-bytes", "stream-node-max-entries"),
 )
+COLD_VALUES = b"cold-values"
+SINCE_CLIENT_MEMORY = frozenset((COLD_VALUES, b"maxmemory-clients"))
+"""Below that feature level, each node has its own."""
 SHARED_PARAMETERS = frozenset((
-    *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy"),
+    *("requirepass", "acl-pubsub-default", "maxmemory", "maxmemory-policy", "maxmemory-clients", "cold-values"),
     *("notify-keyspace-events", "min-replicas-to-write", *ENCODING_LIMITS),
 ))  # fmt: skip
 

@@ -160,6 +160,10 @@ class SharedSettings:
         if self.local.failure:
             self.local.save()
         is_answered = self._node.is_replicated and self.answered == self.asked
+        if self.answered == self.asked and not self._is_starting and not self.local.pending:
+            self.local.share_cold_values()
+            if self.local.pending:
+                self.ask()
         if is_answered and self._node.shards.leaders.of(METADATA) != self._sent[1:]:
             self.ask()
 
@@ -250,7 +254,7 @@ class SharedSettings:
         for peer, request in list(self._inbox.items()):
             settings = edited(local.committed, peer, decode_edits(request.edits))
             if request.has_joined and not settings.shares_files:
-                settings = with_files(settings, local.stated)
+                settings = with_files(settings, local.shareable(local.stated))
             if group.is_leaseless() and self._proven.get(peer) != (request.incarnation, group.term):
                 settings = changed(settings, version=settings.version + 1)  # a deposed leader cannot commit it
             if settings is local.committed:

@@ -28,7 +28,8 @@ def placed() -> World:
 def heap_bytes(process: Any) -> int:
     """The keys, and what a leader has deleted while that can be rolled back."""
     led = [each.participant for each in process.node.shards.replicas.values() if each.participant is not None]
-    return key_count(process) * KEY_BYTES + sum(map(replaced_bytes, led)) + process.node.memory_beside_data()
+    buffers = process.server.eviction.accounts.buffers()
+    return key_count(process) * KEY_BYTES + sum(map(replaced_bytes, led)) + buffers.total()
 
 
 def limit(world: World, process: Any, keys: float) -> None:

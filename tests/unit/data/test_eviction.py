@@ -170,7 +170,7 @@ def test_counters_outlast_a_generation() -> None:
 @pytest.mark.parametrize(
     ("value", "low", "high"),
     [
-        (b"x", 100, 200),
+        (b"x", 90, 200),
         (bytearray(100_000), 100_000, 101_000),
         (List([b"x" * 50] * 1000), 60_000, 200_000),
         (Hash({b"%d" % number: b"x" for number in range(1000)}), 150_000, 400_000),

@@ -75,3 +75,18 @@ def test_a_reading_is_due_near_the_limit_also_after_changes_that_added_nothing()
     assert not usage.may_have_crossed(10_500, 1000)
     assert usage.may_have_crossed(10_500, 1001)
     assert not usage.may_have_crossed(1_000_000, 1001)
+
+
+def test_a_rise_that_no_write_explains_counts_once_it_has_lasted() -> None:
+    def at(seconds: float, size: int, explained: int) -> Reading:
+        return Reading(size, size, NOISE, int(10 * seconds), 1, explained, seconds, is_doubtful=True)
+
+    usage = Usage(at(0, 10_000, 0))
+    usage.follow(at(5.0, 900_000, 500))
+    assert usage.bytes == 10_500
+    usage.follow(at(5.2, 10_400, 500))
+    usage.follow(at(5.4, 900_000, 500))
+    usage.follow(at(5.6, 900_000, 500))
+    assert usage.bytes == 10_400, "it has not lasted yet"
+    usage.follow(at(5.7, 900_000, 500))
+    assert usage.bytes == 900_000

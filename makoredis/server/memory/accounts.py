@@ -1,0 +1,84 @@
+"""Divides a node's memory into accounts. Each has its own relief, and only that of the data costs a key.
+
+| account | holds | when it is too large |
+|---|---|---|
+| data | keys, values, indexes | values go cold; then keys are evicted, or writes refused (`eviction`) |
+| log | the logs, and records of past writes | a checkpoint; writers wait (`cluster.state.budget`) |
+| storage | the disk queue, LevelDB's buffers | a flush; requests stay in their sockets |
+| clients | requests, replies, tracked keys | the client is not read, or is closed (`clients`) |
+| in_flight | messages between nodes, values sent ahead | the sender waits, or the value is forgotten |
+| scripts | the Lua state | garbage collection; the script fails |
+
+The allocator gives the total, the holders give all accounts but the first, and the data is the rest.
+"""
+
+from makoredis.base.record import record
+from makoredis.cluster.node import Node
+from makoredis.commands.lua.interpreter import Interpreter
+from makoredis.server.memory.clients import held_bytes
+from makoredis.server.notify.tracking import TrackingTable
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import State, Wait
+
+TRACKED_KEY_BYTES = 400
+TRACKED_ITEM_BYTES = 130
+REPLY_BYTES = 250
+"""What the deduplication table takes for a session, beside its reply."""
+_IDLE_WAITS = (None, Wait.KEYS, Wait.PAUSE, Wait.MEMORY)
+
+
+@record
+class Buffers:
+    """All accounts but the data's and the interpreter's, in bytes."""
+
+    log: int
+    storage: int
+    clients: int
+    in_flight: int
+    scripts: int
+
+    def total(self) -> int:
+        return self.log + self.storage + self.clients + self.in_flight + self.scripts
+
+
+class MemoryAccounts:
+    """Of one node."""
+
+    def __init__(self, node: Node, clients: ClientTable, tracking: TrackingTable, interpreter: Interpreter) -> None:
+        self._node = node
+        self._clients = clients
+        self._tracking = tracking
+        self._interpreter = interpreter
+
+    def release_arguments(self) -> None:
+        """Between turns only the name of a client's last command is needed. Its values may or may not be data too."""
+        for session in self._clients.by_id.values():
+            if len(session.last_command) > 2 and session.blocked is None:
+                session.last_command = session.last_command[:2]
+
+    def buffers(self) -> Buffers:
+        node = self._node
+        tracked = TRACKED_KEY_BYTES * len(self._tracking.keys) + TRACKED_ITEM_BYTES * self._tracking.item_count
+        return Buffers(
+            log=node.keepers.history_bytes() + self._kept_reply_bytes(),
+            storage=self.storage_bytes(),
+            clients=held_bytes(self._clients.by_id.values()) + tracked,
+            in_flight=node.long_values.transport_bytes(),
+            scripts=self._interpreter.allocated_bytes(),
+        )
+
+    def storage_bytes(self) -> int:
+        node = self._node
+        return node.disk.queued_bytes + (node.store.engine.memory_bytes() if node.store.is_open else 0)
+
+    def is_working(self) -> bool:
+        """Whether a request may be under way. Its stages hold copies of values for a moment, in no account."""
+        if self._node.is_replicated and any(each.is_leader for each in self._node.shards.replicas.values()):
+            return True
+        sessions = self._clients.by_id.values()
+        return any(each.state is not State.IDLE or each.blocked not in _IDLE_WAITS for each in sessions)
+
+    def _kept_reply_bytes(self) -> int:
+        tables = [each.state().requests for each in self._node.keepers.checkpointers()]
+        lengths = [len(reply) for table in tables for latest in table.latest.values() for _, reply in latest.values()]
+        return REPLY_BYTES * len(lengths) + sum(lengths)

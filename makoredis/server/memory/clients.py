@@ -1,0 +1,110 @@
+"""The memory that connections hold, and `maxmemory-clients`, which closes the largest ones as in Redis 7.
+
+Sizes are read from the sessions, so the request path keeps no counter. With a limit, that happens at the end of a turn,
+before its replies are sent, and takes one part in `MEASURING_SHARE` of the time at most.
+"""
+
+from collections.abc import Iterable
+from itertools import chain
+from operator import itemgetter
+from time import thread_time
+
+from makoredis.base import console
+from makoredis.server.memory.meter import TimeShare
+from makoredis.server.sessions.clients import ClientTable
+from makoredis.server.sessions.session import Session
+from resp.parser import ARGUMENT_OVERHEAD_BYTES
+
+SESSION_BYTES = 4096
+"""Of an idle connection."""
+TLS_BYTES = 20 << 10
+COMMAND_BYTES = 96
+"""The list of a command's arguments."""
+NAME_BYTES = 320
+"""A subscription or a watched key, in the session and in the server's tables."""
+LIMIT_BYTES_MIN = 128 << 10
+"""A lower limit means this one, as in Redis: it would close the client that tries to raise it."""
+MEASURING_SHARE = 50
+
+
+def commands_bytes(commands: list[list[bytes]]) -> int:
+    overhead = COMMAND_BYTES * len(commands) + ARGUMENT_OVERHEAD_BYTES * sum(map(len, commands))
+    return overhead + sum(map(len, chain.from_iterable(commands)))
+
+
+def multi_bytes(session: Session) -> int:
+    return commands_bytes([argv for _, argv in session.multi]) if session.multi else 0
+
+
+def output_bytes(session: Session) -> int:
+    """A reply that is partly sent is in memory whole."""
+    unsent, size = session.unsent, len(session.replies)
+    if unsent:
+        size += session.unsent_bytes + ARGUMENT_OVERHEAD_BYTES * len(unsent)
+        if isinstance(first := unsent[0], memoryview):
+            size += memoryview(first.obj).nbytes - len(first)
+    if session.out or session.late_pushes:
+        size += sum(map(len, chain(session.out, session.late_pushes or ())))
+    return size
+
+
+def session_bytes(session: Session) -> int:
+    """CLIENT LIST's `tot-mem`."""
+    size = SESSION_BYTES + session.parser.held_bytes + session.unparsed_bytes + output_bytes(session)
+    if session.commands or session.backlog or session.multi:
+        size += commands_bytes([*session.commands, *session.backlog]) + multi_bytes(session)
+    if session.subscription_count() or session.watch_marks or session.tracking is not None:
+        prefixes = () if session.tracking is None else session.tracking.prefixes
+        watched = map(itemgetter(1), session.watch_marks)
+        names = [*session.channels, *session.patterns, *session.shard_channels, *watched, *prefixes]
+        size += NAME_BYTES * len(names) + sum(map(len, names))
+    return size + (TLS_BYTES if session.has_tls else 0)
+
+
+def held_bytes(sessions: Iterable[Session]) -> int:
+    """What sessions hold together. Those whose output ends with the same object share the messages in it."""
+    size, shared = 0, dict[int, int]()
+    for session in sessions:
+        size += session_bytes(session)
+        if session.unsent:
+            last, own = id(session.unsent[-1]), session.unsent_bytes
+            size -= min(own, shared.get(last, 0))
+            shared[last] = max(own, shared.get(last, 0))
+    return size
+
+
+class ClientLimit:
+    """`maxmemory-clients` on one node.
+
+    Attributes:
+        limit: bytes; 0: none.
+        evicted_count: a statistic.
+    """
+
+    def __init__(self, clients: ClientTable) -> None:
+        self._clients = clients
+        self._time = TimeShare(MEASURING_SHARE)
+        self.limit = 0
+        self.evicted_count = 0
+
+    def configure(self, value: str, maxmemory: int) -> None:
+        limit = maxmemory * int(value[:-1]) // 100 if value.endswith("%") else int(value)
+        self.limit = limit and max(limit, LIMIT_BYTES_MIN)
+        self._time.reset()
+
+    def enforce(self) -> None:
+        """Closes the largest clients until the rest fit. One with CLIENT NO-EVICT counts, but stays."""
+        if not self._time.is_due():
+            return
+        started = thread_time()
+        sizes = [(session_bytes(each), each) for each in self._clients.by_id.values() if not each.is_internal]
+        total = sum(map(itemgetter(0), sizes))
+        self._time.spend(thread_time() - started)
+        if total < self.limit:
+            return
+        for size, session in sorted(sizes, key=itemgetter(0), reverse=True):
+            if total >= self.limit and not session.no_evict:
+                console.log("info", f"closing client {session.address}, which holds {size:,} bytes: maxmemory-clients")
+                self._clients.close(session, "maxmemory-clients")
+                self.evicted_count += 1
+                total -= size

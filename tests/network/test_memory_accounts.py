@@ -1,0 +1,199 @@
+"""Only data causes eviction or OOM. Everything else has an account and a limit of its own."""
+
+import socket
+from contextlib import ExitStack, suppress
+
+import pytest
+import redis
+
+from makoredis.command_line import main
+from resp.encode import encode_command
+from tests.cluster.processes import wait_for
+from tests.cluster.test_cold_values import anonymous_bytes
+from tests.compat.conftest import redis_server as redis_server
+from tests.network.test_eviction import counted
+
+MB = 1 << 20
+CACHE = {"maxmemory": "16mb", "maxmemory-policy": "allkeys-lru"}
+
+
+def fill(client, count, size, key_size=0):
+    step = max(1, min(1000, MB // 2 // size))
+    for start in range(0, count, step):
+        client.mset({b"%0*d" % (key_size, number): b"x" * size for number in range(start, min(count, start + step))})
+
+
+def send(sock, *words):
+    sock.sendall(encode_command([word if isinstance(word, bytes) else str(word).encode() for word in words]))
+
+
+def write_for_a_while(client, seconds=0.7):
+    """Longer than a rise is doubted. Each write is a turn in which keys could go."""
+    until = client.info("server")["server_time_usec"] + seconds * 1e6
+    wait_for(lambda: client.set("0", "x") and client.info("server")["server_time_usec"] > until, "time passes")
+
+
+def test_a_reply_that_is_read_late_evicts_no_cold_key(new_server):
+    server = new_server(durability="interval", parameters={**CACHE, "cold-values": "yes"}).start()
+    client = server.client()
+    fill(client, 2000, 20_000)
+    with server.connect() as slow:
+        send(slow, "MGET", *range(1, 1201))
+        wait_for(lambda: client.info("memory")["mem_account_clients"] > 24e6, "the reply waits")
+        write_for_a_while(client)
+        assert client.dbsize() == 2000
+
+
+def _unread_reply(connect):
+    send(connect(), "MGET", *[1] * 400)
+
+
+def _unfinished_request(connect):
+    connect().sendall(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$30000000\r\n" + bytes(20 * MB))
+
+
+def _open_transaction(connect):
+    sock = connect()
+    send(sock, "MULTI")
+    for _ in range(20):
+        send(sock, "SET", "k", bytes(MB))
+
+
+def _commands_behind_a_blocked_one(connect):
+    sock = connect()
+    send(sock, "BLPOP", "nothing", 0)
+    for _ in range(20):
+        send(sock, "SET", "k", bytes(MB))
+
+
+def _slow_subscribers(connect):
+    for sock in (connect(), connect(), connect()):
+        send(sock, "SUBSCRIBE", "news")
+        sock.recv(100)
+    publisher = connect()
+    for _ in range(28):
+        send(publisher, "PUBLISH", "news", bytes(MB))
+        publisher.recv(100)
+
+
+def _reply_of_a_write(connect):
+    send(connect(), "EVAL", "redis.call('SET', '0', 'x') return string.rep('x', 20000000)", 0)
+
+
+@pytest.mark.parametrize(
+    "hold",
+    [_unread_reply, _unfinished_request, _open_transaction, _commands_behind_a_blocked_one, _slow_subscribers,
+     _reply_of_a_write],
+)  # fmt: skip
+def test_what_a_client_holds_is_no_data(new_server, hold):
+    server = new_server(durability="interval", parameters=CACHE).start()
+    client = server.client()
+    fill(client, 200, 50_000)
+    with ExitStack() as sockets:
+        hold(lambda: sockets.enter_context(server.connect()))
+        wait_for(lambda: client.info("memory")["mem_account_clients"] > 15 * MB, "it is held")
+        write_for_a_while(client)
+        assert client.dbsize() == 200
+        assert counted(client) > 8 * MB, "the data is not hidden either"
+
+
+def test_cold_keys_are_not_evicted_in_vain_and_writers_do_not_hang(new_server):
+    client = new_server(durability="interval", parameters={**CACHE, "cold-values": "yes"}).start().client()
+    fill(client, 100, 20_000)
+    client.config_set("maxmemory", 1)
+
+    def is_refused():
+        with suppress(redis.OutOfMemoryError):
+            return not client.set(0, "x" * 20_000)
+        return True
+
+    wait_for(is_refused, "writes are refused", 20)
+    assert client.dbsize() == 100
+
+
+def test_cold_keys_are_evicted_when_they_fill_the_memory(new_server):
+    parameters = {**CACHE, "maxmemory": "3mb", "cold-values": "yes"}
+    client = new_server(durability="interval", parameters=parameters).start().client()
+    fill(client, 4000, 5000, 1000)
+    wait_for(lambda: counted(client) < 3.1 * MB, "it is within the limit")
+    assert 500 < client.dbsize() < 3000
+
+
+@pytest.mark.parametrize(("count", "key_size", "size"), [(100_000, 8, 8), (60_000, 200, 400), (400, 8, 100_000)])
+def test_the_accounts_add_up_to_the_anonymous_memory(new_server, count, key_size, size):
+    server = new_server(durability="memory").start()
+    client = server.client()
+
+    def total():
+        return sum(size for name, size in client.info("memory").items() if name.startswith("mem_account_"))
+
+    empty, empty_anonymous = total(), anonymous_bytes(server.pid)
+    fill(client, count, size, key_size)
+    assert total() == pytest.approx(anonymous_bytes(server.pid), rel=0.2)
+    assert total() - empty == pytest.approx(anonymous_bytes(server.pid) - empty_anonymous, rel=0.2)
+
+
+@pytest.mark.parametrize("kind", ["makoredis", pytest.param("redis", marks=pytest.mark.redis)])
+def test_maxmemory_clients_closes_the_largest(new_server, request, kind):
+    if kind == "redis":
+        family, address = socket.AF_UNIX, str(request.getfixturevalue("redis_server"))
+        client = redis.Redis(unix_socket_path=address, single_connection_client=True)
+    else:
+        server = new_server(durability="memory").start()
+        family, address, client = socket.AF_INET, ("127.0.0.1", server.port), server.client()
+
+    def holding(name, size, *, is_protected=False):
+        sock = stack.enter_context(socket.socket(family))
+        sock.connect(address)
+        for words in (("CLIENT", "SETNAME", name), ("CLIENT", "NO-EVICT", "on" if is_protected else "off")):
+            send(sock, *words)
+            sock.recv(100)
+        with suppress(ConnectionError):
+            sock.sendall(b"*2\r\n$4\r\nECHO\r\n$%d\r\n%b" % (size + 10, bytes(size)))
+
+    def sizes():
+        return {each["name"]: int(each["tot-mem"]) for each in client.client_list() if each["name"]}
+
+    with ExitStack() as stack:
+        stack.callback(client.config_set, "maxmemory", 0, "maxmemory-clients", 0)
+        client.config_resetstat()
+        holding("small", 1 * MB)
+        holding("large", 4 * MB)
+        holding("protected", 5 * MB, is_protected=True)
+        wait_for(lambda: sum(sizes().values()) >= 10 * MB, "all has arrived")
+        client.config_set("maxmemory-clients", "8%")
+        assert len(sizes()) == 3, "a percentage of no limit is none"
+        client.config_set("maxmemory", 100 * MB)
+        wait_for(lambda: sizes().keys() == {"small", "protected"}, "the largest that may go is closed")
+        holding("late", 20 * MB)
+        wait_for(lambda: client.info("stats")["evicted_clients"] == 2, "the next one is closed")
+        assert sizes().keys() == {"small", "protected"}
+        client.config_resetstat()
+        assert client.info("stats")["evicted_clients"] == 0
+
+
+def test_cold_values_that_were_set_at_run_time_hold_from_the_start_on(new_server):
+    server = new_server(durability="interval").start()
+    client = server.client()
+    client.config_set("maxmemory", "8mb", "maxmemory-policy", "allkeys-lru", "cold-values", "yes")
+    fill(client, 1000, 20_000)
+    client.save()
+    server.kill()
+    client = server.start().client()
+    assert client.info("memory")["used_memory_peak"] < 16 * MB
+    assert client.set("0", "x") and client.dbsize() == 1000
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        ("--cold-values yes", "without maxmemory"),
+        ("--cold-values yes --maxmemory 1gb --durability memory", "with durability memory"),
+        ("--cold-values yes --maxmemory 1gb", ""),
+    ],
+)
+def test_check_config_warns_of_cold_values_without_effect(capsys, monkeypatch, options, warning):
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    assert main(["--check-config", *options.split()]) == 0
+    output = capsys.readouterr().out
+    assert f"# warning: cold-values drops no value {warning}" in output if warning else "warning" not in output
