@@ -151,9 +151,9 @@ def test_a_swapped_database_touches_watched_keys_and_wakes_waiting_clients(makor
 def test_a_pause_holds_writes_and_expiry(makoredis_server: ServerProcess, client: redis.Redis) -> None:
     worker, reader = raw(makoredis_server.port), raw(makoredis_server.port)
     expired = client.info("stats")["expired_keys"]
-    with client.pipeline(transaction=False) as pipeline:  # in one turn: no key is deleted between the two
-        pipeline.set("short", 1, px=1).execute_command("CLIENT", "PAUSE", 60_000, "WRITE")
-        assert pipeline.execute()[0] is True
+    with client.pipeline() as block:  # the pause does not hold the rest of its own block
+        block.execute_command("CLIENT", "PAUSE", 60_000, "WRITE").set("short", 1, px=1)
+        assert block.execute()[1] is True
     try:
         worker.send_command("SET", "key", "value")
         wait_until(lambda: client.info("clients")["blocked_clients"] == 1)
