@@ -3,7 +3,7 @@
 #   kubectl apply -f conf/deploy/kubernetes-archive.yml
 #   kubectl exec deploy/makoredis-archive -- makoctl archive-status --key-file /secret/key s3://bucket/prod
 #
-# The tests validate this file against Kubernetes's schema, and parse its command line. They do not run Kubernetes.
+# The tests apply this file to a real API server, and parse its command line. They run no containers.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -3,10 +3,12 @@
 #
 #   kubectl apply -f conf/deploy/kubernetes.yml
 #   kubectl exec makoredis-0 -- makoctl status
-#   kubectl scale statefulset makoredis --replicas 6
 #
-# A changed image or template restarts nothing by itself. Apply it, then run kubernetes-update.sh.
+# Make every later change in this file, and apply it with the script, which also restarts the outdated pods one at a time:
 #
+#   sh conf/deploy/kubernetes-update.sh -f conf/deploy/kubernetes.yml
+#
+# That includes `replicas`. Do not use `kubectl scale`: the next `kubectl apply` would take the added pods away at once.
 # New pods join and get their share of the shards. To scale down, lower `replicas` by one, never below three, and wait
 # until the node's replicas are rebuilt (dead_after_ms); or run `makoctl remove ID` first.
 #
@@ -15,8 +17,8 @@
 #
 # A pod is ready once it has its replicas and votes, so an eviction, and with it an update, waits until the data is safe again.
 #
-# The tests validate this file against Kubernetes's schema, and run its command lines and files as processes. They do not
-# run Kubernetes.
+# The tests apply this file to a real API server with its controllers, and run its command lines and files as processes.
+# They run no containers.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -69,7 +71,8 @@ spec:
   # All at once: pods that start together, at first or after an outage, wait for each other.
   podManagementPolicy: Parallel
   # With Parallel, a RollingUpdate does not wait for a pod that is already down, and may take a second one.
-  updateStrategy: {type: OnDelete}
+  # The null removes what Kubernetes has filled in for the manifest of 0.2.0.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: 10
   selector:
     matchLabels: {app: makoredis}
@@ -160,5 +163,7 @@ metadata:
   name: makoredis
 spec:
   maxUnavailable: 1
+  # Otherwise no pod could be evicted while two are not ready, and a repaired template would never arrive.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: makoredis}

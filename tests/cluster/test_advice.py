@@ -157,7 +157,10 @@ def test_an_archive_names_moments_and_places_that_work(node, tmp_path):
     assert strings(client) == KEYS
 
 
-@pytest.mark.parametrize(("commit", "level"), [(THIRD_RELEASE, 2), (FOURTH_RELEASE, 3)], ids=["0.2.0", "0.3.0"])
+@pytest.mark.parametrize(
+    ("commit", "level"),
+    [pytest.param(THIRD_RELEASE, 2, marks=pytest.mark.long, id="0.2.0"), pytest.param(FOURTH_RELEASE, 3, id="0.3.0")],
+)
 def test_finalize_names_an_old_archiver_and_its_successor_leaves_no_gap(tmp_path, tmp_path_factory, commit, level):
     old = sources_of(commit, tmp_path_factory)
     with UpgradableCluster(tmp_path, 2, disk_ballast_bytes=0).use(old).start() as cluster:

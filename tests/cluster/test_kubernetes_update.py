@@ -1,48 +1,159 @@
-"""An update never takes a pod while another is down. `kubectl` is a model of the StatefulSet and its budget."""
+"""The manifests and the update script, against a real API server with the controllers of StatefulSets and budgets."""
 
-import json
 import os
+import re
+import shutil
 import subprocess
-import sys
+from itertools import count
 
 import pytest
 
-from tests.cluster.test_deployments import DEPLOY, OBJECTS
+from tests.cluster.processes import WAIT_SECONDS, wait_for
+from tests.cluster.release import THIRD_RELEASE
+from tests.cluster.test_deployments import DEPLOY
+from tests.cluster.test_release import sources_of
+from tests.kubernetes import PROGRAMS, control_plane
 
-KUBECTL = """
-import json, os, sys
-path, words = os.environ["PODS"], " ".join(sys.argv[1:])
-state = json.load(open(path))
-down, old = state["down"], state["old"]
-fields = {"namespace}": "db", "eneration}": 2, "updateRevision}": "new", "replicas}": 3, "Replicas}": 3 - len(down)}
-if words == "10":  # sleep
-    state["down"] = {pod: rounds - 1 for pod, rounds in down.items() if rounds > 1}
-elif words.startswith("create --raw /api/v1/namespaces/db/pods/"):
-    pod = json.load(sys.stdin)["metadata"]["name"]
-    if len({*down, pod}) > state["budget"]:
-        sys.exit("Cannot evict pod as it would violate the pod's disruption budget.")
-    down[pod] = 1
-    old.remove(pod)
-    state["evicted"].append(pod)
-elif "get pods -l app=makoredis,controller-revision-hash!=new" in words:
-    print(*old)
-elif "get poddisruptionbudget" not in words:
-    print(next(value for end, value in fields.items() if words.endswith(end)))
-json.dump(state, open(path, "w"))
-"""
+pytestmark = pytest.mark.skipif(
+    not (all(map(shutil.which, PROGRAMS)) or os.environ.get("MAKOREDIS_REQUIRE_KUBERNETES")),
+    reason=f"needs these on the PATH: {', '.join(PROGRAMS)}",
+)
+MANIFEST = DEPLOY / "kubernetes.yml"
+NAMES = (f"test-{number}" for number in count())
 
 
-def test_kubernetes_replaces_no_pod_by_itself():
-    assert OBJECTS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete"}
+class Namespace:
+    def __init__(self, plane, folder):
+        self.plane, self.folder, self.name = plane, folder, next(NAMES)
+        self._pods = f"/api/v1/namespaces/{self.name}/pods"
+        self._scripts = []
+        assert plane.request("POST", "/api/v1/namespaces", {"metadata": {"name": self.name}})
+
+    def kubectl(self, *words):
+        return self.plane.kubectl("-n", self.name, *words)
+
+    def manifest(self, image="makoredis", replicas=3):
+        text = MANIFEST.read_text().replace("image: makoredis", f"image: {image}")
+        (self.folder / "manifest.yml").write_text(text.replace("replicas: 3", f"replicas: {replicas}"))
+        return self.folder / "manifest.yml"
+
+    def pods(self):
+        """By name, the image and whether it is ready."""
+        return {
+            pod["metadata"]["name"]: (
+                pod["spec"]["containers"][0]["image"],
+                any(each["status"] == "True" for each in pod["status"].get("conditions", ())),
+            )
+            for pod in self.plane.request("GET", self._pods)["items"]
+        }
+
+    def run(self, name, is_ready=True):
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+        assert self.plane.request("PATCH", f"{self._pods}/{name}/status", {"status": status})
+
+    def run_all(self, number, is_ready=True):
+        wait_for(lambda: len(self.pods()) == number, f"there are {number} pods")
+        for name in self.pods():
+            self.run(name, is_ready)
+        self.wait_for_budget(number, healthy=number * is_ready)
+
+    def wait_for_budget(self, number, healthy):
+        budget = f"/apis/policy/v1/namespaces/{self.name}/poddisruptionbudgets/makoredis"
+        expected = {"expectedPods": number, "currentHealthy": healthy}.items()
+        wait_for(lambda: expected <= self.plane.request("GET", budget)["status"].items(), "the budget has seen them")
+
+    def update(self, *words, **variables):
+        """Starts the script, whose pauses are shortened."""
+        (self.folder / "sleep").write_text(f"#!/bin/sh\nexec {shutil.which('sleep')} 0.1\n")
+        (self.folder / "sleep").chmod(0o755)
+        environment = self.plane.environment | {"PATH": f"{self.folder}:{os.environ['PATH']}"} | variables
+        with (self.folder / "output").open("wb") as log:
+            command = ["sh", DEPLOY / "kubernetes-update.sh", *words, self.name]
+            self._scripts.append(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
+        return self._scripts[-1]
+
+    def output(self):
+        return (self.folder / "output").read_text()
+
+    def close(self):
+        for script in self._scripts:
+            script.kill()
+            script.wait()
 
 
-@pytest.mark.parametrize(("old", "evicted"), [("012", "102"), ("02", "02")], ids=["outdated", "up to date"])
-def test_an_update_while_a_pod_is_down(tmp_path, old, evicted):
-    for name in ("kubectl", "sleep"):
-        (tmp_path / name).write_text(f"#!{sys.executable} -S\n{KUBECTL}")
-        (tmp_path / name).chmod(0o755)
-    budget, pods = OBJECTS["PodDisruptionBudget"]["spec"]["maxUnavailable"], tmp_path / "pods.json"
-    pods.write_text(json.dumps({"down": {"1": 2}, "old": list(old), "evicted": [], "budget": budget}))
-    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PODS": str(pods)}
-    subprocess.run(["sh", DEPLOY / "kubernetes-update.sh"], env=environment, check=True, timeout=120)
-    assert json.loads(pods.read_text()) == {"down": {}, "old": [], "evicted": list(evicted), "budget": 1}
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    with control_plane(tmp_path_factory.mktemp("kubernetes")) as plane:
+        yield plane
+
+
+@pytest.fixture
+def space(plane, tmp_path):
+    space = Namespace(plane, tmp_path)
+    yield space
+    space.close()
+
+
+def test_the_manifest_applies_over_that_of_0_2_0_and_restarts_nothing(space, tmp_path_factory):
+    space.kubectl("apply", "-f", sources_of(THIRD_RELEASE, tmp_path_factory) / "conf/deploy/kubernetes.yml")
+    space.run_all(3)
+    space.kubectl("apply", "-f", space.manifest("new"), "-f", DEPLOY / "kubernetes-archive.yml")
+    assert space.kubectl("get", "sts/makoredis", "-o", "jsonpath={.spec.updateStrategy}") == '{"type":"OnDelete"}'
+    assert set(space.pods().values()) == {("makoredis", True)}
+
+
+def test_a_manifest_that_would_take_several_pods_away_is_refused(space):
+    assert not re.search(r"^#  +kubectl scale", MANIFEST.read_text(), re.MULTILINE)
+    space.kubectl("apply", "-f", MANIFEST)
+    space.kubectl("scale", "statefulset", "makoredis", "--replicas", 6)  # as the manifests of the releases advise
+    space.run_all(6)
+    assert space.update("-f", MANIFEST).wait(WAIT_SECONDS) == 1
+    advised = int(re.search(r"set `replicas: (\d+)`", space.output())[1])
+    for replicas in (advised, advised - 1):
+        assert space.update("-f", space.manifest(replicas=replicas)).wait(WAIT_SECONDS) == 0, space.output()
+        assert list(space.pods().values()) == [("makoredis", True)] * replicas
+
+
+def test_an_update_takes_one_pod_at_a_time_and_none_while_another_is_down(space):
+    def replaced():
+        pods = space.pods()
+        down = [name for name, (_, is_ready) in pods.items() if not is_ready]
+        assert len(down) + 3 - len(pods) <= 1, space.output()
+        return down[0] if down and pods[down[0]][0] == "new" and f"ready: {down[0]}" in space.output() else None
+
+    space.kubectl("apply", "-f", MANIFEST)
+    space.run_all(3)
+    space.run("makoredis-1", is_ready=False)
+    space.wait_for_budget(3, healthy=2)
+    script, order = space.update("-f", space.manifest("new")), []
+    for _ in range(3):
+        order.append(wait_for(replaced, "a pod is replaced"))
+        assert script.poll() is None
+        space.run(order[-1])
+    assert script.wait(WAIT_SECONDS) == 0 and order[0] == "makoredis-1"
+    assert list(space.pods().values()) == [("new", True)] * 3
+
+
+def test_a_repaired_template_reaches_pods_that_are_all_unready(space):
+    space.kubectl("apply", "-f", space.manifest("broken"))
+    space.run_all(3, is_ready=False)
+    script = space.update("-f", MANIFEST)
+    wait_for(lambda: list(space.pods().values()) == [("makoredis", False)] * 3, "all pods have the new template")
+    assert script.poll() is None
+    space.run_all(3)
+    assert script.wait(WAIT_SECONDS) == 0
+
+
+def test_the_script_fails_when_kubectl_does(space):
+    space.kubectl("apply", "-f", MANIFEST)
+    space.run_all(3)
+    space.kubectl("apply", "-f", space.manifest("new"))
+    space.kubectl("create", "role", "viewer", "--verb=get,list", "--resource=pods,statefulsets,poddisruptionbudgets")
+    space.kubectl("create", "rolebinding", "viewer", "--role=viewer", "--user=viewer")
+    assert space.update(KUBECONFIG=str(space.plane.folder / "viewer")).wait(WAIT_SECONDS) == 1
+    assert "Forbidden" in space.output()
+
+    script = space.update()
+    wait_for(lambda: "waiting until" in space.output(), "it waits for a pod")
+    space.kubectl("delete", "statefulset", "makoredis")
+    assert script.wait(WAIT_SECONDS) == 1 and "up to date" not in space.output()
