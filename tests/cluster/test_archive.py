@@ -84,9 +84,10 @@ def test_moments_deadlines_damage_and_refusals(tmp_path: Path, target: Node) -> 
             for number in range(1, 4):
                 client.set("number", number)
                 moments.append(archiver.wait())
-            client.pipeline().set("brief", 1, px=300).hsetex("fields", "a", 1, px=300).execute()
-            brief_ts = archiver.wait()
+            block = client.pipeline().set("brief", 1, px=300).hsetex("fields", "a", 1, px=300).pexpiretime("brief")
+            brief_ts = (block.execute()[-1] - 1) * 1000
             wait_for(lambda: not client.exists("brief"), "the key expires")
+            archiver.wait()
 
         second = ctl("--port", cluster[1].port, "archive", *archiver.place, status=1)
         assert "another archiver is writing there" in second["error"]
