@@ -58,7 +58,7 @@ dist: $(VENV)/.packages ## Writes a source archive and a compiled manylinux whee
 	@$(PIP) -r $(VENV)/dist.txt
 	@MAKOREDIS_REQUIRE_COMPILED=1 $(RUN) -m tools.build dist
 
-test: setup ## Runs the tests, in 15 to 20 minutes (ARGS= for a part; ARGS='-n 0 -s' one at a time, with output)
+test: setup ## Runs the tests, in 20 to 30 minutes (ARGS= for a part; ARGS='-n 0 -s' one at a time, with output)
 ifeq ($(ARGS),)
 	@$(MAKE) --no-print-directory --keep-going --jobs 3 lane-clusters lane-servers lane-simulations
 else
