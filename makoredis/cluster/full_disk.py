@@ -1,6 +1,6 @@
 """What a node with a full disk does and says: it refuses writes, once says why, and hands leaderships away.
 
-Below `disk_free_bytes_min`, commands that only delete still run, as long as the disk has room for their log entries.
+Below `disk_free_bytes_min`, commands that only delete still run. The ballast is released to make room for them.
 
 Whether the others' disks are full too nobody tells it. So it asks those first whom it has not asked yet, and ever more
 rarely: while a leadership is being handed over nobody is served, and with all disks full that must not be all the time.
@@ -15,6 +15,7 @@ from makoredis.cluster.reports import group_name
 from makoredis.commands.table import CommandRow
 from makoredis.consensus.types import Role
 from makoredis.storage.disk import DiskState, DiskThread, Durability
+from makoredis.storage.engine import WRITE_BUFFER_BYTES
 from makoredis.storage.space import DiskSpace, SpaceState
 
 DISK_FULL_TEXT = (
@@ -32,6 +33,8 @@ DELETING = frozenset(
 )
 DELETING_FREE_BYTES_MIN = 1 << 20
 """With less free space, deletions are refused too: a write that finds the disk full waits until there is space."""
+REOPEN_BYTES = 2 * WRITE_BUFFER_BYTES
+"""Enough to open the store again after a failed write."""
 REPORT_SECONDS = 10.0
 """No more than one line in this time, however often space comes and goes."""
 ASK_SECONDS_MAX = 16.0
@@ -119,8 +122,11 @@ class FullDisk:
 
     def look(self, now: float) -> None:
         """Refuses writes while the disk is full or nearly so, and tries to go on when there is space again."""
-        is_low = self._space.state() is SpaceState.LOW
-        if self._disk.state is DiskState.FULL and not is_low:
+        is_full, space = self._disk.state is DiskState.FULL, self._space
+        is_low = space.state() is SpaceState.LOW
+        if is_low and not is_full and space.free_bytes() < DELETING_FREE_BYTES_MIN:
+            space.release_ballast()
+        if is_full and (not is_low or space.reserve_bytes() > 0 or space.free_bytes() >= REOPEN_BYTES):
             self._disk.recover()
         refuses = (is_low or self._disk.state is DiskState.FULL) and self._durability is not Durability.MEMORY
         if not refuses:
@@ -133,6 +139,9 @@ class FullDisk:
         report = self._reports.look(self._space.shortage() if refuses else None, now)
         if report is not None:
             self._log(*report)
+
+    def takes_deletions(self) -> bool:
+        return self.refusal in (None, DISK_LOW_TEXT)
 
     def hand_over(self, groups: Mapping[ShardId, ShardReplica], now: float) -> None:
         """A leader that cannot write has its groups led by replicas that can."""

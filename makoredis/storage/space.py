@@ -59,8 +59,21 @@ class DiskSpace:
 
     def shortage(self) -> str:
         """How much there is, and how much there would have to be, for people."""
-        wanted = self._free_bytes_min + (0 if self._ballast_in_place else self._ballast_bytes)
-        return f"{self.free_bytes():,} bytes are free below {self._directory}, {wanted:,} are needed"
+        return f"{self.free_bytes():,} bytes are free below {self._directory}, {self._wanted_bytes():,} are needed"
+
+    def spare_bytes(self) -> int:
+        """How much may be written before the state is LOW; negative if it is."""
+        return self.free_bytes() - self._wanted_bytes()
+
+    def _wanted_bytes(self) -> int:
+        return self._free_bytes_min + self._ballast_bytes - self.reserve_bytes()
+
+    def reserve_bytes(self) -> int:
+        """What releasing the ballast would free."""
+        return self._ballast_bytes if self._ballast_in_place else 0
+
+    def has_used_ballast(self) -> bool:
+        return not self._ballast_in_place
 
     def make_room(self, size: int) -> bool:
         """Whether so many bytes are free. Releases the ballast if that makes the difference."""

@@ -1,6 +1,7 @@
 """Below `disk_free_bytes_min` deleting works, and gives the space back."""
 
 import os
+from contextlib import suppress
 
 import pytest
 import redis
@@ -63,3 +64,56 @@ def test_deleting_when_all_nodes_are_short_of_space(small_disk) -> None:  # noqa
         assert cluster[3].client().delete(*KEYS) == 94
         wait_for(lambda: client.mset({"a": 1, "b": 2, "c": 3}), "the space is given back")
         assert cluster.wait_equal() == {b"a": b"1", b"b": b"2", b"c": b"3"}
+
+
+def cache(disk, new_server, policy, **settings):
+    parameters = {"maxmemory": "16mb", "maxmemory-policy": policy, "cold-values": "yes"}
+    return new_server(data=disk / "data", durability="interval", parameters=parameters, settings=settings).start()
+
+
+def test_a_cache_evicts_when_its_disk_fills(small_disk, new_server) -> None:  # noqa: F811
+    client = cache(small_disk, new_server, "allkeys-lru", disk_ballast_bytes=0, disk_free_bytes_min=32 * MIB).client()
+    value = os.urandom(100_000)
+    for number in range(3000):
+        assert client.set(number, value) and client.get(0) == value
+    assert 600 < client.dbsize() < 1000 and client.exists(*range(2950, 3000)) == 50
+
+
+def test_a_cache_keeps_its_keys_when_others_leave_it_no_room(small_disk, new_server) -> None:  # noqa: F811
+    client = cache(small_disk, new_server, "allkeys-lru", disk_ballast_bytes=0, disk_free_bytes_min=150 * MIB).client()
+    for key in KEYS[:50]:
+        client.set(key, os.urandom(100_000))
+    fill(small_disk, 8 * MIB)
+    wait_for(lambda: not accepts(client, "k0"), "writes are refused")
+    assert client.dbsize() == 50
+
+
+def test_a_follower_whose_disk_fills_has_the_leader_evict(small_disk, tmp_path) -> None:  # noqa: F811
+    parameters = {"maxmemory": "16mb", "maxmemory-policy": "allkeys-lru", "cold-values": "yes"}
+    limits = {"disk_ballast_bytes": 0, "disk_free_bytes_min": 140 * MIB, "preferred_leader": "n1"}
+    cluster = Cluster(tmp_path, durability="interval", parameters=parameters, **limits)
+    cluster[3].data = small_disk / "data"
+    cluster.write_config()
+    with cluster.start():
+        wait_for(lambda: cluster.leader() is cluster[1], "node 1 leads")
+        client = cluster[1].client()
+        for number in range(450):
+            client.set(number, os.urandom(100_000))
+        wait_for(lambda: client.dbsize() < 330, "what does not fit is evicted")
+        wait_for(lambda: cluster[3].info("persistence")["aof_last_write_status"] == "ok", "the follower has space")
+        assert client.dbsize() > 200
+
+
+@pytest.mark.parametrize("is_own_doing", [True, False])
+def test_deleting_works_after_the_last_byte_is_taken(small_disk, new_server, is_own_doing) -> None:  # noqa: F811
+    server = cache(small_disk, new_server, "noeviction", disk_ballast_bytes=72 * MIB, disk_free_bytes_min=2 * MIB)
+    client, count = server.client(), 0
+    with suppress(redis.ResponseError):
+        while is_own_doing or count < 300:
+            count += client.set(count, os.urandom(100_000))
+    if not is_own_doing:
+        fill(small_disk, 0)
+        wait_for(lambda: not accepts(client, "z"), "writes are refused")
+    wait_for(client.flushall, "FLUSHALL works", 10)
+    wait_for(lambda: accepts(client, "z"), "the space is given back")
+    assert (server.data / "ballast").stat().st_size == 72 * MIB

@@ -406,6 +406,8 @@ class EvictRequest(Wire, tag=105):
     bytes_wanted: int
     ts: int
     """The sender has counted the evictions up to here."""
+    is_for_disk: bool = False
+    """Whether the bytes are those of rows, for a follower whose disk is filling. From the level `CLIENT_MEMORY`."""
 
 
 class FullShards(Wire, tag=106):

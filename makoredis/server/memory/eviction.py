@@ -37,6 +37,7 @@ from makoredis.server.config.config import Config
 from makoredis.server.memory.accounts import MemoryAccounts
 from makoredis.server.memory.clients import ClientLimit
 from makoredis.server.memory.cold_values import ColdValues
+from makoredis.server.memory.disk_budget import DiskBudget
 from makoredis.server.memory.meter import STARTUP_BYTES, MemoryMeter, TimeShare
 from makoredis.server.memory.pressure import Pressure
 from makoredis.server.memory.victims import Victims, evictable_count, replaced_bytes, sampled_bytes
@@ -45,7 +46,7 @@ from makoredis.server.state.conditions import Conditions
 from makoredis.server.stats.latency import LatencyMonitor
 from makoredis.server.turn.clock import TurnClock
 from makoredis.server.turn.timer import Timer
-from makoredis.storage.disk import copies_bytes_max
+from makoredis.storage.disk import Durability, copies_bytes_max
 
 MEASURING_SHARE = 50
 """Of the time, one in so many parts at most is spent on measuring."""
@@ -64,6 +65,8 @@ EXPECTED_SECONDS = 0.2
 """So long other leaders are waited for: deleting, having it chosen, and showing it here."""
 RELIEF_SECONDS = 0.002
 """How long a leader evicts for a follower in one turn."""
+DISK_SECONDS = 0.01
+"""The same for its own disk, at each of `disk_budget`'s looks."""
 GO_ON_MS = 1
 """After so long the next keys are evicted when nothing else happens."""
 _TENACITY_LINEAR_MAX = 10
@@ -111,6 +114,7 @@ class Eviction:
         self.memory = memory
         self.pressure = Pressure(node, conditions)
         self.cold = ColdValues(node, conditions)
+        self.disk = DiskBudget(node, conditions)
         self.accounts = accounts
         self.client_limit = ClientLimit(clients)
         self._loaded_bytes = 0
@@ -164,6 +168,7 @@ class Eviction:
         if not self.limit:
             self._within_limit()
             self.pressure.set_full(False)
+            self.disk.release()
             return
         if self.limit != limit_before:
             self._start_over()
@@ -204,6 +209,7 @@ class Eviction:
             self.latency.note("eviction-cycle", int(1000 * (time.perf_counter() - now)))
         if self._usage.estimate(self.version()) <= self.limit:
             self._within_limit()
+        self._keep_disk_budget()
         self.pressure.ask()
         self.pressure.set_full(is_last_resort and not self._can_evict() and self._is_measured_above())
         return self.evicted_count > count_before
@@ -325,20 +331,33 @@ class Eviction:
         assert policy is not None
         if not self.exceeded_since:
             self.exceeded_since = time.monotonic()
-        if not self.conditions.may_delete():
-            return
-        counts, version = self._evictable_counts(policy), self.version()
-        total = sum(counts.values())
-        missing = self._usage.estimate(version) - self.limit + self.limit // SLACK_SHARE
-        leads_any = False
+        missing = self._usage.estimate(self.version()) - self.limit + self.limit // SLACK_SHARE
+        leads_any = self._divide(policy, missing, until, is_for_disk=False)
+        self._goes_on = leads_any and self._usage.estimate(self.version()) > self.limit
+
+    def _keep_disk_budget(self) -> None:
+        policy = self._policy
+        if policy is None or not self.cold.is_on or self.node.durability is Durability.MEMORY:
+            self.disk.release()
+        elif self.disk.look() and self.disk.capacity:
+            missing = self.cold.counts()[2] + self._usage.bytes - self.disk.capacity
+            if missing > 0 and self._divide(policy, missing, time.perf_counter() + DISK_SECONDS, is_for_disk=True):
+                self._goes_on = True
+
+    def _divide(self, policy: Policy, missing: int, until: float, *, is_for_disk: bool) -> bool:
+        """Has each shard free its share. Returns whether one of them is led here."""
+        counts = self._evictable_counts(policy) if self.conditions.may_evict() else {}
+        total, leads_any = sum(counts.values()), False
         for shard, count in counts.items():
             share = ceil(missing * count / total) if count else 0
             if share and (victims := self._victims(shard)) is not None:
                 leads_any = True
-                self._evict_from(victims, policy, share, until)
+                self._evict_from(victims, policy, share, until, is_for_disk=is_for_disk)
+            elif share and is_for_disk:
+                self.pressure.want_disk_space(shard, share)
             elif share:
                 self._leave_to_leader(shard, share)
-        self._goes_on = leads_any and self._usage.estimate(self.version()) > self.limit
+        return leads_any
 
     def _victims(self, shard: ShardId) -> Victims | None:
         """Those of a shard, if this node may delete its keys now."""
@@ -354,14 +373,15 @@ class Eviction:
             victims = self._of_shards[shard] = Victims(participant)
         return victims
 
-    def _evict_from(self, victims: Victims, policy: Policy, size: int, until: float) -> int:
+    def _evict_from(self, victims: Victims, policy: Policy, size: int, until: float, *, is_for_disk: bool) -> int:
         """Returns the bytes that were freed."""
         version = self.version()
-        count, freed = victims.evict(policy, self._samples, self.clock.now_ms, size, until)
+        now_ms = self.clock.now_ms
+        count, freed, stored = victims.evict(policy, self._samples, now_ms, size, until, is_for_disk=is_for_disk)
         if count:
             self.evicted_count += count
             self._usage.note_eviction(freed, self.version() - version)
-        return freed
+        return stored if is_for_disk else freed
 
     def _leave_to_leader(self, shard: ShardId, size: int) -> None:
         self.pressure.want(shard, size)
@@ -372,10 +392,11 @@ class Eviction:
     def relieve(self, sender: NodeId, request: EvictRequest) -> None:
         """Evicts for a follower, over as many turns as it takes."""
         victims, policy = self._victims(ShardId(request.shard)), self._policy
-        if victims is None or policy is None or not self.conditions.may_delete():
+        if victims is None or policy is None or not self.conditions.may_evict():
             return
-        size = victims.still_wanted(request.bytes_wanted, request.ts)
-        if size > 0 and 0 < self._evict_from(victims, policy, size, time.perf_counter() + RELIEF_SECONDS) < size:
+        size = victims.still_wanted(request.bytes_wanted, request.ts, is_for_disk=request.is_for_disk)
+        until = time.perf_counter() + RELIEF_SECONDS
+        if size > 0 and 0 < self._evict_from(victims, policy, size, until, is_for_disk=request.is_for_disk) < size:
             self._clients.defer(partial(self.relieve, sender, request))
 
     def tick(self) -> None:
@@ -385,5 +406,7 @@ class Eviction:
             if shard not in replicas or replicas[shard].participant is not victims.participant:
                 del self._of_shards[shard]
         self._helps = None
+        if self.disk.capacity:
+            self.disk.look()  # the tick may have found space short, and parked writers go on in this turn
         self.pressure.tick()
         self.node.long_values.keep_at_most(self.limit // BUFFER_SHARE if self.limit else UNLIMITED)

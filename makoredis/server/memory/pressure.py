@@ -5,6 +5,7 @@
 """
 
 from makoredis.base.ids import NodeId, ShardId
+from makoredis.base.levels import CLIENT_MEMORY
 from makoredis.cluster.net.messages import EvictRequest, FullShards
 from makoredis.cluster.node import Node
 from makoredis.server.state.conditions import Conditions
@@ -26,8 +27,15 @@ class Pressure:
 
     def want(self, shard: ShardId, size: int) -> None:
         """Has a followed shard's leader free so many bytes more."""
-        earlier = self._wanted.get(shard) or EvictRequest(shard, 0, self._node.shards.snapshot.local[shard].complete_to)
+        earlier = self._wanted.get(shard)
+        if earlier is None or earlier.is_for_disk:
+            earlier = EvictRequest(shard, 0, self._node.shards.snapshot.local[shard].complete_to)
         self._wanted[shard] = EvictRequest(shard, earlier.bytes_wanted + size, earlier.ts)
+
+    def want_disk_space(self, shard: ShardId, size: int) -> None:
+        """The same for rows. The size is all that is wanted, so the request may be repeated."""
+        if self._node.levels.active >= CLIENT_MEMORY and shard not in self._wanted:
+            self._wanted[shard] = EvictRequest(shard, size, self._node.shards.snapshot.local[shard].ts, True)
 
     def ask(self) -> None:
         """Sends the requests that are due."""

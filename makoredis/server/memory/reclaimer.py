@@ -20,7 +20,6 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from threading import Thread
 
-from makoredis.cluster.full_disk import DISK_LOW_TEXT
 from makoredis.cluster.group.log_owner import Written
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.budget import budget_for
@@ -109,13 +108,17 @@ class Reclaimer:
         node = self.node
         now = node.now()
         self._has_cold = self.eviction.cold.is_on or self._cold_bytes > 0
-        if now >= self._looked_at + LOOK_SECONDS:
+        is_urgent = self._steps is None and self.eviction.disk.is_tight
+        self._is_requested |= is_urgent
+        if now >= self._looked_at + LOOK_SECONDS or (is_urgent and not self._is_short() and now > self._looked_at):
             self._look(now)
         budget = budget_for(self.eviction.limit, self._data_bytes, len(node.spaces()), has_cold=self._has_cold)
         node.keepers.set_budget(budget)
         node.keepers.has_room = False
         if not self._may_use_store():
             return
+        if self._steps is None and self._is_short() and node.store.space.has_used_ballast():
+            self._stop_checkpoints()
         if self._steps is not None and self._is_short():
             # A checkpoint that is given up is requested again, as a full one.
             node.keepers.has_room = not node.keepers.is_requested() or self._has_room_for_checkpoints()
@@ -124,14 +127,21 @@ class Reclaimer:
                 next(self._steps)
             except StopIteration:
                 self._steps = self._yields_until = None
+                self.eviction.disk.note_reclaim()
         if self.eviction.limit and not self._is_short():
             self._limit_buffer(budget.buffer_bytes)
         if not self._has_cold:  # else requests read those pages
             self._limit_mapped(min(budget.buffer_bytes, MAPPED_BYTES_MAX))
 
+    def _stop_checkpoints(self) -> None:
+        """The ballast's space is for deletions. One that is under way might take all of it."""
+        for checkpointer in self.node.keepers.checkpointers():
+            if checkpointer.is_capturing():
+                checkpointer.stop_for_snapshot()
+
     def _yields(self, now: float) -> bool:
         """Whether clients come first."""
-        if self._is_requested:
+        if self._is_requested or self.eviction.disk.is_tight:
             self._yields_until = now
         elif self._yields_until is None:
             self._yields_until = now + HORIZON_SECONDS
@@ -159,7 +169,7 @@ class Reclaimer:
 
     def _may_use_store(self) -> bool:
         node = self.node
-        return node.store.is_open and node.full_disk.refusal in (None, DISK_LOW_TEXT)
+        return node.store.is_open and node.full_disk.takes_deletions()
 
     def _is_short(self) -> bool:
         return self.node.full_disk.refusal is not None
@@ -170,7 +180,9 @@ class Reclaimer:
     def _make_room(self, written_bytes: int) -> bool:
         """Whether the store can take so many bytes, and then flush its write buffer and compact one step."""
         store = self.node.store
-        work_bytes = min(store.disk_bytes()[0] + written_bytes, WRITE_BUFFER_BYTES + COMPACTION_STEP_BYTES)
+        size, journal = store.disk_bytes()
+        step = min(COMPACTION_STEP_BYTES, 2 * (self._data_bytes + self._cold_bytes))  # it writes only what is live
+        work_bytes = min(size + written_bytes, min(journal + written_bytes, WRITE_BUFFER_BYTES) + step)
         return store.space.make_room(written_bytes + work_bytes)
 
     def _look(self, now: float) -> None:
@@ -197,8 +209,10 @@ class Reclaimer:
         if not (is_memory_due or is_disk_due or self._is_requested):
             self._yields_until = None
         elif not self._yields(now) and (not self._is_short() or self._has_room_for_checkpoints()):
-            self._steps = self._reclaim(compacts=is_disk_due)
+            self._steps = self._reclaim(compacts=is_disk_due or self.eviction.disk.is_tight)
             self._is_requested = False
+        elif self._is_short():
+            self.eviction.disk.note_reclaim()
 
     def _measure(self, now: float) -> None:
         started = time.thread_time()

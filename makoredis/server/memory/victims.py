@@ -8,7 +8,7 @@ from makoredis.data import events
 from makoredis.data.effects import Delete, MoveValue, PutValue, SetString
 from makoredis.data.effects.base import PutBack
 from makoredis.data.eviction import Chooser, Policy, footprint, has_evictable
-from makoredis.data.keyspace import Content, Database, Keyspace
+from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.txn.shard.locks import Name
 from makoredis.txn.shard.participant import Participant
 from makoredis.txn.state.follower import Local
@@ -31,19 +31,21 @@ class Victims:
     def __init__(self, participant: Participant) -> None:
         self.participant = participant
         self._chooser = Chooser(participant.space, participant.rng)
-        self._recent: deque[tuple[int, int]] = deque(maxlen=RECENT_MAX)
-        """Timestamp and bytes of each eviction."""
+        self._recent: deque[tuple[int, int, int]] = deque(maxlen=RECENT_MAX)
+        """Of each eviction: its timestamp, and its bytes in memory and on the disk."""
 
-    def still_wanted(self, size: int, ts: int) -> int:
+    def still_wanted(self, size: int, ts: int, *, is_for_disk: bool) -> int:
         """What is left of the bytes that a follower wanted freed when it had the shard up to a timestamp."""
-        for at, freed in reversed(self._recent):
+        for at, freed, stored in reversed(self._recent):
             if at <= ts:
                 return size
-            size -= freed
+            size -= stored if is_for_disk else freed
         return size if len(self._recent) < RECENT_MAX else 0
 
-    def evict(self, policy: Policy, samples: int, now_ms: int, wanted_bytes: float, until: float) -> tuple[int, int]:
-        """Deletes keys in one transaction, in the policy's order. Returns how many, and the bytes that they took.
+    def evict(
+        self, policy: Policy, samples: int, now_ms: int, wanted_bytes: float, until: float, *, is_for_disk: bool
+    ) -> tuple[int, int, int]:
+        """Deletes keys in one transaction, in the policy's order. Returns how many, their memory and their disk space.
 
         Args:
             until: the time by `perf_counter` after which no more go.
@@ -53,13 +55,14 @@ class Victims:
         access.now_ms, access.is_replica = now_ms, False
         numbers = access.space.numbers()
         names: list[Name] = []
-        freed = 0
-        while freed < wanted_bytes and (name := self._choose(policy, samples, now_ms)) is not None:
+        freed = stored = 0
+        while (stored if is_for_disk else freed) < wanted_bytes and (name := self._choose(policy, samples, now_ms)):
             id, key = name
             database = access.space.by_id[id]
             value = database.stored(key)
             assert value is not None
-            freed += _key_bytes(database, key, value)
+            size = _key_bytes(database, key, value)
+            freed, stored = freed + size, stored + size + (value.size if isinstance(value, Cold) else 0)
             access.select(numbers[id])
             access.apply(Delete(id, key))
             access.notify(events.EVICTED, b"evicted", key)
@@ -69,8 +72,8 @@ class Victims:
                 break
         if names:
             in_place.commit(names)
-            self._recent.append((self.participant.clock.last, freed))
-        return len(names), freed
+            self._recent.append((self.participant.clock.last, freed, stored))
+        return len(names), freed, stored
 
     def _choose(self, policy: Policy, samples: int, now_ms: int) -> Name | None:
         """The next key; None if there is none that may go now."""

@@ -90,6 +90,9 @@ class Conditions:
         """While nothing can or may be written, a key past its deadline is hidden instead of deleted."""
         return self.node.full_disk.refusal is None and not self.is_paused() and not self.config.data.is_standby
 
+    def may_evict(self) -> bool:
+        return self.node.full_disk.takes_deletions() and not self.is_paused() and not self.config.data.is_standby
+
     def standby_refusal(self, session: Session, route: Route) -> ClientError | None:
         return self.standby.refusal(session, route) if self.config.data.is_standby else None
 
@@ -100,7 +103,7 @@ class Conditions:
     def write_refusal(self, route: Route, argv: Sequence[bytes]) -> ClientError | None:
         """Why nothing may be written now: the disk, missing replicas, or the memory limit."""
         refusal = refusal_for(self.node.full_disk.refusal, [route.row]) if route.is_write else None
-        if refusal is not None and self._leads_all():
+        if refusal is not None and self._leads_all() and "disk" not in self._lacking:
             return ClientError(refusal)
         if route.is_write and self.node.identity.refusal is not None:
             return ClientError(self.node.identity.refusal)
