@@ -217,7 +217,7 @@ class _ScratchAccess(Access):
         assert isinstance(database, Whole)
         if database.is_emptied or (database.origin, key) in self._fetched:
             return super().is_live(key)
-        return not database.is_expired(key, self.now_ms)
+        return not self.has_expired(key)
 
     def apply(self, effect: Effect) -> None:
         if effect.key is not None:
