@@ -15,7 +15,7 @@ from makoredis.admin.ctl.makoctl import main
 from tests.cluster.processes import ROOT, WAIT_SECONDS, Node, wait_for
 
 QUICK = (
-    "import sys; from makoredis.admin.ctl import makoctl; from makoredis.admin.archive import archiver, follower; "
+    "import sys; from makoredis.admin import makoctl; from makoredis.admin.archive import archiver, follower; "
     "archiver.ROUND_SECONDS = 0.1; archiver.LEASE_SECONDS = 3; follower.GAP_SECONDS_MIN = 0.5; sys.exit(makoctl.main())"
 )
 

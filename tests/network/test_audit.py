@@ -8,6 +8,7 @@ from hashlib import sha256
 import pytest
 import redis
 
+from makoredis.base.config import load_config
 from makoredis.server.acl.audit_file import SOURCE_FAILURES_MAX
 from resp.encode import encode_command
 from tests.audit import AuditLog
@@ -217,6 +218,11 @@ def test_logins_leave_the_reserve_of_the_data_directory_alone(new_server, log):
     server = new_server(parameters={"audit-log": log.path, "requirepass": "secret"}, settings=settings).start()
     server.client(password="secret").config_set("timeout", 60)
     assert log.take("event", "reasons") == [("gap", {"the disk is short of space": 1}), ("parameters", None)]
+
+
+def test_the_log_stays_on_after_a_rewrite_of_the_configuration(server, admin, log):
+    admin.config_rewrite()
+    assert load_config(server.folder / "config.yml").parameters["audit-log"] == str(log.path)
 
 
 def test_a_client_cannot_move_the_file_and_a_bad_path_stops_the_start(new_server, admin, tmp_path):
