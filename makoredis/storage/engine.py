@@ -26,7 +26,7 @@ import re
 import threading
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, wait
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
@@ -162,10 +162,12 @@ def ops_size(ops: Ops) -> int:
 class _MappedErrors:
     """Turns plyvel's errors within `with` into ours, with place and advice."""
 
-    __slots__ = ("_place",)
+    __slots__ = ("_place", "damage")
 
     def __init__(self, place: str) -> None:
         self._place = place
+        self.damage = ""
+        """The last corruption that it has seen."""
 
     def __enter__(self) -> None:
         pass
@@ -175,7 +177,8 @@ class _MappedErrors:
             return
         place = self._place
         if isinstance(error, binding().CorruptionError):
-            raise Damaged(place, _text(error)) from error
+            self.damage = _text(error)
+            raise Damaged(place, self.damage) from error
         if isinstance(error, binding().Error):
             text = _text(error)
             if os.strerror(errno.ENOSPC) in text or os.strerror(errno.EDQUOT) in text:
@@ -201,10 +204,10 @@ class _LevelDbView:
     All reads share the iterator, so a scan seeks back to its row after another read has moved it. For one thread.
     """
 
-    def __init__(self, db: "plyvel.DB", place: str, pins: Pins) -> None:
+    def __init__(self, db: "plyvel.DB", place: str, pins: Pins, errors: _MappedErrors) -> None:
         self.place = place
         self.is_open = True
-        self._errors = _MappedErrors(place)
+        self._errors = errors
         self._cursor = db.raw_iterator(verify_checksums=True, fill_cache=False)
         self._seeks = 0
         self._pinned = ExitStack()
@@ -311,6 +314,23 @@ class LevelDbEngine:
                 rows.close()
             self._check_end(last_key)
 
+    def damage(self) -> str:
+        """What a read or a write has found damaged since the store was opened; empty: nothing."""
+        return self._errors.damage
+
+    def surviving_rows(self, *, is_checked: bool) -> Iterator[tuple[bytes, bytes]]:
+        """All rows, past any damage. They may be outdated, and without `is_checked` anything."""
+        cursor = self._db.raw_iterator(verify_checksums=is_checked, fill_cache=False)
+        try:
+            with suppress(Damaged), self._errors:
+                cursor.seek(b"")
+            while cursor.valid():
+                yield cursor.key(), cursor.value()
+                with suppress(Damaged), self._errors:  # it has moved all the same
+                    cursor.next()
+        finally:
+            cursor.close()
+
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         while True:
             found: Future[list[bytes]] = Future()
@@ -384,7 +404,7 @@ class LevelDbEngine:
 
     def snapshot(self) -> _LevelDbView:
         with self._errors:
-            view = _LevelDbView(self._db, self.place, self._pins)
+            view = _LevelDbView(self._db, self.place, self._pins, self._errors)
         self._views = [*(each for each in self._views if each.is_open), view]
         return view
 

@@ -198,4 +198,4 @@ def advice(file: FileConfig, node: str | None, is_member: bool = False) -> str:
     if len(file.nodes) > 1 and node is not None:
         command = f"makoredis --config {file.path} --node {node} --repair"
         return f"the other replicas have the data: {command} fetches it from them"
-    return "do not start a node on this directory; restore a backup into an empty directory"
+    return "restore a backup into an empty directory, or keep the readable keys with `makoredis salvage DIR`"

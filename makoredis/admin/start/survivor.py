@@ -50,7 +50,7 @@ from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Keyspace
 from makoredis.placement.model import Placement
 from makoredis.storage.directory import DataDirectory, Identity, worker_directories
-from makoredis.storage.engine import Ops
+from makoredis.storage.engine import Ops, Reader
 from makoredis.storage.log import ShardLog, hard_state_op, load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.storage.store import Store, open_store
@@ -72,12 +72,12 @@ def carry_on(file: FileConfig, node: NodeConfig, path: Path) -> str:
     name = file.cluster if is_described or file.cluster != FileConfig().cluster else old.cluster
     with closing(open_store(path, cluster=old.cluster, node_id=old.node_id, now_ms=0)) as store:
         migrate(store, DataConfig(), partial(console.log, "info"), has_peers=False)
-        before = notes_of(_stored_group(store, METADATA)[1])
+        before = notes_of(stored_group(store.engine, METADATA)[1])
         address = node.peer_address if is_described else before.addresses.get(old.node_id)
         if address is None:
             raise Fatal(f"--alone: {path} has never had other nodes; start it without this option")
         store.write_ops(_sole_member_ops(store, address, node.name if is_described else str(old.node_id)), sync=True)
-        cluster_id = notes_of(_stored_group(store, METADATA)[1]).cluster_id or old.cluster_id
+        cluster_id = notes_of(stored_group(store.engine, METADATA)[1]).cluster_id or old.cluster_id
         former = old.former_cluster_id if cluster_id == old.cluster_id else old.cluster_id or before.cluster_id
         store.change_identity(replace(store.identity, cluster=name, cluster_id=cluster_id, former_cluster_id=former))
         if is_described:
@@ -106,7 +106,7 @@ def _identity_of(path: Path) -> Identity:
 def _sole_member_ops(store: Store, address: Address, name: str) -> Ops:
     """What makes this node the only member of each group; nothing if it is that."""
     own, states = store.identity.node_id, load_hard_states(store.engine)
-    groups = {shard: _stored_group(store, shard) for shard in (METADATA, *stored_shards(store.engine))}
+    groups = {shard: stored_group(store.engine, shard) for shard in (METADATA, *stored_shards(store.engine))}
     # A blank replica has no data to lose: the shard is founded again.
     groups = {shard: group for shard, group in groups.items() if shard in states or group[1].members()}
     if any(own not in present.members() or own in present.witnesses for _, present in groups.values()):
@@ -204,10 +204,10 @@ def _sole_member(store: Store, groups: dict[ShardId, Configuration], address: Ad
     return numbered(latest, with_shards(alone, refounded(newest, missing, own)))
 
 
-def _stored_group(store: Store, shard: ShardId) -> tuple[ShardLog, Configuration]:
+def stored_group(engine: Reader, shard: ShardId) -> tuple[ShardLog, Configuration]:
     """A group's log, and the last configuration on the disk."""
-    loaded = load_log(store.engine, shard)
-    metadata = StateTable(store.engine, shard).checkpoint.metadata
+    loaded = load_log(engine, shard)
+    metadata = StateTable(engine, shard).checkpoint.metadata
     present = Configuration() if metadata is None else metadata.configuration
     for entry in loaded.entries:
         if entry.kind == EntryKind.CONFIGURATION and (metadata is None or entry.index > metadata.index):

@@ -139,7 +139,7 @@ def test_leveldb_with_our_options_refuses_a_damaged_log_by_itself(
     """Our own checks find missing entries; rows of which nothing is known but themselves only LevelDB can miss."""
     path = copied(with_log)
     flip(files(path, "*.log")[-1], 50_000)
-    with pytest.raises(Damaged, match=r"copy/db: Corruption: checksum mismatch; do not start"):
+    with pytest.raises(Damaged, match=r"copy/db: Corruption: checksum mismatch; if there are other"):
         LevelDbEngine(path / "db", create=False)
 
 
