@@ -34,7 +34,7 @@ class _Options:
 
 @command("DUMP", "Returns a serialized representation of the value stored at a key.")
 def dump(access: Access, key: bytes) -> bytes | None:
-    value = access.get(key)
+    value = None if access.find(key, is_use=True) is None else access.scan(key)
     return None if value is None else dump_value(value, access.space.config)
 
 

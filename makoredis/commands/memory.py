@@ -10,6 +10,7 @@ from itertools import islice
 from makoredis.commands.arguments import SYNTAX_ERROR, int64
 from makoredis.commands.objects import encoding_of
 from makoredis.commands.registry import command
+from makoredis.data import paging
 from makoredis.data.access import Access
 from makoredis.data.config import DataConfig
 from makoredis.data.keyspace import Cold, Content
@@ -75,6 +76,8 @@ def rough_bytes(key: bytes, value: Content, config: DataConfig) -> int:
         size = _OBJECT + len(value)
     elif isinstance(value, Document):
         size = _OBJECT + 2 * value.text_bytes
+    elif isinstance(value, List | Stream) and value.is_paged:
+        size = _OBJECT + paging.stored_bytes(value)
     elif isinstance(value, Stream):
         size = _STREAM + sum(node.listpack_bytes() * len(value.nodes) for node in islice(value.nodes, 1))
     else:

@@ -71,9 +71,9 @@ def _full_count(options: tuple[bytes, ...]) -> int:
 def _common(stream: Stream) -> list[tuple[Reply, Reply]]:
     return [
         (b"length", stream.length),
-        (b"radix-tree-keys", len(stream.nodes)),
+        (b"radix-tree-keys", stream.node_count()),
         # There is no radix tree here: one more than its keys is right for the smallest ones.
-        (b"radix-tree-nodes", len(stream.nodes) + 1),
+        (b"radix-tree-nodes", stream.node_count() + 1),
         (b"last-generated-id", id_text(stream.last_id)),
         (b"max-deleted-entry-id", id_text(stream.max_deleted_id)),
         (b"entries-added", stream.entries_added),

@@ -125,7 +125,7 @@ def _drop_references(access: Access, key: bytes, stream: Stream, ids: list[Strea
 
 
 def _ids(stream: Stream) -> Iterator[StreamId]:
-    for node in stream.nodes:
+    for node in stream.all_nodes():
         yield from node.ids()
 
 

@@ -94,7 +94,7 @@ class Access:
     def get(self, key: bytes) -> Value | None:
         """The value of a key, None when missing or past its deadline (then its deletion becomes an effect)."""
         database = self.database
-        value = database.get(key)
+        value = database.use(key)
         if value is not None or self.notes_absent:
             database.note_use_now(key, self.now_ms)
         if value is not None:
@@ -115,7 +115,7 @@ class Access:
 
     def peek(self, key: bytes) -> Value | None:
         """The same as `get`, but doesn't count as using the key (TTL, TYPE, EXISTS, OBJECT)."""
-        value = self.database.get(key)
+        value = self.database.use(key)
         if value is not None:
             value = self._live(key, value)
         if value is None and self.notes_misses:

@@ -17,6 +17,7 @@ from makoredis.data.rdb.reader import Reader
 from makoredis.data.rdb.writer import Writer
 from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 from makoredis.data.values.module import BYTES_PER_ELEMENT
+from makoredis.data.values.page import Page
 
 _STRING, _CHANGED_STRING = b"sr"
 _STORED_ELEMENT_BYTES: Final = 32
@@ -64,11 +65,15 @@ def encode_apart(value: Value) -> tuple[int, bytes]:
 
 
 def weight(value: Content | None) -> int:
-    """How many elements a collection has; a string counts for as many as take as long to copy."""
+    """How many elements a collection has; a string, or a page, counts for as many as take as long to copy."""
     if value is None:
         return 0
     if isinstance(value, Cold):
         return value.size // _STORED_ELEMENT_BYTES
+    if isinstance(value, (List, Stream)) and value.is_paged:
+        runs: list[Any] = value.blocks if isinstance(value, List) else value.nodes
+        middle = runs[len(runs) // 2] if len(runs) > 0 else None
+        return max(len(value), len(runs) * middle.size // BYTES_PER_ELEMENT if isinstance(middle, Page) else 0)
     return len(value) // BYTES_PER_ELEMENT if isinstance(value, bytes | bytearray) else len(value)
 
 

@@ -97,7 +97,7 @@ def encode_stream(stream: Stream) -> bytes:
             _pack(stream.last_id),
             stream.entries_added,
             _pack(stream.max_deleted_id),
-            [_node_image(node) for node in stream.nodes],
+            [_node_image(node) for node in stream.all_nodes()],
             [_group_image(name, group) for name, group in sorted(stream.groups.items())],
         )
     )

@@ -61,13 +61,15 @@ _VOLATILE_TRIES: Final = 8
 class Cold:
     """Stands for a value that is on disk only. Many keys share one (`makoredis.data.cold`)."""
 
-    __slots__ = ("form", "kind", "size")
+    __slots__ = ("form", "kind", "memory_bytes", "size")
 
-    def __init__(self, kind: type, form: int, size: int) -> None:
+    def __init__(self, kind: type, form: int, size: int, memory_bytes: int) -> None:
         self.kind = kind
         self.form = form
         self.size = size
         """About how many bytes its row has."""
+        self.memory_bytes = memory_bytes
+        """About what it takes in memory; only of a large value is that more than `size`."""
 
 
 class ColdSource(Protocol):
@@ -75,6 +77,12 @@ class ColdSource(Protocol):
 
     def load(self, key: bytes, marker: Cold) -> Value:
         """For a value that comes back into memory. Raises: Unreadable."""
+
+    def check_fits(self, marker: Cold) -> None:
+        """Raises: Unreadable if the value is too large for this node's memory."""
+
+    def check_copy(self, size: int) -> None:
+        """Raises: Unreadable if so many bytes of pages are too many to be sent to another shard."""
 
     def scan(self, key: bytes, marker: Cold) -> Value:
         """For one that does not. Raises: Unreadable."""
@@ -209,6 +217,17 @@ class Database:
         """
         content = value_in(self.slots[slot_of(key)], key)
         if isinstance(content, Cold):
+            return self._load(key, content)
+        return content
+
+    def use(self, key: bytes) -> Value | None:
+        """The same for a command, which is refused if the value does not fit into memory. Effects never are."""
+        if not self.cold_count:
+            return self.get(key)
+        content = value_in(self.slots[slot_of(key)], key)
+        if isinstance(content, Cold):
+            assert self.cold is not None
+            self.cold.check_fits(content)
             return self._load(key, content)
         return content
 

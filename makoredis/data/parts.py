@@ -19,9 +19,9 @@ from makoredis.data.effects import decode_effects
 from makoredis.data.encoding_stream import decode_node, decode_pending, encode_node, encode_outline, encode_pending
 from makoredis.data.encoding_stream import decode_stream as decode_outline
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value
+from makoredis.data.values import Hash, List, Set, SortedSet, Stream, Value, stream
 from makoredis.data.values.frozen import FrozenBlocks, FrozenItems
-from makoredis.data.values.stream_node import Node
+from makoredis.data.values.list import copy_of, elements_of
 
 PART_LENGTH = 1024
 PART_BYTES = 64 << 10
@@ -29,7 +29,8 @@ PART_BYTES = 64 << 10
 
 EFFECTS = b"+"
 """The letter of a part of a journal."""
-_ELEMENTS, _DEADLINES, _PENDING = b"=", b"d", b"p"
+ELEMENTS, _DEADLINES, _PENDING = b"=", b"d", b"p"
+LIST, STREAM = b"l", b"x"
 
 _pack = msgspec.msgpack.Encoder().encode
 _unpack_length = msgspec.msgpack.Decoder(int).decode
@@ -70,11 +71,11 @@ def _release(owner: Any, frozen: object) -> None:
 
 
 def _write_list(value: List) -> Iterator[bytes]:
-    frozen = value.frozen = FrozenBlocks(value.blocks, list.copy)
+    frozen = value.frozen = FrozenBlocks(value.blocks, copy_of)
     try:
-        yield b"l"
+        yield LIST
         while (block := frozen.take()) is not None:
-            yield from _sliced(_ELEMENTS, block.copy())
+            yield from _sliced(ELEMENTS, elements_of(block).copy())
     finally:
         _release(value, frozen)
 
@@ -84,7 +85,7 @@ def _write_set(value: Set) -> Iterator[bytes]:
     try:
         yield b"e"
         while (members := frozen.take(PART_LENGTH)) is not None:
-            yield from _sliced(_ELEMENTS, members)
+            yield from _sliced(ELEMENTS, members)
     finally:
         _release(value, frozen)
 
@@ -94,45 +95,70 @@ def _write_sorted_set(value: SortedSet) -> Iterator[bytes]:
     if ranking is None:
         columns = value.members(0, len(value)), value.scores(0, len(value))
         yield head
-        yield from _sliced(_ELEMENTS, *columns)
+        yield from _sliced(ELEMENTS, *columns)
         return
     frozen = ranking.freeze()
     try:
         yield head
         while (members := frozen.take()) is not None:
             scores: Any = frozen.take()
-            yield from _sliced(_ELEMENTS, members.copy(), scores.tolist())
+            yield from _sliced(ELEMENTS, members.copy(), scores.tolist())
     finally:
         _release(ranking, frozen)
 
 
 def _write_hash(value: Hash) -> Iterator[bytes]:
     fields, deadlines = value.fields, {} if value.deadlines is None else value.deadlines.by_name
-    elements = _sliced(_ELEMENTS, list(fields), list(fields.values()))
+    elements = _sliced(ELEMENTS, list(fields), list(fields.values()))
     expiring = _sliced(_DEADLINES, list(deadlines), list(deadlines.values()))
     return chain([b"h"], elements, expiring)
 
 
 def _write_stream(value: Stream) -> Iterator[bytes]:
-    frozen = value.frozen = FrozenBlocks(value.nodes, Node.copy)
-    groups = [(name, group.pending.entries) for name, group in value.groups.items()]
-    pending = [(name, list(entries), list(entries.values())) for name, entries in groups]
+    frozen = value.frozen = FrozenBlocks(value.nodes, stream.copy_of)
+    first, pending = around_elements(value)
     try:
-        yield b"x" + encode_outline(value)
-        nodes, size = [], 0
-        while (node := frozen.take()) is not None:
-            nodes.append(encode_node(node))
-            size += len(nodes[-1])
+        yield first
+        nodes, size = list[bytes](), 0
+        while (run := frozen.take()) is not None:
+            encoded = [encode_node(node) for node in stream.nodes_of(run)]
+            nodes += encoded
+            size += sum(map(len, encoded))
             if size >= PART_BYTES:
-                yield _ELEMENTS + _pack(nodes)
+                yield of_nodes(nodes)
                 nodes, size = [], 0
         if nodes:
-            yield _ELEMENTS + _pack(nodes)
+            yield of_nodes(nodes)
     finally:
         _release(value, frozen)
-    for name, ids, entries in pending:
-        for at in range(0, len(ids), PART_LENGTH):
-            yield _PENDING + encode_pending(name, ids[at : at + PART_LENGTH], entries[at : at + PART_LENGTH])
+    yield from pending
+
+
+def around_elements(value: List | Stream) -> tuple[bytes, Iterator[bytes]]:
+    """The first part, and those that follow the elements, as of now."""
+    if isinstance(value, List):
+        return LIST, iter(())
+    groups = [(name, group.pending.entries) for name, group in value.groups.items()]
+    pending = [(name, list(entries), list(entries.values())) for name, entries in groups]
+    return STREAM + encode_outline(value), (
+        _PENDING + encode_pending(name, ids[at : at + PART_LENGTH], entries[at : at + PART_LENGTH])
+        for name, ids, entries in pending
+        for at in range(0, len(ids), PART_LENGTH)
+    )
+
+
+def of_elements(elements: list[bytes]) -> bytes:
+    return ELEMENTS + _pack([elements])
+
+
+def of_nodes(encoded: list[bytes]) -> bytes:
+    return ELEMENTS + _pack(encoded)
+
+
+def items_of(part: bytes, *, is_stream: bool) -> list[Any]:
+    """The nodes or elements in such a part."""
+    body = memoryview(part)[1:]
+    return [decode_node(node) for node in _unpack_nodes(body)] if is_stream else _unpack_texts(body)[0]
 
 
 _WRITERS: dict[type, Callable[[Any], Iterator[bytes]]] = {
@@ -147,11 +173,11 @@ _WRITERS: dict[type, Callable[[Any], Iterator[bytes]]] = {
 # -- loading
 
 _EMPTY: dict[bytes, Callable[[bytes], Value]] = {
-    b"l": lambda body: List(),
+    LIST: lambda body: List(),
     b"e": lambda body: Set(),
     b"z": lambda body: SortedSet.with_room(_unpack_length(body)),
     b"h": lambda body: Hash(),
-    b"x": decode_outline,
+    STREAM: decode_outline,
 }
 
 

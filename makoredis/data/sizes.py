@@ -16,10 +16,12 @@ def length_of(value: Value) -> int:
 
 def is_large(value: Value) -> bool:
     """Whether it is a collection that is stored in parts."""
+    if isinstance(value, (List, Stream)) and value.is_paged:
+        return True
     if isinstance(value, List | Set | SortedSet):
         return len(value) >= LARGE_LENGTH or sum(map(len, value)) >= LARGE_BYTES
     if isinstance(value, Hash):
         return len(value) >= LARGE_LENGTH or (value.packed_bytes or sum(map(len, value.flat()))) >= LARGE_BYTES
     if isinstance(value, Stream):
-        return length_of(value) >= LARGE_LENGTH or sum([len(node.data) for node in value.nodes]) >= LARGE_BYTES
+        return length_of(value) >= LARGE_LENGTH or sum([len(node.data) for node in value.all_nodes()]) >= LARGE_BYTES
     return False

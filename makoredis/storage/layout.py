@@ -24,6 +24,9 @@ unsigned, so byte order is number order:
     s shard generation db(2) slot(2) key                 state row
     p shard generation db(2) slot(2) key index(8) piece  piece of a large value, or part of a large collection
     g shard generation db(2) slot(2) key index(8)        pieces that are being written and belong to no row yet
+    w shard generation db(2) slot(2) key                 value that is stored apart from its row (feature level 4)
+    q shard number(8)                                    page of a list or a stream (level 4)
+    r shard number(8)                                    says that this page exists
 
 Every value starts with a CRC-32 over its key and the rest of it: a row that was changed, or that turns up at another
 key, is noticed here even if the store below did not.
@@ -134,6 +137,9 @@ _TABLE_NAMES = {
     b"s": "state row",
     b"p": "piece of a large value",
     b"g": "unfinished large value",
+    b"w": "value of a state row",
+    b"q": "page",
+    b"r": "page number",
 }
 
 

@@ -12,6 +12,8 @@ What decides which rows are due lives above; here are the rows and their batches
 * A large collection is a *sequence* of parts, which a later checkpoint can extend (docs/adr/0095). They are stored as
   pieces too, under the sequence's number in place of an index, and the row says how many count. To readers and writers
   each part is a `Row` of its own, so that no snapshot or backup handles the whole collection at once.
+* With cold values a row may have a *summary* of its value, which is all that a start reads. A value that would be in
+  such a row is stored *apart*, as a row of another table. A part may list `pages` in place of elements.
 * A whole new state (a snapshot from the leader) is written beside the old one as another generation. The last batch
   switches over, so a crash leaves one or the other. Each attempt takes a generation of its own, because batches of one
   that was given up may still be on their way to the disk.
@@ -30,6 +32,7 @@ from zlib import crc32
 from makoredis.base.ids import Index, ShardId, Slot
 from makoredis.base.record import Wire, wire_decoder, wire_encode
 from makoredis.consensus.types import SnapshotMetadata
+from makoredis.storage import pages
 from makoredis.storage.engine import OP_OVERHEAD_BYTES, Engine, Getter, Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import checkpoint_key, describe_key, prefix_end, seal, shard_range, unseal
@@ -48,6 +51,13 @@ TOMBSTONE = 0
 FIRST_PART = 2
 NEXT_PART = 3
 """Tags of the parts of a sequence. The last part has the key's index and expiry. Other tags are the data layer's."""
+SUMMARY = 4
+"""The tag that a reader gets with a summary in place of the value. It is never stored."""
+APART_BYTES_MIN = 1024
+"""A shorter value takes a start about as long as its key does."""
+_APART = 0xFFFFFFFF
+"""In place of a row's number of pieces."""
+_FILTER_BITS = 1 << 21
 _PART_TAGS = (FIRST_PART, NEXT_PART)
 _FIRST_SEQUENCE = 1 << 63
 """Above every index."""
@@ -66,6 +76,8 @@ _LENGTH = struct.Struct(">Q")
 
 KeyId = tuple[int, int, bytes]
 """Database, slot and key."""
+Pieces = tuple[Index, int, bytes]
+"""Of one row: the index or sequence in their keys, their count, and the packed numbers of the pages that they list."""
 
 
 Row = tuple[int, Slot, bytes, Index, int | None, int, bytes]
@@ -119,25 +131,61 @@ def load_checkpoint(reader: Reader, shard: ShardId) -> Checkpoint:
     return checkpoint
 
 
-def read_row(reader: Getter, shard: ShardId, generation: int, key_id: KeyId) -> tuple[int, bytes | Iterator[bytes]]:
+def read_row(
+    reader: Getter, shard: ShardId, generation: int, key_id: KeyId, size: int = 0
+) -> tuple[int, bytes | Iterator[bytes]]:
     """The tag of a key that exists, and its value; of a long one the pieces, and with `FIRST_PART` the parts.
 
+    Args:
+        size: about that of the value, which tells where to look first.
     Raises: Damaged, as the pieces do.
     """
     db, slot, user_key = key_id
     key = _KEY.pack(b"s", shard, generation, db, slot) + user_key
-    value = reader.get(key)
+    if APART_BYTES_MIN <= size <= PIECE_BYTES_MAX and (value := reader.get(apart := _apart_key(key))) is not None:
+        return _checked_row(reader, apart, value)[1::2]
+    index, type_tag, piece_count, body = _checked_row(reader, key, reader.get(key))
+    if type_tag == TOMBSTONE:
+        raise Damaged(f"{reader.place}, {describe_key(key)}", "it says that the key is deleted")
+    if piece_count == _APART:
+        return type_tag, _apart_value(reader, key)
+    if type_tag == FIRST_PART:
+        (index,) = _INDEX.unpack_from(body)
+    return type_tag, _pieces(reader, key, index, piece_count) if piece_count else body
+
+
+def _checked_row(reader: Getter, key: bytes, value: bytes | None) -> tuple[int, int, int, bytes]:
+    """Index, tag, number of pieces, and body. Raises: Damaged."""
     if value is None or len(value) < _ROW.size:
         raise Damaged(f"{reader.place}, {describe_key(key)}", "it is missing or cut off")
     checksum, index, _, type_tag, piece_count = _ROW.unpack_from(value)
     body = value[_ROW.size :]
     if crc32(body, crc32(value[_CHECKSUM_BYTES : _ROW.size], crc32(key))) != checksum:
         raise Damaged(f"{reader.place}, {describe_key(key)}", "checksum mismatch")
-    if type_tag == TOMBSTONE:
-        raise Damaged(f"{reader.place}, {describe_key(key)}", "it says that the key is deleted")
-    if type_tag == FIRST_PART:
-        (index,) = _INDEX.unpack(body)
-    return type_tag, _pieces(reader, key, index, piece_count) if piece_count else body
+    return index, type_tag, piece_count, body
+
+
+def _apart_key(row_key: bytes) -> bytes:
+    return b"w" + row_key[1:]
+
+
+def _apart_value(reader: Getter, row_key: bytes) -> bytes:
+    key = _apart_key(row_key)
+    return _checked_row(reader, key, reader.get(key))[3]
+
+
+class _KeyFilter:
+    """A Bloom filter with one hash function, of checksums of keys."""
+
+    def __init__(self) -> None:
+        self.bits = bytearray()
+
+    def add(self, checksum: int) -> None:
+        self.bits = self.bits or bytearray(_FILTER_BITS >> 3)
+        self.bits[checksum % _FILTER_BITS >> 3] |= 1 << (checksum & 7)
+
+    def may_have(self, checksum: int) -> bool:
+        return bool(self.bits and self.bits[checksum % _FILTER_BITS >> 3] >> (checksum & 7) & 1)
 
 
 class StateTable:
@@ -149,8 +197,10 @@ class StateTable:
     def __init__(self, reader: Reader, shard: ShardId) -> None:
         self.shard = shard
         self.checkpoint = load_checkpoint(reader, shard)
-        self._large: dict[KeyId, tuple[Index, int]] = {}
+        self._large: dict[KeyId, Pieces] = {}
         self._tombstones: dict[KeyId, Index] = {}
+        self.apart = _KeyFilter()
+        """The rows whose values may be apart, in any generation."""
         self._is_loaded = False
         self._last_generation = self.checkpoint.generation
         """The one handed out last; that of the replacement under way, if there is one."""
@@ -163,8 +213,12 @@ class StateTable:
         """
         return cast(Iterator[Row], self.streamed_rows(reader, is_joined=True))
 
-    def streamed_rows(self, reader: Reader, *, is_joined: bool = False) -> Iterator[StreamedRow]:
-        """The same, but a long value is not read in one step."""
+    def streamed_rows(self, reader: Reader, *, is_joined: bool = False, is_cold: bool = False) -> Iterator[StreamedRow]:
+        """The same, but a long value is not read in one step.
+
+        Args:
+            is_cold: gives summaries in place of values, and references in place of pages.
+        """
         start = _rows_prefix(b"s", self.shard, self.checkpoint.generation)
         place = reader.place
         unpack_row, unpack_place = _ROW.unpack_from, _PLACE_IN_KEY.unpack_from
@@ -173,28 +227,44 @@ class StateTable:
             if len(value) < header_bytes:
                 raise Damaged(f"{place}, {describe_key(key)}", f"only {len(value)} bytes long")
             checksum, index, expiry_ms, type_tag, piece_count = unpack_row(value)
-            if crc32(value[_CHECKSUM_BYTES:], crc32(key)) != checksum:
+            if crc32(value[_CHECKSUM_BYTES:], key_checksum := crc32(key)) != checksum:
                 raise Damaged(f"{place}, {describe_key(key)}", "checksum mismatch")
             db, slot = unpack_place(key)
-            user_key = key[prefix_bytes:]
+            user_key, expiry = key[prefix_bytes:], None if expiry_ms == _NO_EXPIRY else expiry_ms
             body = value[header_bytes:]
-            if type_tag == FIRST_PART:
-                (sequence,) = _INDEX.unpack(body)
-                self._large[db, slot, user_key] = (sequence, piece_count)
-                expiry = None if expiry_ms == _NO_EXPIRY else expiry_ms
-                for number, part in enumerate(_pieces(reader, key, sequence, piece_count)):
-                    yield db, slot, user_key, index, expiry, NEXT_PART if number else FIRST_PART, part
-                continue
             stored: bytes | LongValue = body
-            if piece_count:
-                self._large[db, slot, user_key] = (index, piece_count)
-                (length,) = _LENGTH.unpack(body)
-                pieces = _pieces_of_length(reader, key, index, piece_count, length)
-                stored = b"".join(pieces) if is_joined else LongValue(length, pieces)
+            if piece_count == _APART:
+                self.apart.add(key_checksum)
+                type_tag, stored = (SUMMARY, body) if is_cold else (type_tag, _apart_value(reader, key))
+            elif piece_count:
+                (number,), summary = _LENGTH.unpack_from(body), body[_LENGTH.size :]
+                self._large[db, slot, user_key] = (number if type_tag == FIRST_PART else index, piece_count, b"")
+                if is_cold and summary:
+                    type_tag, stored = SUMMARY, summary
+                elif type_tag == FIRST_PART:
+                    parts = self._parts(reader, key, (db, slot, user_key))
+                    for at, part in enumerate(parts if is_cold else pages.expanded(reader, self.shard, parts)):
+                        yield db, slot, user_key, index, expiry, NEXT_PART if at else FIRST_PART, part
+                    continue
+                else:
+                    pieces = _pieces_of_length(reader, key, index, piece_count, number)
+                    stored = b"".join(pieces) if is_joined else LongValue(number, pieces)
             elif type_tag == TOMBSTONE:
                 self._tombstones[db, slot, user_key] = index
-            yield db, slot, user_key, index, None if expiry_ms == _NO_EXPIRY else expiry_ms, type_tag, stored
+            yield db, slot, user_key, index, expiry, type_tag, stored
         self._is_loaded = True
+
+    def _parts(self, reader: Getter, key: bytes, key_id: KeyId) -> Iterator[bytes]:
+        """Notes the pages that they list."""
+        (sequence, count, _), listed = self._large[key_id], bytearray()
+        for part in _pieces(reader, key, sequence, count):
+            listed += pages.split(part)[0]
+            yield part
+        self._large[key_id] = (sequence, count, bytes(listed))
+
+    def listed_pages(self) -> list[bytes]:
+        """The packed page numbers of each row that lists any."""
+        return [listed for _, _, listed in self._large.values() if listed]
 
     def writer(self, *, purges: bool = True) -> "CheckpointWriter":
         """Begins a checkpoint on top of the rows that are there.
@@ -241,7 +311,7 @@ class StateTable:
         """
         last = self._last_generation
         kept = sorted({self.checkpoint.generation, last})
-        for table in (b"g", b"p", b"s"):  # a search at the end of one table would go over what is deleted in the next
+        for table in (b"g", b"p", b"s", b"w"):  # a search at a table's end would go over what is deleted in the next
             start, stop = shard_range(table, self.shard)
             for generation in kept:
                 prefix = _rows_prefix(table, self.shard, generation)
@@ -269,7 +339,7 @@ class StateTable:
 
 
 @dataclass(slots=True)
-class _Pieces:
+class _Added:
     """The pieces that a writer has added for one row."""
 
     key: bytes
@@ -293,7 +363,7 @@ class CheckpointWriter:
         self,
         table: StateTable,
         generation: int,
-        large: dict[KeyId, tuple[Index, int]],
+        large: dict[KeyId, Pieces],
         tombstones: dict[KeyId, Index],
     ) -> None:
         self._table = table
@@ -305,12 +375,14 @@ class CheckpointWriter:
         self._size = 0
         self._held: Ops | None = None
         """While rows are put together: the rows, and the deletions of what they replace."""
-        self._undo: list[tuple[KeyId, tuple[Index, int] | None, Index | None]] = []
+        self._undo: list[tuple[KeyId, Pieces | None, Index | None]] = []
         """What `large` and `tombstones` had for a key before each change."""
         self._undo_before_held = 0
         self._undo_counts = [0]
         """By number of complete batches, how many of those changes they have."""
-        self._pieces: list[_Pieces] = []
+        self._pieces: list[_Added] = []
+        self.summaries: dict[KeyId, bytes] = {}
+        """Each is for the next row of its key."""
 
     @property
     def generation(self) -> int:
@@ -331,7 +403,13 @@ class CheckpointWriter:
             self.tombstones[key_id] = index
         elif self.tombstones:
             self.tombstones.pop(key_id, None)
-        self._add_row(key, index, expiry_ms, type_tag, 0, value)
+        summary = self.summaries.pop(key_id, b"") if self.summaries else b""
+        if summary and len(value) >= APART_BYTES_MIN:
+            self._table.apart.add(crc32(key))
+            self._add_row(_apart_key(key), index, expiry_ms, type_tag, 0, value)
+            self._add_row(key, index, expiry_ms, type_tag, _APART, summary)
+        else:
+            self._put_row(key, index, expiry_ms, type_tag, 0, value)
         if self.large and key_id in self.large:
             self._delete_pieces(key, self.large.pop(key_id))
         self._close_if_full()
@@ -372,15 +450,16 @@ class CheckpointWriter:
         key_id = (db, slot, user_key)
         older = self._remember(key_id)
         self.tombstones.pop(key_id, None)
+        summary = self.summaries.pop(key_id, b"")
         if older is not None and older[0] == index:
             return  # the same entry's effect on the same key: it is the same value
         count = length = 0
         for piece_bytes in self._put_pieces(key, index, 0, pieces):
             count, length = count + 1, length + piece_bytes
             yield
-        self._add_row(key, index, expiry_ms, type_tag, count, _LENGTH.pack(length))
+        self._put_row(key, index, expiry_ms, type_tag, count, _LENGTH.pack(length) + summary)
         self._switch(_note_key(key, index), None)
-        self.large[key_id] = (index, count)
+        self.large[key_id] = (index, count, b"")
         self._delete_pieces(key, older)
 
     def _put_parts(self, first: Row, rest: Iterator[Row]) -> Iterator[None]:
@@ -391,15 +470,24 @@ class CheckpointWriter:
         self.tombstones.pop(key_id, None)
         if type_tag == NEXT_PART:
             assert older is not None and older[0] >= _FIRST_SEQUENCE, "there is a sequence to extend"
-            (sequence, count), older = older, None
+            (sequence, count, listed), older = older, None
         else:
-            sequence, count = Index(max(_FIRST_SEQUENCE, 0 if older is None else older[0] + 1)), 0
-        for _ in self._put_pieces(key, sequence, count, chain([part], (row[-1] for row in rest))):
+            sequence, count, listed = Index(max(_FIRST_SEQUENCE, 0 if older is None else older[0] + 1)), 0, b""
+        summary, numbers = self.summaries.pop(key_id, b""), list[bytes]()
+
+        def parts() -> Iterator[bytes]:
+            for each in chain([part], (row[-1] for row in rest)):
+                numbers.append(pages.split(each)[0])
+                yield each
+
+        for _ in self._put_pieces(key, sequence, count, parts()):
             count += 1
             yield
-        self._add_row(key, index, expiry_ms, FIRST_PART, count, _INDEX.pack(sequence))
+        listed += b"".join(numbers)
+        body = _INDEX.pack(sequence) + (b"" if listed else summary)  # a start has to learn of the pages
+        self._put_row(key, index, expiry_ms, FIRST_PART, count, body)
         self._switch(_note_key(key, sequence), None)
-        self.large[key_id] = (sequence, count)
+        self.large[key_id] = (sequence, count, listed)
         self._delete_pieces(key, older)
 
     def delete(self, db: int, slot: Slot, key: bytes, index: Index) -> None:
@@ -452,7 +540,7 @@ class CheckpointWriter:
                 ops.append((_note_key(each.key, each.index), None))
         return ops
 
-    def _remember(self, key_id: KeyId) -> tuple[Index, int] | None:
+    def _remember(self, key_id: KeyId) -> Pieces | None:
         """To be called before a key changes in `large` or `tombstones`. Returns: its entry in `large`."""
         large = self.large.get(key_id)
         self._undo.append((key_id, large, self.tombstones.get(key_id)))
@@ -465,7 +553,7 @@ class CheckpointWriter:
         """
         note = _note_key(key, index)
         self._add(note, seal(note, first.to_bytes(_PIECE_NUMBER_BYTES, "big")) if first else b"")
-        begun = _Pieces(key, index, first, first, len(self._undo_counts) - 1, len(self._undo))
+        begun = _Added(key, index, first, first, len(self._undo_counts) - 1, len(self._undo))
         self._pieces.append(begun)
         for number, piece in enumerate(pieces, first):
             begun.stop = number + 1
@@ -474,7 +562,7 @@ class CheckpointWriter:
             self._close_if_full()
             yield len(piece)
 
-    def _delete_pieces(self, key: bytes, older: tuple[Index, int] | None) -> None:
+    def _delete_pieces(self, key: bytes, older: Pieces | None) -> None:
         """Those of the row before."""
         if older is not None:
             for number in range(older[1]):
@@ -490,6 +578,13 @@ class CheckpointWriter:
                 self._add(_KEY.pack(b"s", self._table.shard, self._generation, db, slot) + key, None)
                 self._close_if_full()
                 yield
+
+    def _put_row(self, key: bytes, index: int, expiry_ms: int | None, tag: int, piece_count: int, body: bytes) -> None:
+        """A row whose value is not apart, over one whose value may be."""
+        self._add_row(key, index, expiry_ms, tag, piece_count, body)
+        apart = self._table.apart
+        if apart.bits and apart.may_have(crc32(key)):
+            self._switch(_apart_key(key), None)
 
     def _add_row(self, key: bytes, index: int, expiry_ms: int | None, tag: int, piece_count: int, body: bytes) -> None:
         rest = _CHECKED.pack(index, _NO_EXPIRY if expiry_ms is None else expiry_ms, tag, piece_count) + body

@@ -35,7 +35,7 @@ def content_bytes(value: Value) -> int:
     if isinstance(value, ModuleValue):
         return value.memory_bytes()
     if isinstance(value, Stream):
-        return sum(len(node.data) for node in value.nodes)
+        return sum(len(node.data) for node in value.all_nodes())
     if isinstance(value, Hash) and value.packed_bytes:
         return value.packed_bytes
     return sum(map(len, value.flat() if isinstance(value, Hash) else value)) + _ELEMENT_BYTES * len(value)
@@ -90,7 +90,7 @@ def _additions(value: Collection | bytes | bytearray) -> Iterator[Words]:
         for field, deadline_ms in field_deadlines(value).items():
             yield b"HPEXPIREAT", b"%d" % deadline_ms, b"FIELDS", b"1", field
     else:
-        for node in value.nodes:
+        for node in value.all_nodes():
             yield from ((b"XADD", id_text(id), *fields) for id, fields in node.read(0, node.count))
         counters = (b"ENTRIESADDED", b"%d" % value.entries_added, b"MAXDELETEDID", id_text(value.max_deleted_id))
         yield b"XSETID", id_text(value.last_id), *counters

@@ -27,6 +27,7 @@ from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.cluster.state.cold_rows import attach
 from makoredis.cluster.state.keepers import Keepers
 from makoredis.cluster.state.loading import Progress, leftovers, load_replica
+from makoredis.cluster.state.page_store import PageStore
 from makoredis.consensus.core import CoreConfig, Limits, Outgoing
 from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, Entry, HardState, SnapshotMetadata
@@ -132,9 +133,12 @@ class GroupLoader:
         sibling = next(iter(snapshot.local.values()), None)
         if sibling is not None:
             space.note_uses_like(sibling.space)
+        pages = PageStore(self.store, self.disk, table, self.keepers.cold_reads)
         if shard != METADATA:
             attach(space, self.store, shard, self.keepers.cold_reads, table.checkpoint.generation)
-        snapshot.local[shard] = load_replica(engine, table, space, snapshot.knowledge, progress)
+        is_cold = shard != METADATA and space.config.cold_values
+        loaded = load_replica(engine, table, space, snapshot.knowledge, progress, pages if is_cold else None)
+        snapshot.local[shard] = loaded
         if members is None:
             for ops in leftovers(engine, table):  # of interrupted checkpoints
                 self.store.write_ops(ops, sync=False)
@@ -163,7 +167,7 @@ class GroupLoader:
         replica.note_configuration(metadata.configuration)
         replica.note_log(entries, table.checkpoint.index)
         replica.applied_index = table.checkpoint.index
-        checkpointer = ShardCheckpointer(replica, self.store, table, self.keepers.retention)
+        checkpointer = ShardCheckpointer(replica, self.store, table, self.keepers.retention, pages)
         shards.add(replica)
         self.keepers.add(checkpointer)
         return checkpointer

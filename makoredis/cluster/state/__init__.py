@@ -3,6 +3,7 @@
 * writing: `checkpointer`, `row_capture`, `cleaner`, at a `pace` and within a `budget`; `keepers` drives all of a node,
   by its `rota`
 * keeping the log for archivers: `log_retention`, `log_files`
-* reading: `loading`, and `cold_rows` for single values; `definitions` is what clients see of the metadata group
+* reading: `loading`, `cold_rows` for single values, and `page_store` for parts of lists and streams; `definitions` is
+  what clients see of the metadata group
 * sending: `snapshots`, `snapshot_stream` and `backup`, in `frames`
 """

@@ -27,6 +27,7 @@ from math import inf
 
 from makoredis.base.ids import Index
 from makoredis.base.record import wire_encode
+from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.group.log_owner import Written, nothing
 from makoredis.cluster.group.replica import ShardReplica
 from makoredis.cluster.state.budget import UNLIMITED, Budget, key_set_bytes
@@ -34,6 +35,7 @@ from makoredis.cluster.state.cleaner import QUEUE_BYTES_MAX, Cleaner
 from makoredis.cluster.state.cold_rows import ColdReads, ColdRows
 from makoredis.cluster.state.log_retention import KeptLog, LogRetention
 from makoredis.cluster.state.pace import Pace
+from makoredis.cluster.state.page_store import CACHE_BYTES_MAX, PageStore
 from makoredis.cluster.state.row_capture import RowCapture
 from makoredis.consensus.types import SnapshotMetadata
 from makoredis.data.disposal import Disposal
@@ -73,6 +75,7 @@ class _Capture:
         names: Iterator[tuple[int, bytes]],
         before: ShardCheckpoint | None,
         changed: dict[int, dict[bytes, None]],
+        pages: PageStore | None,
     ) -> None:
         """
         Args:
@@ -96,7 +99,8 @@ class _Capture:
         self.handed_count = 0
         self.is_done = False
         """Whether all keys are captured."""
-        self.rows = RowCapture(local.space, local.written.journals, writer)
+        self.rows = RowCapture(local.space, local.written.journals, writer, pages)
+        self.pages = pages
         purge = () if before is None else writer.purge_tombstones(before.ts)
         self._steps: Iterator[None] = chain(purge, self.rows.steps(names, self._row_index))
         self._had_stragglers = bool(local.stragglers())
@@ -117,11 +121,15 @@ class _Capture:
         with without_undecided(self.local) as self._missing:
             for _ in self._steps:
                 self.batches += self.writer.take_batches()
-                if pace.is_over() or len(self.batches) >= batches_max:
+                if pace.is_over() or self.is_held(batches_max):
                     return
         self.is_done = True
         self.close()
         self.batches += self.writer.take_batches()
+
+    def is_held(self, batches_max: int) -> bool:
+        """Whether too much waits for its entries or for the disk."""
+        return len(self.batches) >= batches_max or (self.pages is not None and self.pages.is_held())
 
     def memory_bytes(self) -> int:
         """About how much memory the rows take that are not handed to the disk yet."""
@@ -148,7 +156,12 @@ class ShardCheckpointer:
     """Writes one shard's checkpoints, one at a time."""
 
     def __init__(
-        self, replica: ShardReplica, store: Store, table: StateTable, retention: LogRetention | None = None
+        self,
+        replica: ShardReplica,
+        store: Store,
+        table: StateTable,
+        retention: LogRetention | None = None,
+        pages: PageStore | None = None,
     ) -> None:
         self.replica = replica
         self.store = store
@@ -168,6 +181,7 @@ class ShardCheckpointer:
         """Whether the last tick has left work that waits for nothing but time or the disk."""
         self.writes_max = UNLIMITED
         self.cold_reads = ColdReads()
+        self.pages = PageStore(store, replica.disk, table, self.cold_reads) if pages is None else pages
         self.has_markers = False
         """Whether values may have been dropped since the start."""
         self.saved_index: int = table.checkpoint.index
@@ -229,9 +243,15 @@ class ShardCheckpointer:
         unsaved, saving = changed.get(db, ()), (self._saving or {}).get(db, ())
         return [key for key in keys if key not in unsaved and key not in saving and key not in busy]
 
+    def used_pages(self) -> PageStore | None:
+        """None if values are not paged out here."""
+        is_data = self.replica.shard != METADATA and not self.replica.is_volatile
+        return self.pages if is_data and self.pages.is_used(self.state().space.config) else None
+
     def set_budget(self, budget: Budget) -> None:
         """Takes over the limits. Too many changed keys are forgotten, so the next checkpoint is a full one."""
         self.budget = budget
+        self.pages.cache_bytes_max = min(CACHE_BYTES_MAX, budget.group_bytes // 2)
         written = self.state().written
         written.bytes_max = budget.group_bytes
         if key_set_bytes(written.changed_keys()) > budget.changed_bytes:
@@ -245,6 +265,7 @@ class ShardCheckpointer:
         size = state.written.memory_bytes() + COMMITTED_BYTES * len(state.committed)
         size += key_set_bytes(state.written.changed_keys()) + self.table.tombstone_bytes()
         size += state.written.journals.memory_bytes() + state.written.watched_bytes()
+        size += self.pages.memory_bytes()
         if capture is not None:
             size += key_set_bytes(capture.changed.values()) + capture.memory_bytes()
         return size
@@ -261,6 +282,8 @@ class ShardCheckpointer:
         if self._capture is not None and self._capture.is_void(local):
             self._stop(self._capture)
             self.is_requested = True
+        if not self.is_running:
+            self.pages.collect()
         if self.replica.is_volatile:
             self._save_unlogged(local.waiting_count())
         elif not self.is_running and (self.is_requested or self.replica.log_size.bytes > log_bytes_max):
@@ -271,7 +294,8 @@ class ShardCheckpointer:
         if self._capture is not None:
             self._proceed(self._capture, share)
         capture = self._capture
-        is_writing = capture is not None and (self._writes > 0 or not (capture.is_done or self._is_held(capture)))
+        is_waiting = capture is None or capture.is_done or len(capture.batches) >= self._batches_max()
+        is_writing = capture is not None and (self._writes > 0 or not is_waiting)
         self.has_more = is_cleaning or is_writing or self.disposal.has_work()
 
     def _free_values(self, space: Keyspace, share: float) -> None:
@@ -333,10 +357,11 @@ class ShardCheckpointer:
             local.written.journals.clear()
             _forget_past_moves(local)
             self._begin_full(local.space)
-            return _Capture(local, metadata, self.table.replacement_writer(), _all_keys(local), None, {})
+            writer = self.table.replacement_writer()
+            return _Capture(local, metadata, writer, _all_keys(local), None, {}, self.used_pages())
         self._saving = taken
         names = chain(list(local.space.moves.partners), (name for name in changed if name[0] != SLOT_TABLE_DB))
-        return _Capture(local, metadata, self.table.writer(purges=False), names, before, taken)
+        return _Capture(local, metadata, self.table.writer(purges=False), names, before, taken, self.used_pages())
 
     def _begin_full(self, space: Keyspace) -> None:
         self._saving, self._sources = None, []
@@ -351,6 +376,7 @@ class ShardCheckpointer:
         for rows, _ in self._sources:
             rows.places, rows.loaded = rows.places[-1:], None
         self._saving, self._sources = {}, []
+        self.pages.note_rows_changed()
 
     def _proceed(self, capture: _Capture, share: float) -> None:
         if capture.batches and self._is_final(capture):
@@ -374,7 +400,7 @@ class ShardCheckpointer:
         return min(CAPTURED_BATCHES_MAX, self.budget.buffer_bytes // CHECKPOINT_BATCH_BYTES)
 
     def _is_held(self, capture: _Capture) -> bool:
-        return len(capture.batches) >= self._batches_max()
+        return capture.is_held(self._batches_max())
 
     def _is_final(self, capture: _Capture) -> bool:
         """Whether nothing in its rows can turn out to be void."""
@@ -469,6 +495,7 @@ class ShardCheckpointer:
     def restart_after_snapshot(self) -> None:
         """The state is another one now; or what was received was no good."""
         self.cleaner.restart()
+        self.pages.note_rows_changed()
         version = self.replica.snapshot.local[self.replica.shard].version
         self._versions, self.saved_index = (version, version), self.table.checkpoint.index
 

@@ -5,6 +5,7 @@ Invariant: while a database, or an undo, has a marker for a key, that key's row 
 
 import time
 from collections.abc import Iterator
+from math import inf
 from resource import RUSAGE_THREAD, getrusage
 from time import perf_counter
 
@@ -17,6 +18,7 @@ from makoredis.data.keyspace import Cold, Keyspace
 from makoredis.data.slots import slot_of
 from makoredis.data.values import TYPE_NAMES, Value
 from makoredis.storage.errors import Damaged
+from makoredis.storage.pages import expanded
 from makoredis.storage.state import FIRST_PART, read_row
 from makoredis.storage.store import Store
 
@@ -37,6 +39,8 @@ class ColdReads:
         count, seconds: since the start.
         loaded_bytes: about the memory of the values that came back, until somebody sets it to 0.
         slow_seconds: the same for the time of the loop's reads that waited for the disk.
+        is_eager: `cold-values always`.
+        value_bytes_max: commands on a value that takes more memory are refused.
     """
 
     def __init__(self) -> None:
@@ -44,6 +48,8 @@ class ColdReads:
         self.seconds = 0.0
         self.loaded_bytes = 0
         self.slow_seconds = 0.0
+        self.is_eager = False
+        self.value_bytes_max = inf
         self.given_up_on: object = None
         """The closed engine whose successor was waited for too long. Further reads fail at once."""
         self._disk_reads = 0
@@ -55,7 +61,7 @@ class ColdReads:
         return self._disk_reads != before
 
 
-class _InLoop:
+class LoopReader:
     """Reads the store's present engine. The loop itself says when that is about to be closed."""
 
     def __init__(self, store: Store, reads: ColdReads) -> None:
@@ -75,7 +81,7 @@ class _InLoop:
         return store.engine.get(key)
 
 
-class _InThread(_InLoop):
+class _InThread(LoopReader):
     def get(self, key: bytes) -> bytes | None:
         engine = self._store.engine
         with engine.kept_open() as is_open:
@@ -88,7 +94,7 @@ class ColdRows:
     """Where the markers of one database's content lead. It moves with that content, through SWAPDB or into an undo."""
 
     def __init__(self, store: Store, shard: ShardId, reads: ColdReads, generation: int, db: int) -> None:
-        self._in_loop, self._in_thread = _InLoop(store, reads), _InThread(store, reads)
+        self._in_loop, self._in_thread = LoopReader(store, reads), _InThread(store, reads)
         self._shard = shard
         self._reads = reads
         self.places = [(generation, db)]
@@ -107,6 +113,26 @@ class ColdRows:
             self._reads.slow_seconds += seconds
         self.note_loaded(key, value, seconds)
         return value
+
+    def fits(self, marker: Cold) -> bool:
+        return marker.memory_bytes <= self._reads.value_bytes_max
+
+    def check_fits(self, marker: Cold) -> None:
+        """Raises: Unreadable."""
+        if not self.fits(marker):
+            raise Unreadable(
+                f"this {TYPE_NAMES[marker.kind].decode()} needs about {marker.memory_bytes / 2**20:,.0f} MB of memory, "
+                f"and maxmemory leaves {self._reads.value_bytes_max / 2**20:,.0f} MB for one value; raise maxmemory, "
+                "or delete the key. Only lists and streams can be larger than memory"
+            )
+
+    def check_copy(self, size: int) -> None:
+        """Raises: Unreadable."""
+        if size > self._reads.value_bytes_max:
+            raise Unreadable(
+                f"this command would copy a value of {size / 2**20:,.0f} MB to another shard, more than maxmemory "
+                "allows; give its keys one hash tag, or retry on a node whose replica of that value is up to date"
+            )
 
     def scan(self, key: bytes, marker: Cold) -> Value:
         """For the loop. Raises: Unreadable."""
@@ -128,28 +154,30 @@ class ColdRows:
         """Raises: Unreadable."""
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                value = decode_stored(key, *self.row(key, is_in_thread=is_in_thread))
+                value = decode_stored(key, *self.row(key, marker.size, is_in_thread=is_in_thread))
                 break
             except Unreadable:
                 if attempt == ATTEMPTS:
                     raise
         if TYPE_NAMES[type(value)] != TYPE_NAMES[marker.kind]:
-            raise _unreadable(Damaged(self._in_loop.place, f"shard {self._shard}, the row of {key!r} has another type"))
+            raise unreadable(Damaged(self._in_loop.place, f"shard {self._shard}, the row of {key!r} has another type"))
         restore_form(value, marker)
         return value
 
-    def row(self, key: bytes, *, is_in_thread: bool = False) -> tuple[int, bytes | Iterator[bytes]]:
+    def row(self, key: bytes, size: int, *, is_in_thread: bool = False) -> tuple[int, bytes | Iterator[bytes]]:
         """The tag of a key's row, and its value, or else its pieces or parts. Raises: Unreadable, as they do."""
         slot, reader = Slot(slot_of(key)), self._in_thread if is_in_thread else self._in_loop
         places = self.places
         for generation, db in places:
             try:
-                tag, body = read_row(reader, self._shard, generation, (db, slot, key))
+                tag, body = read_row(reader, self._shard, generation, (db, slot, key), size)
             except StorageError as error:
                 if (generation, db) == places[-1]:
-                    raise _unreadable(error) from error
+                    raise unreadable(error) from error
             else:
-                return tag, body if isinstance(body, bytes) else _checked(body)
+                if isinstance(body, bytes):
+                    return tag, body
+                return tag, _checked(expanded(reader, self._shard, body) if tag == FIRST_PART else body)
         raise AssertionError("there is a place")
 
 
@@ -172,9 +200,9 @@ def _checked(pieces: Iterator[bytes]) -> Iterator[bytes]:
     try:
         yield from pieces
     except StorageError as error:
-        raise _unreadable(error) from error
+        raise unreadable(error) from error
 
 
-def _unreadable(error: StorageError) -> Unreadable:
+def unreadable(error: StorageError) -> Unreadable:
     reason = f"{error.place}: {error.what}; {REMEDY}" if isinstance(error, Damaged) else str(error)
     return Unreadable(f"the value of a key is on disk, and cannot be read: {reason}")

@@ -2,16 +2,18 @@
 
 import time
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, cast
 
 from makoredis.base.errors import Fatal
+from makoredis.cluster.state.page_store import PageStore
 from makoredis.data import parts, sizes
-from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, marker_of_row
+from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, marker_of_row, marker_of_summary
 from makoredis.data.encoding import decode_apart
 from makoredis.data.keyspace import Database, Keyspace
 from makoredis.data.slot_table import SLOT_TABLE_DB, SlotTable
 from makoredis.storage.engine import Engine, Ops, Reader
-from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, Row, StateTable
+from makoredis.storage.pages import REFERENCE
+from makoredis.storage.state import FIRST_PART, NEXT_PART, SUMMARY, TOMBSTONE, Row, StateTable
 from makoredis.txn.state.checkpoint import ShardCheckpoint, decode_checkpoint, tell_known
 from makoredis.txn.state.journal import Journals
 from makoredis.txn.state.replica import Replica
@@ -42,6 +44,8 @@ class ShardLoader:
                 f"the data has {self.saved.databases} databases, the configuration only {len(space.by_id)}; set the "
                 "parameter databases to at least that"
             )
+        self.pages: PageStore | None = None
+        """Has to be set if rows list pages."""
         self._newer: dict[tuple[int, bytes], int] = {}
         self._journals = Journals()
         self._decoded: tuple[Database, bytes] | None = None
@@ -56,6 +60,11 @@ class ShardLoader:
             self._newer[db, key] = ts
         if db == SLOT_TABLE_DB:
             self.space.slot_table = SlotTable.decode(value)
+        elif tag == SUMMARY:
+            database = self.space.by_id[db]
+            database.put_cold(key, marker_of_summary(value))
+            if deadline is not None:
+                database.set_deadline(key, deadline)
         elif tag in (FIRST_PART, NEXT_PART):
             self._put_part(row)
         elif tag != TOMBSTONE:
@@ -85,12 +94,17 @@ class ShardLoader:
             database.put(key, parts.load_first(part))
             self._journals.start(db, key, ts)
             self._decoded = (database, key) if self.space.config.cold_values and database.cold is not None else None
+        elif part.startswith(REFERENCE):
+            assert self.pages is not None
+            self.pages.attach(database.get(key), part)
+            self._journals.drop(db, key)
         else:
             effect_count = parts.load_next(self.space, db, key, part)
         journal, value = self._journals.get(db, key), database.get(key)
-        assert journal is not None
         if value is not None and database.expires.get(key) != (deadline or 0):  # effects may empty it and fill it again
             database.set_deadline(key, deadline or 0)
+        if journal is None:
+            return
         if effect_count:
             journal.note_loaded(effect_count, len(part))
         else:
@@ -109,16 +123,25 @@ class ShardLoader:
 
 
 def load_replica(
-    reader: Reader, table: StateTable, space: Keyspace, knowledge: Knowledge, progress: Progress
+    reader: Reader,
+    table: StateTable,
+    space: Keyspace,
+    knowledge: Knowledge,
+    progress: Progress,
+    pages: PageStore | None = None,
 ) -> Replica:
     """The replica of the checkpoint on the disk; an empty one if there is none yet. Says now and then how far it is.
 
+    Args:
+        pages: given if values may stay on disk.
     Raises: StorageError for damage.
     """
     checkpoint = table.checkpoint
     loader = ShardLoader(table.shard, space, checkpoint.blob, checkpoint.index)
     put, next_report = loader.put, time.monotonic() + PROGRESS_SECONDS
-    for count, row in enumerate(table.rows(reader)):
+    loader.pages = pages
+    rows = cast(Iterator[Row], table.streamed_rows(reader, is_joined=True, is_cold=pages is not None))
+    for count, row in enumerate(rows):
         put(row)
         if count % KEYS_BETWEEN_LOOKS == 0 and time.monotonic() > next_report:
             next_report = time.monotonic() + PROGRESS_SECONDS

@@ -4,15 +4,17 @@ from collections.abc import Callable, Iterable, Iterator
 
 from makoredis.base.ids import Index, Slot
 from makoredis.cluster.state.cold_rows import ColdRows
-from makoredis.data import parts, sizes
+from makoredis.cluster.state.page_store import PageStore
+from makoredis.data import paging, parts, sizes
+from makoredis.data.cold import summary_of
 from makoredis.data.encoding import encode_apart, weight
-from makoredis.data.keyspace import Cold, Database, Keyspace
+from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.data.moves import Name
 from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.slot_table import SLOT_TABLE_DB, SLOT_TABLE_KEY
 from makoredis.data.slots import slot_of
-from makoredis.data.values import ModuleValue, Value
-from makoredis.storage.state import FIRST_PART, NEXT_PART, TOMBSTONE, CheckpointWriter, LongRow, Row
+from makoredis.data.values import List, ModuleValue, Stream, Value
+from makoredis.storage.state import APART_BYTES_MIN, FIRST_PART, NEXT_PART, TOMBSTONE, CheckpointWriter, LongRow, Row
 from makoredis.txn.state.journal import Journal, Journals
 
 SLOT_TABLE_TAG = 1
@@ -22,11 +24,19 @@ CHANGED_STRING_TAG, MODULE_TAG = b"rm"
 SHRUNK_FACTOR = 2
 """A collection is written whole again when its stored base is so many times as long as it is now."""
 
+Head = tuple[int, Slot, bytes, Index, int | None]
+"""A row without tag and value."""
+
 
 class RowCapture:
     """For one checkpoint."""
 
-    def __init__(self, space: Keyspace, journals: Journals, writer: CheckpointWriter) -> None:
+    def __init__(self, space: Keyspace, journals: Journals, writer: CheckpointWriter, pages: PageStore | None) -> None:
+        """
+        Args:
+            pages: None if rows get neither pages nor summaries.
+        """
+        self._pages = pages
         self._space = space
         self._journals = journals
         self._writer = writer
@@ -56,6 +66,8 @@ class RowCapture:
         for name in names:
             if written and name in written:
                 continue
+            if self._pages is not None:
+                yield from self._page_out(self._pages, *name)
             if name in moves.partners:
                 group = moves.take_group(name)
                 self._groups.append(group)
@@ -67,14 +79,36 @@ class RowCapture:
                 yield from writer.put_together([rows])
             yield
 
+    def _page_out(self, pages: PageStore, db: int, key: bytes) -> Iterator[None]:
+        """In steps, so that little is left for the moment of the row. It does not keep up with writers."""
+        value = self._space.by_id[db].stored(key)
+        if isinstance(value, List | Stream) and pages.suits(value):
+            left = paging.resident_bytes(value)
+            while left > 0 and (size := pages.page_out(value)):
+                left -= size
+                yield
+
     def _rows(self, db: int, key: bytes, index: Index) -> Iterable[Row] | LongRow:
         """A key as it is now: a list of its one row, an iterator over parts, or a row in pieces."""
-        space = self._space
-        database, slot = space.by_id[db], Slot(slot_of(key))
+        database, slot, pages = self._space.by_id[db], Slot(slot_of(key)), self._pages
         value, deadline = database.stored(key), database.expires.get(key) or None
+        if pages is None:
+            return self._unpaged_rows(value, (db, slot, key, index, deadline))
+        self._writer.summaries.pop((db, slot, key), None)  # if an earlier capture of the key had nothing to write
+        if isinstance(value, List | Stream) and pages.suits(value):
+            self._journals.drop(db, key)
+            return _sequence((db, slot, key, index, deadline), pages.parts_of(value))
+        rows = self._unpaged_rows(value, (db, slot, key, index, deadline))
+        is_short = isinstance(rows, list) and len(rows[0][-1]) < APART_BYTES_MIN
+        if not is_short and (summary := summary_of(value)):
+            self._writer.summaries[db, slot, key] = summary
+        return rows
+
+    def _unpaged_rows(self, value: Content | None, head: Head) -> Iterable[Row] | LongRow:
+        space, (db, slot, key, index, deadline) = self._space, head
         if isinstance(value, Cold):
             self._journals.drop(db, key)
-            return _copied(database, (db, slot, key, index, deadline))
+            return _copied(space.by_id[db], value, head)
         if value is not None and type(value) is not bytes and sizes.is_large(value):
             return ((db, slot, key, index, deadline, tag, part) for tag, part in self._parts(db, key, value))
         if self._journals.by_db:
@@ -99,15 +133,19 @@ class RowCapture:
         return _base(parts.freeze(value), length, self._journals.start(db, key, 0))
 
 
-def _copied(database: Database, head: tuple[int, Slot, bytes, Index, int | None]) -> Iterable[Row] | LongRow:
+def _copied(database: Database, marker: Cold, head: Head) -> Iterable[Row] | LongRow:
     """A value that is on disk only, for a row with another deadline, or in another generation."""
     assert isinstance(database.cold, ColdRows)
-    tag, body = database.cold.row(head[2])
+    tag, body = database.cold.row(head[2], marker.size)
     if isinstance(body, bytes):
         return [(*head, tag, body)]
     if tag != FIRST_PART:
         return (*head, tag, body)
-    return ((*head, NEXT_PART if number else FIRST_PART, part) for number, part in enumerate(body))
+    return _sequence(head, body)
+
+
+def _sequence(head: Head, all_parts: Iterable[bytes]) -> Iterator[Row]:
+    return ((*head, NEXT_PART if number else FIRST_PART, part) for number, part in enumerate(all_parts))
 
 
 def _base(frozen: Iterator[bytes], length: int, journal: Journal) -> Iterator[tuple[int, bytes]]:

@@ -16,7 +16,7 @@ Left out: resuming a transfer after a restart of either side. It begins anew.
 
 import errno
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
 from math import inf
@@ -41,9 +41,11 @@ from makoredis.cluster.state.snapshot_stream import StreamWriter, read_stream
 from makoredis.consensus.core import ChunkRequest, ChunkWrite
 from makoredis.consensus.ready import Ready
 from makoredis.consensus.types import SnapshotMetadata
+from makoredis.data.cold import summary_of
+from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.storage.engine import Engine, Snapshot
 from makoredis.storage.errors import Damaged
-from makoredis.storage.state import CheckpointWriter, StateTable
+from makoredis.storage.state import APART_BYTES_MIN, NEXT_PART, CheckpointWriter, Row, StateTable
 from makoredis.storage.store import Store
 
 TRANSFERS_MAX = 2
@@ -285,17 +287,18 @@ class SnapshotReceiver:
             is_witness = host.core.status().node in metadata.configuration.witnesses  # those get only the metadata
             blob, rows = (b"", iter(())) if is_witness else read_stream(file)
             loader, writer = host.new_loader(metadata, blob), self.table.replacement_writer()
+            pages = None
             if host.shard != METADATA and not is_witness:
+                pages = loader.pages = self.checkpoints.used_pages()
                 attach(loader.space, self.store, host.shard, self.checkpoints.cold_reads, writer.generation)
             self.pace.start()
-            for row in rows:
+            for row in rows if pages is None else pages.paged(rows):
                 if isinstance(row, LogPart):
                     self.checkpoints.retention.keep_part(host.shard, row)
                     yield
                     continue
-                loader.put(row)
-                for _ in chain(writer.put_in_steps(row), [None]):
-                    if self.pace.is_over():
+                for _ in chain(() if row is None else _put(row, loader, writer), [None]):
+                    if self.pace.is_over() or (pages is not None and pages.is_held()):
                         self._hand_over(writer)
                         key_count = sum(database.size for database in loader.space.by_id)
                         self._report(f"installing the snapshot: {100 * file.tell() // size} %, {key_count:,} keys")
@@ -333,6 +336,15 @@ class SnapshotReceiver:
                 self._file.close()
             self._file = None
         self._path.unlink(missing_ok=True)
+
+
+def _put(row: Row, loader: ShardLoader, writer: CheckpointWriter) -> Iterable[None]:
+    """Returns the writer's steps."""
+    loader.put(row)
+    db, slot, key, *_, tag, value = row
+    if loader.pages is not None and db != SLOT_TABLE_DB and (len(value) >= APART_BYTES_MIN or tag == NEXT_PART):
+        writer.summaries[db, slot, key] = summary_of(loader.space.by_id[db].stored(key))
+    return writer.put_in_steps(row)
 
 
 class Snapshots:

@@ -14,8 +14,8 @@ _ID_BYTES = 16
 
 def write_stream(writer: Writer, stream: Stream) -> None:
     """Writes nodes, facts, groups. Deleted entries leave no trace in the nodes."""
-    writer.length(len(stream.nodes))
-    for node in stream.nodes:
+    writer.length(stream.node_count())
+    for node in stream.all_nodes():
         write_node(writer, node)
     write_stream_end(writer, stream)
 

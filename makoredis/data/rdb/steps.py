@@ -13,8 +13,8 @@ from makoredis.data.rdb import types
 from makoredis.data.rdb.encode_stream import write_node, write_stream_end
 from makoredis.data.rdb.module import ModuleWriter, write_end, write_type
 from makoredis.data.rdb.writer import Writer
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
-from makoredis.data.values.stream_node import Node
+from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value, stream
+from makoredis.data.values.list import copy_of, elements_of
 
 
 def value_pieces(value: Value, space: Keyspace) -> tuple[int, Iterator[bytes]]:
@@ -31,7 +31,7 @@ def value_pieces(value: Value, space: Keyspace) -> tuple[int, Iterator[bytes]]:
     elif isinstance(value, Stream):
         form, end = types.STREAM_2, Writer(compressible_bytes=0)
         write_stream_end(end, value)
-        steps = _stream(writer, [node.copy() for node in value.nodes], end.out)
+        steps = _stream(writer, value.node_count(), [*map(stream.copy_of, value.nodes)], end.out)
     else:
         form, steps = _collection(writer, value)
     return form, chain(_take(writer, space), _pieces(writer, steps, space))
@@ -45,8 +45,9 @@ def _collection(writer: Writer, value: List | Set | SortedSet | Hash) -> tuple[i
     if isinstance(value, SortedSet):
         return types.SORTED_SET, _sorted_set(writer, value.members(0, len(value)), value.scores(0, len(value)))
     if isinstance(value, Set):
-        return types.SET, _strings(writer, value.members.copy())
-    return types.LIST, _strings(writer, list(chain.from_iterable(value.blocks)))
+        return types.SET, _strings(writer, len(value), value.members.copy())
+    blocks = [*map(copy_of, value.blocks)]
+    return types.LIST, _strings(writer, len(value), chain.from_iterable(map(elements_of, blocks)))
 
 
 def _pieces(writer: Writer, steps: Iterable[None], space: Keyspace) -> Iterator[bytes]:
@@ -74,8 +75,8 @@ def _module(writer: Writer, steps: Iterable[None]) -> Iterator[None]:
     write_end(writer)
 
 
-def _strings(writer: Writer, elements: list[bytes]) -> Iterator[None]:
-    writer.length(len(elements))
+def _strings(writer: Writer, length: int, elements: Iterable[bytes]) -> Iterator[None]:
+    writer.length(length)
     for element in elements:
         writer.string(element)
         yield
@@ -102,9 +103,9 @@ def _sorted_set(writer: Writer, members: list[bytes], scores: list[float]) -> It
         yield
 
 
-def _stream(writer: Writer, nodes: list[Node], end: bytearray) -> Iterator[None]:
-    writer.length(len(nodes))
-    for node in nodes:
+def _stream(writer: Writer, node_count: int, runs: list[stream.Run], end: bytearray) -> Iterator[None]:
+    writer.length(node_count)
+    for node in chain.from_iterable(map(stream.nodes_of, runs)):
         write_node(writer, node)
         yield
     writer.raw(end)

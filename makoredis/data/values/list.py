@@ -6,6 +6,9 @@ lengths. These leave out the first and the last block, so that pushing and poppi
 makes them invalid; adding them up takes 50 µs for a million elements. Inserting in front moves at most one block's
 pointers (0.1 µs).
 
+With cold values a block may be a `Page`, whose elements are on disk. Reading leaves it there, and a change replaces it
+by its elements first, so that a failed read changes nothing.
+
 Invariants:
 * No block is empty, unless the list is (then there is one empty block).
 * `length` is the number of elements over all blocks.
@@ -22,6 +25,7 @@ from typing import Final
 from makoredis.data.config import DataConfig
 from makoredis.data.listpack import HEADER_BYTES, entries_bytes, exceeds_limit
 from makoredis.data.values.frozen import FrozenBlocks
+from makoredis.data.values.page import Page
 
 _BLOCK_MAX: Final = 512
 _REBUILD_FROM: Final = 64
@@ -33,44 +37,56 @@ _FORM_LISTPACK: Final = 1
 _FORM_QUICKLIST: Final = 2
 _COUNT_MAX: Final = 1 << 16
 """No listpack of the allowed sizes holds so many elements."""
+_LISTPACK_BYTES_MAX: Final = 128 << 10
+"""Nor what takes so many bytes in pages."""
+_EXTENDED_BYTES_MAX: Final = 16 << 10
+"""A push begins a new block beside a larger page."""
+
+Block = list[bytes] | Page
 
 
 class List:
     """A list. Indexes count from 0 and are in range; commands see to negative ones."""
 
-    __slots__ = ("_ends", "blocks", "frozen", "length", "packed_bytes")
+    __slots__ = ("_ends", "blocks", "frozen", "is_paged", "length", "packed_bytes")
 
     def __init__(self, elements: Iterable[bytes] = ()) -> None:
         flat = list(elements)
-        self.blocks: list[list[bytes]] = _split(flat)
+        self.blocks: list[Block] = _split(flat)
         self.length = len(flat)
         self.packed_bytes = _UNKNOWN if flat else HEADER_BYTES
         self._ends: list[int] | None = None
-        self.frozen: FrozenBlocks[list[bytes]] | None = None
+        self.frozen: FrozenBlocks[Block] | None = None
         """The blocks as a checkpoint reads them."""
+        self.is_paged = False
+        """Whether it has ever had a page."""
 
     def __len__(self) -> int:
         return self.length
 
     def __iter__(self) -> Iterator[bytes]:
-        return chain.from_iterable(self.blocks)
+        return chain.from_iterable(map(elements_of, self.blocks))
 
     def __reversed__(self) -> Iterator[bytes]:
-        return chain.from_iterable(map(reversed, reversed(self.blocks)))
+        return chain.from_iterable(map(reversed, map(elements_of, reversed(self.blocks))))
 
     def __getitem__(self, index: int) -> bytes:
         number, offset = self._locate(index)
-        return self.blocks[number][offset]
+        return elements_of(self.blocks[number])[offset]
+
+    def end(self, left: bool) -> bytes:
+        """The element that is about to be popped."""
+        return self._open(0)[0] if left else self._open(-1)[-1]
 
     def slice(self, start: int, stop: int) -> list[bytes]:
         """The elements from index `start` up to, not including, `stop`; a new list."""
         number, offset = self._locate(start)
         blocks = self.blocks
-        result = blocks[number][offset : offset + stop - start]
+        result = elements_of(blocks[number])[offset : offset + stop - start]
         missing = stop - start - len(result)
         while missing > 0:
             number += 1
-            block = blocks[number]
+            block = elements_of(blocks[number])
             result += block if len(block) <= missing else block[:missing]
             missing -= len(block)
         return result
@@ -83,10 +99,13 @@ class List:
         result.reverse()
         return result
 
-    def positions(self, element: bytes, from_left: bool = True) -> Iterator[int]:
-        """The indexes at which an element stands, in order from one end."""
+    def positions(self, element: bytes, from_left: bool = True, among: int = 0) -> Iterator[int]:
+        """The indexes at which an element stands, in order from one end; at least those `among` so many (0: all)."""
         base = 0 if from_left else self.length
-        for block in self.blocks if from_left else reversed(self.blocks):
+        for each in self.blocks if from_left else reversed(self.blocks):
+            if among and (base if from_left else self.length - base) >= among:
+                return
+            block = elements_of(each)
             if not from_left:
                 base -= len(block)
             if element in block:
@@ -119,13 +138,18 @@ class List:
 
     def push(self, left: bool, elements: Sequence[bytes], config: DataConfig) -> None:
         """Pushes elements one after the other to one end."""
+        if self.packed_bytes == _UNKNOWN:
+            self._pack(config)
+        blocks, at = self.blocks, 0 if left else -1
+        end = blocks[at]
+        if isinstance(end, Page) and end.size > _EXTENDED_BYTES_MAX:
+            blocks.insert(0 if left else len(blocks), [])
+            self._ends = None
+        block = self._edit(at)
         if self.packed_bytes != _QUICKLIST:
             self._grow(elements, config)
         self.length += len(elements)
-        blocks = self.blocks
-        self._save(0 if left else -1)
         if len(elements) == 1:
-            block = blocks[0 if left else -1]
             if len(block) >= _BLOCK_MAX:
                 blocks.insert(0 if left else len(blocks), [elements[0]])
                 self._ends = None
@@ -135,30 +159,24 @@ class List:
                 block.append(elements[0])
             return
         if left:
-            blocks[0][:0] = elements[::-1]
-            if len(blocks[0]) > _BLOCK_MAX:
-                blocks[0:1] = _split(blocks[0])
+            block[:0] = elements[::-1]
+            if len(block) > _BLOCK_MAX:
+                blocks[0:1] = _split(block)
                 self._ends = None
         else:
-            blocks[-1].extend(elements)
-            if len(blocks[-1]) > _BLOCK_MAX:
-                blocks[-1:] = _split(blocks[-1])
+            block.extend(elements)
+            if len(block) > _BLOCK_MAX:
+                blocks[-1:] = _split(block)
                 self._ends = None
 
     def pop(self, left: bool, config: DataConfig) -> bytes:
         """Removes and returns the element at one end. The list must have another one."""
-        blocks = self.blocks
-        self._save(0 if left else -1)
-        if left:
-            element = blocks[0].pop(0)
-            if not blocks[0]:
-                del blocks[0]
-                self._ends = None
-        else:
-            element = blocks[-1].pop()
-            if not blocks[-1]:
-                del blocks[-1]
-                self._ends = None
+        at = 0 if left else -1
+        block = self._edit(at)
+        element = block.pop(0) if left else block.pop()
+        if len(block) == 0:
+            del self.blocks[at]
+            self._ends = None
         length = self.length = self.length - 1
         if self.packed_bytes >= 0 or not length & (length - 1):
             self._shrink((element,), config)
@@ -167,28 +185,50 @@ class List:
     def pop_many(self, left: bool, count: int, config: DataConfig) -> list[bytes]:
         """Removes `count` elements from one end, and returns them as popped. The list must have more."""
         removed = self.ends(left, count)
-        blocks = self.blocks
-        missing = count
-        while missing:
-            block = blocks[0 if left else -1]
-            if len(block) <= missing:
-                missing -= len(block)
-                del blocks[0 if left else -1]
-                self._ends = None
-            else:
-                self._save(0 if left else -1)
-                del block[slice(0, missing) if left else slice(len(block) - missing, None)]
-                break
-        self.length -= count
+        self._cut(left, count)
         self._shrink(removed, config)
         return removed
+
+    def cut(self, left: bool, count: int, config: DataConfig) -> list[Block]:
+        """The same for a list that is no listpack. Returns whole blocks, for `attach`, so it reads at most one page."""
+        removed = self._cut(left, count)
+        self._shrink((), config)
+        return removed
+
+    def _cut(self, left: bool, count: int) -> list[Block]:
+        blocks, whole, missing = self.blocks, 0, count
+        while _length(blocks[whole if left else -1 - whole]) <= missing:
+            missing -= _length(blocks[whole if left else -1 - whole])
+            whole += 1
+        rest: list[bytes] = []
+        if missing:
+            block = self._edit(whole if left else -1 - whole)
+            part = slice(0, missing) if left else slice(len(block) - missing, None)
+            rest = block[part]
+            del block[part]
+        removed: list[Block] = []
+        if whole:
+            ends = slice(0, whole) if left else slice(len(blocks) - whole, None)
+            removed = blocks[ends]
+            del blocks[ends]
+            self._ends = None
+        if missing:
+            removed.insert(whole if left else 0, rest)
+        self.length -= count
+        return removed
+
+    def attach(self, left: bool, blocks: list[Block], packed_bytes: int) -> None:
+        """Takes back `cut`, before which the list had these `packed_bytes`."""
+        at = 0 if left else len(self.blocks)
+        self.blocks[at:at] = blocks
+        self.length += sum([_length(block) for block in blocks])
+        self.packed_bytes, self._ends = packed_bytes, None
 
     def set(self, index: int, element: bytes, config: DataConfig) -> bytes:
         """Replaces an element. Returns the one that was there."""
         number, offset = self._locate(index)
-        block = self.blocks[number]
+        block = self._edit(number)
         old = block[offset]
-        self._save(number)
         block[offset] = element
         if self.packed_bytes >= 0:
             self.packed_bytes -= entries_bytes((old,))
@@ -201,11 +241,10 @@ class List:
 
     def insert(self, index: int, element: bytes, config: DataConfig) -> None:
         """Inserts an element so that it stands at `index`, which may be the length."""
+        number, offset = self._locate(index) if index < self.length else (-1, _length(self.blocks[-1]))
+        block = self._edit(number)
         if self.packed_bytes != _QUICKLIST:
             self._grow((element,), config)
-        number, offset = self._locate(index) if index < self.length else (-1, len(self.blocks[-1]))
-        block = self.blocks[number]
-        self._save(number)
         block.insert(offset, element)
         self.length += 1
         self._ends = None
@@ -218,11 +257,12 @@ class List:
         removed: list[bytes] = []
         if len(indexes) == 1:
             number, offset = self._locate(indexes[0])
-            self._save(number)
-            removed.append(self.blocks[number].pop(offset))
+            removed.append(self._edit(number).pop(offset))
         else:
+            for index in indexes if self.is_paged else ():
+                self._open(self._locate(index)[0])
             self._remove_many(indexes, removed)
-        self.blocks = [block for block in self.blocks if block]
+        self.blocks = [block for block in self.blocks if _length(block) > 0]
         self._ends = None
         self.length -= len(removed)
         self._shrink(removed, config)
@@ -231,21 +271,20 @@ class List:
     def _remove_many(self, indexes: Sequence[int], removed: list[bytes]) -> None:
         base = at = 0
         for number, block in enumerate(self.blocks):
-            end = base + len(block)
+            end = base + _length(block)
             first = at
             while at < len(indexes) and indexes[at] < end:
-                removed.append(block[indexes[at] - base])
+                removed.append(self._open(number)[indexes[at] - base])
                 at += 1
             for index in reversed(indexes[first:at]):
-                self._save(number)
-                del block[index - base]
+                del self._edit(number)[index - base]
             base = end
             if at == len(indexes):
                 return
 
     def reinsert(self, places: Sequence[tuple[int, bytes]], config: DataConfig) -> None:
         """Takes back `remove`: (index, element), ascending."""
-        if len(places) <= _REBUILD_FROM:
+        if len(places) <= _REBUILD_FROM or self.is_paged:
             for index, element in places:
                 self.insert(index, element, config)
             return
@@ -270,17 +309,41 @@ class List:
         self.length += len(elements)
         self.packed_bytes, self._ends = _UNKNOWN, None
 
+    def add_pages(self, pages: list[Page]) -> None:
+        """The same for pages."""
+        if not self.length:
+            self.blocks.clear()
+        self.blocks.extend(pages)
+        self.length += sum([page.count for page in pages])
+        self.packed_bytes, self._ends, self.is_paged = _UNKNOWN, None, True
+
+    def put_pages(self, start: int, stop: int, blocks: list[Block]) -> None:
+        """Replaces some blocks by others with the same elements."""
+        self.blocks[start:stop] = blocks
+        self._ends, self.is_paged = None, True
+
     # -- inside
 
-    def _save(self, number: int) -> None:
-        """To be called before a block is changed in place."""
+    def _open(self, number: int) -> list[bytes]:
+        """A block, which is in memory from now on. Raises: Unreadable."""
+        block = self.blocks[number]
+        if isinstance(block, list):
+            return block
+        elements: list[bytes] = block.content.take()
+        self.blocks[number] = elements
+        return elements
+
+    def _edit(self, number: int) -> list[bytes]:
+        """The same for a block that is about to be changed in place."""
+        block = self._open(number)
         if self.frozen is not None:
-            self.frozen.save(self.blocks[number])
+            self.frozen.save(block)
+        return block
 
     def _locate(self, index: int) -> tuple[int, int]:
         """Block number and offset of an index; that of the length is one behind the last element."""
         blocks = self.blocks
-        first, last = len(blocks[0]), len(blocks[-1])
+        first, last = _length(blocks[0]), _length(blocks[-1])
         if index < first:
             return 0, index
         from_end = self.length - index
@@ -295,11 +358,15 @@ class List:
 
     def _pack(self, config: DataConfig) -> None:
         """Finds the encoding from the elements alone, as Redis does when it loads a list."""
-        self.packed_bytes = _QUICKLIST
-        if self.length < _COUNT_MAX:
+        found = _QUICKLIST
+        if self.length < _COUNT_MAX and self._paged_bytes() < _LISTPACK_BYTES_MAX:
             packed_bytes = entries_bytes(self) + HEADER_BYTES
             if not exceeds_limit(config.list_max_listpack_size, packed_bytes, self.length):
-                self.packed_bytes = packed_bytes
+                found = packed_bytes
+        self.packed_bytes = found
+
+    def _paged_bytes(self) -> int:
+        return sum([block.size for block in self.blocks if isinstance(block, Page)]) if self.is_paged else 0
 
     def _grow(self, elements: Sequence[bytes], config: DataConfig) -> None:
         """Accounts for elements that are about to be added to a listpack. Redis decides by their plain length."""
@@ -320,12 +387,27 @@ class List:
         if self.packed_bytes >= 0:
             self.packed_bytes -= entries_bytes(removed)
         elif self.packed_bytes == _QUICKLIST and not length & (length - 1) and len(self.blocks) == 1:
+            if isinstance(self.blocks[0], Page):
+                return  # a read could fail behind the change
             packed_bytes = entries_bytes(self) + HEADER_BYTES
             if not exceeds_limit(config.list_max_listpack_size, packed_bytes, length, divisor=2):
                 self.packed_bytes = packed_bytes
 
 
-def _split(flat: list[bytes]) -> list[list[bytes]]:
+def elements_of(block: Block) -> list[bytes]:
+    """Not to be changed. Raises: Unreadable."""
+    return block if isinstance(block, list) else block.content.read()
+
+
+def copy_of(block: Block) -> Block:
+    return block.copy() if isinstance(block, list) else block
+
+
+def _length(block: Block) -> int:
+    return len(block) if isinstance(block, list) else block.count
+
+
+def _split(flat: list[bytes]) -> list[Block]:
     if len(flat) <= _BLOCK_MAX:
         return [flat]
     return [flat[at : at + _BLOCK_MAX] for at in range(0, len(flat), _BLOCK_MAX)]

@@ -6,6 +6,9 @@ Redis keeps a stream as a radix tree of listpacks, and that shows in two places:
 whole nodes only, and DUMP writes node by node. So nodes are filled here by the same rule, which needs the number of
 bytes that the listpack would have; the entries themselves are packed in another way (`stream_node`).
 
+With cold values a `Page` may stand for a run of nodes that are on disk. Reading leaves it there, and a change replaces
+it by its nodes first (`open`).
+
 Invariants:
 * `nodes` is ordered by the id that each node was begun with; a node holds at least one entry.
 * Ids ascend within a node and over the nodes; all are at most `last_id`.
@@ -15,9 +18,11 @@ Cost: appending is O(1), seeking O(log n), removing costs O(entries per node); r
 pointers to the later ones. Unlike other collections, a stream may be empty.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import Any
 
 from makoredis.data.values.frozen import FrozenBlocks
+from makoredis.data.values.page import Page
 from makoredis.data.values.stream_group import Group
 from makoredis.data.values.stream_node import SEQUENCE_BITS, SEQUENCE_MAX, Entry, Node, StreamId
 
@@ -29,6 +34,8 @@ __all__ = [
 ID_MAX = 2**128 - 1
 NODE_BYTES_MAX = 1 << 30
 """The most that one node may hold, whatever the configuration says."""
+
+Run = Node | Page
 
 
 def stream_id(milliseconds: int, sequence: int) -> StreamId:
@@ -54,6 +61,33 @@ def _places(node: Node, first: StreamId, last: StreamId) -> tuple[int, int]:
     return start, max(start, node.count_below(last + 1)) if node.last_id > last else node.count
 
 
+def nodes_of(run: Run) -> list[Node]:
+    """Not to be changed. Raises: Unreadable."""
+    return [run] if isinstance(run, Node) else run.content.read()
+
+
+def copy_of(run: Run) -> Run:
+    return run.copy() if isinstance(run, Node) else run
+
+
+def _may_go(run: Run, removed: int, excess: int, below: StreamId, limit: int) -> bool:
+    after = removed + run.count
+    return not (limit and after > limit) and (after <= excess or run.last_id < below)
+
+
+def _position(runs: list[Any], id: StreamId) -> int:
+    """Of the last node or page that was begun at or before an id; -1 if there is none."""
+    low, high = 0, len(runs)
+    while low < high:
+        middle = (low + high) // 2
+        run: Run = runs[middle]
+        if run.key <= id:
+            low = middle + 1
+        else:
+            high = middle
+    return low - 1
+
+
 class Stream:
     """See the module.
 
@@ -64,17 +98,19 @@ class Stream:
         groups: consumer groups by name.
     """
 
-    __slots__ = ("entries_added", "frozen", "groups", "last_id", "length", "max_deleted_id", "nodes")
+    __slots__ = ("entries_added", "frozen", "groups", "is_paged", "last_id", "length", "max_deleted_id", "nodes")
 
     def __init__(self) -> None:
-        self.nodes: list[Node] = []
+        self.nodes: list[Run] = []
         self.length = 0
         self.last_id: StreamId = 0
         self.max_deleted_id: StreamId = 0
         self.entries_added = 0
         self.groups: dict[bytes, Group] = {}
-        self.frozen: FrozenBlocks[Node] | None = None
+        self.frozen: FrozenBlocks[Run] | None = None
         """The nodes as a checkpoint reads them."""
+        self.is_paged = False
+        """Whether it has ever had a page."""
 
     def __len__(self) -> int:
         return self.length
@@ -83,18 +119,30 @@ class Stream:
 
     @property
     def tail(self) -> Node | None:
-        """The last node, where entries are appended."""
-        return self.nodes[-1] if self.nodes else None
+        """The last node, where entries are appended. It is in memory from now on."""
+        if len(self.nodes) == 0:
+            return None
+        last = self.nodes[-1]
+        return last if isinstance(last, Node) else self.open(last.last_id)
+
+    def all_nodes(self) -> Iterator[Node]:
+        for run in self.nodes:
+            yield from nodes_of(run)
+
+    def node_count(self) -> int:
+        if not self.is_paged:
+            return len(self.nodes)
+        return sum([1 if isinstance(run, Node) else run.node_count for run in self.nodes])
 
     @property
     def first_entry_id(self) -> StreamId:
         """The id of the oldest entry; 0 when there is none."""
-        return self.nodes[0].id_at(0) if self.length else 0
+        return nodes_of(self.nodes[0])[0].id_at(0) if self.length else 0
 
     @property
     def last_entry_id(self) -> StreamId:
         """The id of the newest entry; 0 when there is none."""
-        return 0 if self.tail is None else self.tail.id_at(-1)
+        return nodes_of(self.nodes[-1])[-1].id_at(-1) if self.length else 0
 
     def get(self, id: StreamId) -> tuple[bytes, ...] | None:
         """The fields of an entry."""
@@ -103,53 +151,49 @@ class Stream:
 
     def find(self, id: StreamId) -> tuple[Node, int] | None:
         """The node and the place of an entry."""
-        position = self._node_at(id)
+        position = _position(self.nodes, id)
         if position < 0:
             return None
-        node = self.nodes[position]
+        nodes = nodes_of(self.nodes[position])
+        node = nodes[_position(nodes, id)]
         at = node.count_below(id)
         return (node, at) if at < node.count and node.id_at(at) == id else None
 
     def range(self, first: StreamId, last: StreamId, count: int = 0) -> list[Entry]:
         """The entries with ids from `first` to `last`, both included; at most `count` unless that is 0."""
         entries: list[Entry] = []
-        for position in range(max(0, self._node_at(first)), len(self.nodes)):
-            node = self.nodes[position]
-            if node.key > last:
+        for position in range(max(0, _position(self.nodes, first)), len(self.nodes)):
+            run = self.nodes[position]
+            if run.key > last:
                 break
-            start, end = _places(node, first, last)
-            if count and end - start > count - len(entries):
-                end = start + count - len(entries)
-            entries += node.read(start, end)
-            if count and len(entries) == count:
-                break
+            if run.last_id < first:
+                continue
+            nodes = nodes_of(run)
+            for at in range(max(0, _position(nodes, first)), _position(nodes, last) + 1):
+                start, end = _places(nodes[at], first, last)
+                if count and end - start > count - len(entries):
+                    end = start + count - len(entries)
+                entries += nodes[at].read(start, end)
+                if count and len(entries) == count:
+                    return entries
         return entries
 
     def reverse_range(self, first: StreamId, last: StreamId, count: int = 0) -> list[Entry]:
         """As `range`, but from the newest to the oldest."""
         entries: list[Entry] = []
-        for position in range(self._node_at(last), -1, -1):
-            node = self.nodes[position]
-            if node.last_id < first:
+        for position in range(_position(self.nodes, last), -1, -1):
+            run = self.nodes[position]
+            if run.last_id < first:
                 break
-            start, end = _places(node, first, last)
-            if count and end - start > count - len(entries):
-                start = end - (count - len(entries))
-            entries += node.read(start, end)[::-1]
-            if count and len(entries) == count:
-                break
+            nodes = nodes_of(run)
+            for at in range(_position(nodes, last), max(0, _position(nodes, first)) - 1, -1):
+                start, end = _places(nodes[at], first, last)
+                if count and end - start > count - len(entries):
+                    start = end - (count - len(entries))
+                entries += nodes[at].read(start, end)[::-1]
+                if count and len(entries) == count:
+                    return entries
         return entries
-
-    def _node_at(self, id: StreamId) -> int:
-        """The position of the last node that was begun at or before an id; -1 if there is none."""
-        low, high = 0, len(self.nodes)
-        while low < high:
-            middle = (low + high) // 2
-            if self.nodes[middle].key <= id:
-                low = middle + 1
-            else:
-                high = middle
-        return low - 1
 
     def has_tombstone_from(self, first: StreamId) -> bool:
         """Whether XDEL may have left a gap among the entries from an id on (as far as Redis keeps account of it)."""
@@ -181,20 +225,24 @@ class Stream:
             limit: trim no more entries than this; 0 = any number.
         """
         removed = 0
-        for node in self.nodes:
-            after = removed + node.count
-            if (limit and after > limit) or (after > excess and node.last_id >= below):
-                break
-            removed = after
+        for run in self.nodes:
+            if _may_go(run, removed, excess, below, limit):
+                removed += run.count
+                continue
+            for node in nodes_of(run):
+                if not _may_go(node, removed, excess, below, limit):
+                    break
+                removed += node.count
+            break
         return removed
 
     def count_below(self, id: StreamId) -> int:
         """How many entries have an id under this one."""
         count = 0
-        for node in self.nodes:
-            if node.id_at(-1) >= id:
-                return count + node.count_below(id)
-            count += node.count
+        for run in self.nodes:
+            if run.key >= id:
+                break
+            count += run.count if run.last_id < id else sum([node.count_below(id) for node in nodes_of(run)])
         return count
 
     # -- changing (by effects only)
@@ -228,12 +276,38 @@ class Stream:
             return True
         return 0 < entries_max <= node.count + node.deleted
 
+    def open(self, id: StreamId) -> Node:
+        """The last node that was begun at or before an id. It is in memory from now on. Raises: Unreadable."""
+        position = _position(self.nodes, id)
+        run = self.nodes[position]
+        if isinstance(run, Node):
+            return run
+        nodes = run.content.take()
+        self.nodes[position : position + 1] = nodes
+        node: Node = nodes[_position(nodes, id)]
+        return node
+
     def add_node(self, node: Node) -> None:
         """Puts a node in (or back); its entries count."""
-        self.nodes.insert(self._node_at(node.key) + 1, node)
+        position = _position(self.nodes, node.key)
+        if position >= 0 and self.nodes[position].last_id > node.key:  # it belongs into a page
+            self.open(node.key)
+            position = _position(self.nodes, node.key)
+        self.nodes.insert(position + 1, node)
         self.length += node.count
 
     def drop_node(self, node: Node) -> None:
-        """Takes a node out, with what entries it still has."""
-        del self.nodes[self._node_at(node.key)]
+        """Takes a node out that is in memory, with what entries it still has."""
+        del self.nodes[_position(self.nodes, node.key)]
         self.length -= node.count
+
+    def add_pages(self, pages: list[Page]) -> None:
+        """Adds pages to the end of a stream that is being loaded."""
+        self.put_pages(len(self.nodes), len(self.nodes), pages)
+        self.length += sum([page.count for page in pages])
+
+    def put_pages(self, start: int, stop: int, pages: list[Page]) -> None:
+        """Replaces some nodes by the pages that have them."""
+        runs: list[Run] = [*pages]
+        self.nodes[start:stop] = runs
+        self.is_paged = True

@@ -6,6 +6,7 @@ from makoredis.cluster.shards import Shards
 from makoredis.data.access import Access
 from makoredis.data.encoding import encode_moved, weight
 from makoredis.data.keyspace import Keyspace, kind_of
+from makoredis.data.paging import stored_bytes
 from makoredis.data.values import MODULE_TYPES, Hash, List, Set, SortedSet, Stream, Value
 from makoredis.server.execute.operations import Delta, Difference, Fetched, Names, Surveyed
 from makoredis.server.execute.ranges import read_ranges
@@ -56,11 +57,13 @@ def fetch(shards: Shards, access: Access, keys: list[tuple[int, bytes]], known_t
     found: list[Fetched] = []
     for number, key in keys:
         database = access.space.databases[number]
-        value = database.get(key)
+        value = database.use(key)
         if value is None:
             continue
         since = None if participant is None else difference(participant, number, key, value, known_ts)
         if since is None:
+            if isinstance(value, (List, Stream)) and value.is_paged and database.cold is not None:
+                database.cold.check_copy(stored_bytes(value))
             found.append(Fetched(number, key, encode_moved(value), database.expires.get(key, 0)))
         else:
             found.append(Fetched(number, key, b"", 0, since))

@@ -3,6 +3,9 @@
 A sweep goes round the keys, and drops the least recently used quarter of what it may drop. Changed values wait for a
 checkpoint, and above the limit writers wait for that too. Keys are evicted, or writes refused, only when the node is
 *exhausted*: behind a checkpoint, a whole sweep has found next to nothing.
+
+Checkpoints page out the large lists and streams that have changed, and the sweep those that have not. A large value of
+another type stays while it is in use and memory is within the limit. One that could not stay is refused.
 """
 
 from collections.abc import Iterator
@@ -18,6 +21,7 @@ from makoredis.cluster.node import Node
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
 from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, memory_bytes
 from makoredis.data.keyspace import Cold, Database
+from makoredis.data.paging import Paged, is_paged, resident_bytes
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.server.state.conditions import OUT_OF_MEMORY, Conditions
 
@@ -33,6 +37,15 @@ SWEEP_SECONDS = 0.001
 STUCK_SECONDS = 3.0
 """Writers do not wait for checkpoints that have stood still so long: they get the errors that say why."""
 SAMPLES = 8
+VALUE_SHARE = 0.75
+"""Of `maxmemory`, for the keys and one value. History, buffers and the reply need the rest."""
+KEY_BYTES = 150
+LARGE_SHARE = 8
+"""A value is large with one part in so many of `maxmemory`."""
+LARGE_BYTES_MIN = 1 << 20
+IN_USE_MS = 10_000
+RESIDENT_BYTES_MIN = 64 << 10
+"""Less of a paged value is not worth a write."""
 
 KEYS_FILL_MEMORY = ClientError(
     f"{OUT_OF_MEMORY.text} Keys, and values that cannot stay on disk, fill it; raise maxmemory or delete keys."
@@ -67,17 +80,25 @@ class ColdValues:
         """Checkpoints and reads when a sweep began that found little. Until there are more, the next one would too."""
         self._began = (0, 0)
         self._moved_at = 0.0
+        self._spared_bytes_min = inf
+        """A value of this size is not dropped while it is in use."""
+        self._has_spared = False
+        self._counted_at = 0.0
 
     def configure(self, mode: str) -> None:
         self.is_on, self.is_eager = mode != "no", mode == "always"
+        self._node.keepers.cold_reads.is_eager = self.is_eager
+        self._node.keepers.cold_reads.value_bytes_max = self._spared_bytes_min = inf
         self._conditions.out_of_memory_error = KEYS_FILL_MEMORY if self.is_on else OUT_OF_MEMORY
         self._relax()
 
     def counts(self) -> tuple[int, int, int]:
-        """Values in memory, values on disk only, and about the bytes of these."""
+        """Values in memory, values on disk only or in pages, and about the bytes of these."""
         databases = [database for space in self._node.spaces() for database in space.by_id]
-        cold = sum(each.cold_count for each in databases)
-        return sum(each.size for each in databases) - cold, cold, sum(each.cold_bytes for each in databases)
+        stores = [each.pages for each in self._node.keepers.checkpointers() if each.pages.has_pages()]
+        total, size = sum(each.size for each in databases), sum(each.cold_bytes for each in databases)
+        cold = min(total, sum(each.cold_count for each in databases) + sum(each.value_count for each in stores))
+        return total - cold, cold, size + sum(each.stored_bytes() for each in stores)
 
     def drop_all(self) -> None:
         """Before each turn while `is_eager`."""
@@ -90,6 +111,7 @@ class ColdValues:
     def relieve(self, used: int, limit: int) -> int:
         """Before each turn while there is a limit. Returns about how many bytes it has freed."""
         excess, little = used - int(TARGET_SHARE * limit), max(limit // LITTLE_SHARE, VALUE_BYTES_MIN)
+        self._note_limit(used, limit)
         if excess <= 0:
             self._relax()
             return 0
@@ -106,6 +128,17 @@ class ColdValues:
             self._moved_at = now
         self._hold_writes(keepers.is_short_of_memory and now < self._moved_at + STUCK_SECONDS)
         return freed
+
+    def _note_limit(self, used: int, limit: int) -> None:
+        large, reads = max(limit // LARGE_SHARE, LARGE_BYTES_MIN), self._node.keepers.cold_reads
+        if reads.value_bytes_max == inf or self._node.now() >= self._counted_at + 1:
+            self._counted_at = self._node.now()
+            key_count = sum(database.size for space in self._node.spaces() for database in space.by_id)
+            reads.value_bytes_max = max(2 * large, VALUE_SHARE * limit - KEY_BYTES * key_count)
+        self._spared_bytes_min = large if used <= limit else inf
+        if used > limit and self._has_spared:
+            self._has_spared, self.is_exhausted, self._is_behind_checkpoint = False, False, False
+            self._swept = self._goals = None
 
     def _relax(self) -> None:
         self.is_exhausted = self.has_more = self._node.keepers.is_short_of_memory = False
@@ -140,7 +173,7 @@ class ColdValues:
                     continue
                 latest = map(state.space.by_id[db].stored, islice(reversed(keys), SAMPLES))
                 values = [each for each in latest if each is not None and not isinstance(each, Cold)]
-                sizes = [memory_bytes(each) for each in values if marker_for(each, VALUE_BYTES_MIN) is not None]
+                sizes = [memory_bytes(each) for each in values if is_paged(each) or marker_for(each, VALUE_BYTES_MIN)]
                 size += sum(sizes) * len(keys) // max(1, min(len(keys), SAMPLES))
         return size
 
@@ -173,18 +206,34 @@ class ColdValues:
             for database in space.by_id:
                 for keys in _keys_in_memory(database):
                     if keys and self._node.keepers.has(checkpointer):
-                        yield self._drop_oldest(checkpointer, database, keys)
+                        yield from self._drop_group(checkpointer, database, keys)
                     else:
                         yield 0
+
+    def _drop_group(self, checkpointer: ShardCheckpointer, database: Database, keys: list[bytes]) -> Iterator[int]:
+        keys, pages, paged = checkpointer.droppable(database, keys), checkpointer.used_pages(), list[Paged]()
+        if pages is not None:
+            values = {key: database.stored(key) for key in keys}
+            suited = {key: each for key, each in values.items() if isinstance(each, Paged) and pages.suits(each)}
+            keys, paged = [key for key in keys if key not in suited], list(suited.values())
+        yield self._drop_oldest(checkpointer, database, keys)
+        least = 1 if self.is_eager else RESIDENT_BYTES_MIN
+        for value in paged:
+            while pages and self._node.keepers.has(checkpointer) and resident_bytes(value, least) >= least:
+                size = 0 if pages.is_held() else pages.page_out(value)
+                self._found_bytes += size
+                yield size
 
     def _drop_oldest(self, checkpointer: ShardCheckpointer, database: Database, keys: list[bytes]) -> int:
         bytes_min, written = 0 if self.is_eager else VALUE_BYTES_MIN, checkpointer.state().written
         found: list[tuple[int, bytes, Cold]] = []
-        for key in checkpointer.droppable(database, keys):
+        for key in keys:
             value = database.stored(key)
             if value is not None and not isinstance(value, Cold) and (marker := marker_for(value, bytes_min)):
                 written_ts = written.of(database.id, key)  # a follower knows no other use
                 used_ms = max(database.known_use(key), written_ts // 1000 if written_ts > written.floor else 0)
+                if marker.memory_bytes >= self._spared_bytes_min and self._is_spared(marker, used_ms):
+                    continue
                 found.append((used_ms, key, marker))
                 self._found_bytes += marker.size
         if not found:
@@ -199,6 +248,13 @@ class ColdValues:
             freed += len(value) if type(value) is bytes else memory_bytes(value)
             self.dropped_count += 1
         return freed
+
+    def _is_spared(self, marker: Cold, used_ms: int) -> bool:
+        node = self._node
+        is_spared = used_ms + IN_USE_MS > node.shards.roster.wall_us // 1000 and not self.is_eager
+        is_spared = is_spared and marker.memory_bytes <= node.keepers.cold_reads.value_bytes_max
+        self._has_spared |= is_spared
+        return is_spared
 
 
 def _keys_in_memory(database: Database) -> Iterator[list[bytes]]:

@@ -12,7 +12,7 @@ import signal
 import time
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import NoReturn
 
@@ -21,8 +21,10 @@ from makoredis.base.errors import StorageError
 from makoredis.base.files import copy_access, sync_directory
 from makoredis.cluster.node import Node
 from makoredis.data.keyspace import Cold
+from makoredis.data.paging import is_paged
 from makoredis.data.rdb.encode import type_of
 from makoredis.data.rdb.file import FileWriter
+from makoredis.data.rdb.steps import value_pieces
 from makoredis.data.rdb.types import HASH_DEADLINES
 from makoredis.data.values import Hash, Value
 from makoredis.search.rdb.encode import sections
@@ -168,6 +170,7 @@ class Saves:
             return
         server_pid, temporary = os.getpid(), self._temporary()
         has_cold = any(database.cold_count for space in self.node.spaces() for database in space.by_id)
+        has_cold = has_cold or any(each.pages.has_pages() for each in self.node.keepers.checkpointers())
         try:
             if has_cold and not self.node.store.is_open:
                 raise StorageError("the disk is full")
@@ -237,10 +240,12 @@ def _write_and_exit(node: Node, config: Config, path: Path, server_pid: int, col
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_DFL)
-        kept_fd = -1 if cold is None else cold.read_fd  # it must not keep ports, clients or the directory's lock
-        for low, high in ((0, kept_fd), (kept_fd + 1, os.sysconf("SC_OPEN_MAX"))):
-            if low < high:
-                os.closerange(low, high)
+        kept = [] if cold is None else cold.child_fds()  # it must not keep ports, clients or the directory's lock
+        for below, high in pairwise([-1, *kept, os.sysconf("SC_OPEN_MAX")]):
+            if below + 1 < high:
+                os.closerange(below + 1, high)
+        if cold is not None:
+            cold.enter_child()
         path.unlink(missing_ok=True)
         _write(node, config, path, server_pid, cold)
         status = 0
@@ -265,8 +270,11 @@ def _write(node: Node, config: Config, path: Path, server_pid: int, cold: ColdFe
             writer.section(section.name, section.version, section.write)
         for source in definitions.libraries.values():
             writer.library(source)
-        for entry in chain(_entries(node), () if cold is None else cold.entries()):
-            writer.put(*entry)
+        for number, key, value, deadline_ms in chain(_entries(node), () if cold is None else cold.entries()):
+            if is_paged(value):
+                writer.put_pieces(number, key, *value_pieces(value, definitions), deadline_ms)
+            else:
+                writer.put(number, key, value, deadline_ms)
             if os.getppid() != server_pid:
                 raise OSError(errno.ESRCH, "the server has exited")
         writer.finish()

@@ -6,7 +6,8 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from makoredis.cluster.state.cold_rows import ColdRows, _InLoop
+from makoredis.cluster.state.cold_rows import ColdRows, LoopReader
+from makoredis.cluster.state.page_store import PageStore
 from makoredis.server.memory import prefetch
 from tests.sim.cluster.disk import MemoryEngine
 from tests.sim.cluster.node import Process
@@ -40,7 +41,7 @@ class ReadEvents:
 
 
 class Cold:
-    """Runs a world of some kind, and counts the values that its nodes have read back."""
+    """Runs a world of some kind, and counts the values and pages that its nodes have read back."""
 
     def __init__(self, kind: Callable[..., Any], seed: int, shards: int | None = None) -> None:
         self.read_count = 0
@@ -54,13 +55,21 @@ class Cold:
 
     @contextmanager
     def installed(self) -> Iterator[None]:
-        note_loaded = ColdRows.note_loaded
+        note_loaded, part = ColdRows.note_loaded, PageStore.part
 
         def counted(*arguments: Any) -> None:
             self.read_count += 1
             note_loaded(*arguments)
 
-        with everything_cold(), patch.object(ColdRows, "note_loaded", counted):
+        def counted_page(*arguments: Any) -> bytes:
+            self.read_count += 1
+            return part(*arguments)
+
+        with (
+            everything_cold(),
+            patch.object(ColdRows, "note_loaded", counted),
+            patch.object(PageStore, "part", counted_page),
+        ):
             yield
 
 
@@ -77,5 +86,5 @@ def everything_cold() -> Iterator[None]:
         stack.enter_context(patch.object(prefetch, "ReadThreads", ReadEvents))
         stack.enter_context(patch.object(MemoryEngine, "kept_open", lambda self: nullcontext(True), create=True))
         # One world closes a store while its log goes on, which no full disk does. Reads would be errors meanwhile.
-        stack.enter_context(patch.object(_InLoop, "get", lambda self, key: self._store.engine.get(key)))
+        stack.enter_context(patch.object(LoopReader, "get", lambda self, key: self._store.engine.get(key)))
         yield

@@ -122,10 +122,10 @@ def test_a_plain_write_over_several_shards_reads_nothing(spread):
 def damage(monkeypatch, process, key):
     row = ColdRows.row
 
-    def damaged(self, name, **options):
+    def damaged(self, name, *others, **options):
         if name == key and System.current is process:
             raise Unreadable("it cannot be read; --repair")
-        return row(self, name, **options)
+        return row(self, name, *others, **options)
 
     monkeypatch.setattr(ColdRows, "row", damaged)
     monkeypatch.setattr(process, "log", lambda level, text: None)

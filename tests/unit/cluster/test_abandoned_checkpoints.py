@@ -33,7 +33,7 @@ def check_bookkeeping(world):
     fresh = StateTable(world.engine, SHARD)
     list(fresh.rows(world.engine))
     assert (world.table._large, world.table._tombstones) == (fresh._large, fresh._tombstones)
-    assert len(table_rows(world, b"p")) == sum(count for _, count in fresh._large.values())
+    assert len(table_rows(world, b"p")) == sum(count for _, count, _ in fresh._large.values())
     assert not table_rows(world, b"g")
 
 

@@ -84,7 +84,7 @@ class Shard(World):
             self.write_disk()
         assert not list(self.engine.scan(*shard_range(b"g", SHARD)))
         count = sum(1 for _ in self.engine.scan(*shard_range(b"p", SHARD)))
-        assert count == sum(count for _, count in self.table._large.values())
+        assert count == sum(count for _, count, _ in self.table._large.values())
 
 
 def with_one(kind: str, length: int) -> Shard:

@@ -25,7 +25,9 @@ from makoredis.consensus.raft import Raft
 from makoredis.consensus.types import Configuration, Entry, HardState
 from makoredis.data.encoding import encode_value
 from makoredis.data.keyspace import Database, Keyspace
+from makoredis.storage.directory import Identity
 from makoredis.storage.engine import Ops, ops_size
+from makoredis.storage.layout import FORMAT_VERSION
 from makoredis.storage.log import load_hard_states, load_log
 from makoredis.storage.state import StateTable
 from makoredis.txn.state.follower import Snapshot
@@ -73,6 +75,7 @@ class FakeStore:
 
     engine: MemoryEngine
     is_open: bool = True
+    identity = Identity(FORMAT_VERSION, "test", NodeId(1), 0)
 
 
 class FakeDisk:

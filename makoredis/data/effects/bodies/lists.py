@@ -6,6 +6,7 @@ from makoredis.data.effects.declaring import applies
 from makoredis.data.effects.lists import ListInsert, ListPop, ListPush, ListRemove, ListSet
 from makoredis.data.keyspace import Keyspace
 from makoredis.data.values import List
+from makoredis.data.values.list import Block
 
 
 def _list_at(space: Keyspace, db: int, key: bytes) -> List:
@@ -49,9 +50,26 @@ def list_pop_change(effect: ListPop, value: List, config: DataConfig) -> Undo:
     left, count = effect.left, effect.count
     if count == 1:
         return ListPush(effect.db, effect.key, left, [value.pop(left, config)])
+    if value.is_paged and value.packed_bytes < 0:
+        packed_bytes = value.packed_bytes
+        return _Attach(effect.db, effect.key, left, value.cut(left, count, config), packed_bytes)
     removed = value.pop_many(left, count, config)
     removed.reverse()
     return ListPush(effect.db, effect.key, left, removed)
+
+
+class _Attach:
+    """Inverse of ListPop that leaves the removed pages on disk."""
+
+    def __init__(self, db: int, key: bytes, left: bool, blocks: list[Block], packed_bytes: int) -> None:
+        self.db = db
+        self.key = key
+        self.left = left
+        self.blocks = blocks
+        self.packed_bytes = packed_bytes
+
+    def apply(self, space: Keyspace) -> None:
+        _list_at(space, self.db, self.key).attach(self.left, self.blocks, self.packed_bytes)
 
 
 @applies(ListSet)

@@ -17,7 +17,7 @@ from makoredis.data.effects.streams import (
     StreamTrim,
 )
 from makoredis.data.keyspace import Keyspace
-from makoredis.data.values.stream import Stream, StreamId, pack_id, unpack_id
+from makoredis.data.values.stream import Run, Stream, StreamId, pack_id, unpack_id
 from makoredis.data.values.stream_group import Consumer, Group, Pending
 from makoredis.data.values.stream_node import Index, Node
 
@@ -80,19 +80,26 @@ class _Unappend:
 def stream_trim(effect: StreamTrim, space: Keyspace) -> Undo:
     stream = _stream_at(space, effect.db, effect.key)
     nodes, left, whole = stream.nodes, effect.count, 0
-    while left and nodes[whole].count <= left:
-        left -= nodes[whole].count
-        whole += 1
+    while left:
+        run = nodes[whole]
+        if run.count <= left:
+            left -= run.count
+            whole += 1
+        elif isinstance(run, Node):
+            break
+        else:
+            stream.open(run.key)
     dropped = nodes[:whole]
     del nodes[:whole]
     stream.length -= effect.count
-    return _PutBackOldest(effect.db, effect.key, dropped, stream.edit(nodes[0]).remove(0, left) if left else None)
+    cut = stream.edit(stream.open(nodes[0].key)).remove(0, left) if left else None
+    return _PutBackOldest(effect.db, effect.key, dropped, cut)
 
 
 class _PutBackOldest:
     """Inverse of StreamTrim: whole nodes, and what was cut from the node behind them."""
 
-    def __init__(self, db: int, key: bytes, nodes: list[Node], cut: Index | None) -> None:
+    def __init__(self, db: int, key: bytes, nodes: list[Run], cut: Index | None) -> None:
         self.db = db
         self.key = key
         self.nodes = nodes
@@ -101,7 +108,7 @@ class _PutBackOldest:
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
         if self.cut is not None:
-            stream.edit(stream.nodes[0]).put_back(0, self.cut)
+            stream.edit(stream.open(stream.nodes[0].key)).put_back(0, self.cut)
             stream.length += len(self.cut[0])
         stream.nodes[:0] = self.nodes
         stream.length += sum([node.count for node in self.nodes])
@@ -111,6 +118,9 @@ class _PutBackOldest:
 def stream_delete(effect: StreamDelete, space: Keyspace) -> Undo:
     stream = _stream_at(space, effect.db, effect.key)
     undo = _PutBackEntries(effect.db, effect.key, stream.max_deleted_id, [])
+    if stream.is_paged:  # before any change, because a read may fail
+        for packed in effect.ids:
+            stream.open(unpack_id(packed))
     for packed in effect.ids:
         id = unpack_id(packed)
         found = stream.find(id)
@@ -136,10 +146,11 @@ class _PutBackEntries:
     def apply(self, space: Keyspace) -> None:
         stream = _stream_at(space, self.db, self.key)
         for node, at, entry in reversed(self.removed):
-            stream.edit(node).put_back(at, entry)
-            if node.count == 1:
+            if node.count == 0:
+                stream.edit(node).put_back(at, entry)
                 stream.add_node(node)
-            else:
+            else:  # it may have been paged out since, and is another object then
+                stream.edit(stream.open(node.key)).put_back(at, entry)
                 stream.length += 1
         stream.max_deleted_id = self.max_deleted_id
 

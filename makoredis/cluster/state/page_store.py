@@ -1,0 +1,222 @@
+"""Writes, reads and deletes the pages of one shard's lists and streams (docs/adr/0137).
+
+A page is written when it is made, ahead of any row that lists it, and its bytes stay in memory until then. It is
+deleted when no valid row lists it and no object refers to it. So an undo, a renamed value and a view that SYNC reads
+keep their pages without knowing of them.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import chain
+from time import perf_counter
+from typing import Any
+from weakref import WeakValueDictionary
+
+from makoredis.base.errors import StorageError
+from makoredis.base.ids import ShardId
+from makoredis.base.levels import COLD_PARTS
+from makoredis.cluster.group.log_owner import Disk, Written, nothing
+from makoredis.cluster.state.cold_rows import ColdReads, LoopReader, unreadable
+from makoredis.data import paging, parts
+from makoredis.data.config import DataConfig
+from makoredis.data.values import List, Stream, Value
+from makoredis.data.values.page import Page
+from makoredis.storage import pages
+from makoredis.storage.engine import Getter
+from makoredis.storage.state import DELETE_ROWS, FIRST_PART, NEXT_PART, Row, StateTable
+from makoredis.storage.store import Store
+
+CACHE_BYTES_MAX = 16 << 20
+UNWRITTEN_BYTES_MAX = 2 << 20
+"""No more pages are made while so many bytes wait for the disk, except to end a value's row."""
+REFERENCE_PAGES = 1024
+"""In one part."""
+
+
+class _Content:
+    """Of one page (`PageContent`)."""
+
+    __slots__ = ("__weakref__", "is_stream", "number", "store", "unwritten")
+
+    def __init__(self, store: "PageStore", number: int, is_stream: bool, unwritten: bytes | None = None) -> None:
+        self.store = store
+        self.number = number
+        self.is_stream = is_stream
+        self.unwritten = unwritten
+
+    def read(self) -> list[Any]:
+        return self.store.cached(self)
+
+    def take(self) -> list[Any]:
+        return parts.items_of(self.store.part(self), is_stream=self.is_stream)
+
+
+class PageStore:
+    """For the loop.
+
+    Attributes:
+        value_count: of the rows that list pages.
+    """
+
+    def __init__(self, store: Store, disk: Disk, table: StateTable, reads: ColdReads) -> None:
+        self._store = store
+        self._disk = disk
+        self._table = table
+        self._reads = reads
+        self.shard: ShardId = table.shard
+        self.reader: Getter = LoopReader(store, reads)
+        self._stored = pages.stored_numbers(store.engine, table.shard)
+        self._next_number = max(self._stored, default=0) + 1
+        self._unlisted: list[int] | None = None
+        """Pages that no row lists; None: rows have changed."""
+        self._referenced: WeakValueDictionary[int, _Content] = WeakValueDictionary()
+        self._cache: OrderedDict[int, tuple[list[Any], int]] = OrderedDict()
+        self._cache_bytes = self._unwritten_bytes = 0
+        self.cache_bytes_max = CACHE_BYTES_MAX
+        self.value_count = 0
+        self._sizes: dict[int, int] = {}
+        """Of the pages that have been referenced since the start."""
+
+    def is_used(self, config: DataConfig) -> bool:
+        """Whether the forms of feature level `COLD_PARTS` are written."""
+        return config.cold_values and self._store.identity.level >= COLD_PARTS
+
+    def _limits(self) -> paging.Sizes:
+        return paging.TINY if self._reads.is_eager else paging.USUAL
+
+    def has_pages(self) -> bool:
+        return len(self._referenced) > 0
+
+    def memory_bytes(self) -> int:
+        return self._cache_bytes + self._unwritten_bytes
+
+    def stored_bytes(self) -> int:
+        """Of the pages that values in memory have."""
+        return sum([self._sizes[number] for number in self._referenced])
+
+    # -- writing
+
+    def suits(self, value: Value) -> bool:
+        """Whether a value is kept in pages."""
+        if not isinstance(value, List | Stream):
+            return False
+        least = self._limits().value_bytes
+        return value.is_paged or paging.resident_bytes(value, least) >= least
+
+    def is_held(self) -> bool:
+        return self._unwritten_bytes >= UNWRITTEN_BYTES_MAX
+
+    def page_out(self, value: paging.Paged) -> int:
+        """One step. Returns about the memory that it frees; 0: all of the value is in pages."""
+        return paging.page_out(value, partial(self._write, isinstance(value, Stream)), self._limits())
+
+    def parts_of(self, value: paging.Paged) -> Iterator[bytes]:
+        """The parts of a value as it is now, with references in place of its elements."""
+        while self.page_out(value):
+            continue
+        first, rest = parts.around_elements(value)
+        return chain([first], _references(paging.pages_of(value)), rest)
+
+    def paged(self, rows: Iterable[Any]) -> Iterator[Any]:
+        """A snapshot's items, with the elements of large lists and streams written as pages: None for each."""
+        held: list[Page] = []
+        first: Row | None = None
+        size = 0
+        for row in rows:
+            part = row[6] if first is not None and isinstance(row, tuple) and row[5] == NEXT_PART else b""
+            size += len(part)
+            is_page = part.startswith(parts.ELEMENTS) and size >= self._limits().value_bytes
+            if first is not None and held and (not is_page or len(held) == REFERENCE_PAGES):
+                yield from ((*first[:5], NEXT_PART, each) for each in _references(held))
+                held = []
+            if first is not None and is_page:
+                is_stream = first[6].startswith(parts.STREAM)
+                held.append(paging.page_of_part(part, partial(self._write, is_stream), is_stream=is_stream))
+                yield None
+                continue
+            if not part:
+                is_first = isinstance(row, tuple) and row[5] == FIRST_PART
+                first, size = row if is_first and row[6].startswith((parts.LIST, parts.STREAM)) else None, 0
+            yield row
+        if first is not None:
+            yield from ((*first[:5], NEXT_PART, each) for each in _references(held))
+
+    def _write(self, is_stream: bool, part: bytes) -> _Content:
+        number, self._next_number = self._next_number, self._next_number + 1
+        content = self._referenced[number] = _Content(self, number, is_stream, part)
+        self._stored.add(number)
+        self._sizes[number], self._unlisted = len(part), None
+        self._unwritten_bytes += len(part)
+        self._disk.submit(pages.write_ops(self.shard, number, part), Written(partial(self._written, content)))
+        return content
+
+    def _written(self, content: _Content) -> None:
+        self._unwritten_bytes -= len(content.unwritten or b"")
+        content.unwritten = None
+
+    # -- reading
+
+    def attach(self, value: Value | None, reference: bytes) -> None:
+        """Appends the pages that a part lists to a value that is being loaded."""
+        assert isinstance(value, List | Stream)
+        packed, description = pages.split(reference)
+        is_stream, known = isinstance(value, Stream), self._referenced
+        contents = [known.setdefault(each, _Content(self, each, is_stream)) for each in pages.numbers_in(packed)]
+        self._sizes.update((page.content.number, page.size) for page in paging.attach(value, contents, description))
+
+    def part(self, content: _Content) -> bytes:
+        """Raises: Unreadable."""
+        if content.unwritten is not None:
+            return content.unwritten
+        started = perf_counter()
+        try:
+            part = pages.read_page(self.reader, self.shard, content.number)
+        except StorageError as error:
+            raise unreadable(error) from error
+        self._reads.count += 1
+        self._reads.seconds += perf_counter() - started
+        return part
+
+    def cached(self, content: _Content) -> list[Any]:
+        """The items of a page, which stay in memory while they are among those that were read last."""
+        cache = self._cache
+        if (found := cache.get(content.number)) is not None:
+            cache.move_to_end(content.number)
+            return found[0]
+        part = self.part(content)
+        items = parts.items_of(part, is_stream=content.is_stream)
+        size = len(part) * (1 + content.is_stream) + paging.ELEMENT_BYTES * len(items)
+        cache[content.number] = (items, size)
+        self._cache_bytes += size
+        while self._cache_bytes > self.cache_bytes_max and cache:
+            self._cache_bytes -= cache.popitem(last=False)[1][1]
+        return items
+
+    # -- deleting
+
+    def note_rows_changed(self) -> None:
+        self._unlisted = None
+
+    def collect(self) -> None:
+        """Deletes unused pages. Only while the table's record of its rows is what the disk has been handed."""
+        if self._unlisted is None:
+            listed = self._table.listed_pages() if self._stored else []
+            self._unlisted = sorted(self._stored.difference(*map(pages.numbers_in, listed)))
+            self.value_count = len(listed)
+        unused = [number for number in self._unlisted if number not in self._referenced]
+        if not unused:
+            return
+        self._stored.difference_update(unused)
+        self._unlisted = [number for number in self._unlisted if number in self._stored]
+        for number in unused:
+            self._sizes.pop(number, None)
+            self._cache_bytes -= self._cache.pop(number, ((), 0))[1]
+        for at in range(0, len(unused), DELETE_ROWS):
+            self._disk.submit(pages.delete_ops(self.shard, unused[at : at + DELETE_ROWS]), Written(nothing))
+
+
+def _references(all_pages: list[Page]) -> Iterator[bytes]:
+    for at in range(0, len(all_pages), REFERENCE_PAGES):
+        some = all_pages[at : at + REFERENCE_PAGES]
+        yield pages.reference([page.content.number for page in some], paging.describe(some))

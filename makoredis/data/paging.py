@@ -1,0 +1,162 @@
+"""Turns the blocks of a list and the nodes of a stream into pages, and describes these for a checkpoint.
+
+A page's bytes are a part of elements (`parts`), so snapshots and backups carry pages as they carry any collection.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import msgspec
+
+from makoredis.base.record import record
+from makoredis.data import parts
+from makoredis.data.encoding_stream import encode_node
+from makoredis.data.values import List, Stream, Value
+from makoredis.data.values.page import Page, PageContent
+from makoredis.data.values.stream import pack_id, unpack_id
+from makoredis.data.values.stream_node import Node
+
+ELEMENT_BYTES = 48
+"""About what an element takes in memory beside its bytes."""
+PAGE_BYTES = 450
+"""What stays in memory of a page."""
+STEP_PAGES = 8
+
+Paged = List | Stream
+Write = Callable[[bytes], PageContent]
+
+_pack = msgspec.msgpack.Encoder().encode
+_unpack_facts = msgspec.msgpack.Decoder(list[tuple[int, int, int, bytes, bytes]]).decode
+
+
+@record
+class Sizes:
+    value_bytes: int
+    """A smaller value is not paged: appending its effects to its row writes less (docs/adr/0095)."""
+    page_bytes: int
+    page_length: int
+    """Of a list's pages."""
+
+
+USUAL = Sizes(1 << 20, 128 << 10, 4096)
+TINY = Sizes(3 * ELEMENT_BYTES, 256, 3)
+"""For `cold-values always`."""
+
+
+def is_paged(value: Value) -> bool:
+    """Whether some of it is, or has been, in pages."""
+    return isinstance(value, List | Stream) and value.is_paged
+
+
+def _runs(value: Paged) -> list[Any]:
+    return value.blocks if isinstance(value, List) else value.nodes
+
+
+def _memory_bytes(run: list[bytes] | Node) -> int:
+    if isinstance(run, Node):
+        return len(run.data) + ELEMENT_BYTES * run.count
+    return sum(map(len, run)) + ELEMENT_BYTES * len(run)
+
+
+def resident_bytes(value: Paged, enough: float = float("inf")) -> int:
+    """About the memory of what is not in pages. Counting stops at `enough`."""
+    size = 0
+    for run in _runs(value):
+        if type(run) is not Page and (size := size + _memory_bytes(run)) >= enough:
+            break
+    return size
+
+
+def memory_bytes(value: Paged) -> int:
+    return resident_bytes(value) + PAGE_BYTES * len(_runs(value))
+
+
+def stored_bytes(value: Paged) -> int:
+    """About the size of all elements, without reading a page."""
+    return resident_bytes(value) + sum([run.size for run in _runs(value) if type(run) is Page])
+
+
+def page_out(value: Paged, write: Write, sizes: Sizes) -> int:
+    """Turns the first elements that are in memory into a few pages. Returns about their memory; 0: there are none."""
+    runs = _runs(value)
+    start = stop = next((at for at, run in enumerate(runs) if type(run) is not Page), len(runs))
+    items: list[Any] = []
+    size, step_bytes = 0, STEP_PAGES * sizes.page_bytes
+    while stop < len(runs) and type(runs[stop]) is not Page and size < step_bytes:
+        items += runs[stop] if isinstance(value, List) else [runs[stop]]
+        size += _memory_bytes(runs[stop])
+        stop += 1
+    if not items:
+        return 0
+    if isinstance(value, Stream):
+        value.put_pages(start, stop, _stream_pages(items, write, sizes))
+        return size
+    pages, rest = _list_pages(items, write, sizes)
+    value.put_pages(start, stop, [*pages, rest] if rest else [*pages])
+    return size - _memory_bytes(rest)
+
+
+def _cuts(lengths: Iterable[int], sizes: Sizes) -> list[int]:
+    """Where pages end."""
+    cuts, size, start, at = list[int](), 0, 0, 0
+    for at, length in enumerate(lengths, 1):
+        size += length
+        if size >= sizes.page_bytes or at - start == sizes.page_length:
+            cuts.append(at)
+            size, start = 0, at
+    return cuts if start == at else [*cuts, at]
+
+
+def _list_pages(elements: list[bytes], write: Write, sizes: Sizes) -> tuple[list[Page], list[bytes]]:
+    """Also returns what is left for another step: one block may have many long elements."""
+    pages, start = list[Page](), 0
+    for stop in _cuts(map(len, elements), sizes)[: 2 * STEP_PAGES]:
+        part = parts.of_elements(elements[start:stop])
+        pages.append(Page(write(part), stop - start, len(part), 0, 0, 0))
+        start = stop
+    return pages, elements[start:]
+
+
+def _stream_pages(nodes: list[Node], write: Write, sizes: Sizes) -> list[Page]:
+    encoded, pages, start = [encode_node(node) for node in nodes], list[Page](), 0
+    for stop in _cuts(map(len, encoded), sizes):
+        part = parts.of_nodes(encoded[start:stop])
+        pages.append(_stream_page(write(part), nodes[start:stop], len(part)))
+        start = stop
+    return pages
+
+
+def _stream_page(content: PageContent, nodes: list[Node], size: int) -> Page:
+    return Page(content, sum([node.count for node in nodes]), size, len(nodes), nodes[0].key, nodes[-1].last_id)
+
+
+def page_of_part(part: bytes, write: Write, *, is_stream: bool) -> Page:
+    """For a part of elements that arrives with a snapshot."""
+    items = parts.items_of(part, is_stream=is_stream)
+    if is_stream:
+        return _stream_page(write(part), items, len(part))
+    return Page(write(part), len(items), len(part), 0, 0, 0)
+
+
+def pages_of(value: Paged) -> list[Page]:
+    """Of a value that `page_out` is done with."""
+    return _runs(value).copy() if len(value) else []
+
+
+def describe(pages: list[Page]) -> bytes:
+    """A file format."""
+    return _pack([(each.count, each.size, each.node_count, _short(each.key), _short(each.last_id)) for each in pages])
+
+
+def _short(id: int) -> bytes:
+    return pack_id(id).lstrip(b"\0")
+
+
+def attach(value: Paged, contents: Iterable[PageContent], description: bytes) -> list[Page]:
+    """Appends described pages to a value that is being loaded. Returns them."""
+    pages = [
+        Page(content, count, size, node_count, unpack_id(key), unpack_id(last_id))
+        for content, (count, size, node_count, key, last_id) in zip(contents, _unpack_facts(description), strict=True)
+    ]
+    value.add_pages(pages)
+    return pages
