@@ -1,4 +1,4 @@
-"""From a full backup and the segments behind it to the state of one moment, one shard at a time.
+"""From a full backup and the segments behind it to the state of one moment, a few keys at a time.
 
 Segments interleave all shards, and other shards' logs decide which transactions are void. So everything is first
 downloaded, verified, and sorted by shard into a temporary file.

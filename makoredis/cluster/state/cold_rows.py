@@ -29,7 +29,6 @@ REOPEN_SECONDS = 5.0
 SLOW_SECONDS = 0.0005
 """A read of a short value that takes longer has waited for the disk."""
 SHORT_BYTES_MAX = 128 << 10
-REMEDY = "overwrite or delete the key, start this node with --repair if there are other replicas, or restore a backup"
 
 
 class ColdReads:
@@ -204,5 +203,4 @@ def _checked(pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def unreadable(error: StorageError) -> Unreadable:
-    reason = f"{error.place}: {error.what}; {REMEDY}" if isinstance(error, Damaged) else str(error)
-    return Unreadable(f"the value of a key is on disk, and cannot be read: {reason}")
+    return Unreadable(f"the value of a key is on disk, and cannot be read: {error}")
