@@ -19,10 +19,11 @@ from itertools import islice
 from random import Random
 
 from makoredis.base.record import record
+from makoredis.data import paging
 from makoredis.data.keyspace import Cold, Content, Database, Keyspace
 from makoredis.data.once import is_record
 from makoredis.data.uses import USE_COUNT_MAX
-from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Value
+from makoredis.data.values import Hash, List, ModuleValue, Set, SortedSet, Stream, Value
 
 POOL_MAX = 16
 """Candidates that are remembered from one choice to the next."""
@@ -180,6 +181,8 @@ def _object_bytes(text: bytes | bytearray) -> int:
 
 
 def _value_bytes(value: Value) -> int:
+    if isinstance(value, List | Stream) and value.is_paged:
+        return paging.memory_bytes(value)
     if isinstance(value, bytes | bytearray):
         return _object_bytes(value)
     if isinstance(value, Hash):

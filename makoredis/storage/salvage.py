@@ -14,7 +14,8 @@ from makoredis.storage.engine import LevelDbEngine, Ops, Reader
 from makoredis.storage.errors import Damaged
 from makoredis.storage.layout import describe_key, key_shard, log_key_index, prefix_end
 from makoredis.storage.log import load_log
-from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, TOMBSTONE, KeyId, load_checkpoint, read_row
+from makoredis.storage.pages import expanded
+from makoredis.storage.state import CHECKPOINT_BATCH_BYTES, FIRST_PART, TOMBSTONE, KeyId, load_checkpoint, read_row
 
 _ROW_KEY = struct.Struct(">cIIHH")
 _TAG_AT = 20
@@ -87,9 +88,10 @@ def unreadable_keys(reader: Reader, shard: ShardId, dropped: Iterable[bytes]) ->
 def _is_whole(reader: Reader, key: bytes) -> bool:
     _, shard, generation, db, slot = _ROW_KEY.unpack_from(key)
     try:
-        _, body = read_row(reader, shard, generation, (db, slot, key[_ROW_KEY.size :]))
-        for _ in () if isinstance(body, bytes) else body:
-            continue
+        tag, body = read_row(reader, shard, generation, (db, slot, key[_ROW_KEY.size :]))
+        if not isinstance(body, bytes):
+            for _ in expanded(reader, shard, body) if tag == FIRST_PART else body:
+                continue
     except Damaged:
         return False
     return True

@@ -25,8 +25,8 @@ from makoredis.storage.layout import shard_range
 from makoredis.txn.shard.slot_migration import runs_left
 from makoredis.version import VERSION
 
-_STATE_TABLES = (b"s", b"p")
-"""Rows, and pieces of large values (`storage.layout`)."""
+_STATE_TABLES = (b"s", b"p", b"w", b"q")
+"""Rows, their values, and pages (`storage.layout`)."""
 
 
 @record
