@@ -1,7 +1,9 @@
 """The commands for effects on the types that modules define in Redis."""
 
+import re
 from collections.abc import Callable
 from itertools import chain
+from math import isnan
 from typing import Any
 
 from makoredis.admin.feed.core_types import Command, number
@@ -16,7 +18,9 @@ def _real(value: float) -> bytes:
 
 
 def _path(place: Place) -> bytes:
-    return b"$" + b"".join(b"[%b]" % encode(step) for step in place)
+    """A name in a path has no escapes but those of the backslash and the quote."""
+    steps = (step if isinstance(step, int) else '"' + re.sub(r'["\\]', r"\\\g<0>", step) + '"' for step in place)
+    return "".join(["$", *(f"[{step}]" for step in steps)]).encode()
 
 
 def _json_set(it: e.JsonSet) -> list[Command]:
@@ -35,7 +39,9 @@ def _json_splice(it: e.JsonSplice) -> list[Command]:
     commands: list[Command] = []
     texts = [encode(value) for value in decode(it.text)]
     for place, start, removed in it.arrays:
-        if removed:
+        if removed and not place and not start:  # JSON.DEL deletes a key whose root becomes empty
+            commands.append(("JSON.ARRTRIM", it.key, b"$", number(removed), b"-1"))
+        elif removed:
             commands.append(("JSON.DEL", it.key, b"%b[%d:%d]" % (_path(place), start, start + removed)))
         if texts:
             commands.append(("JSON.ARRINSERT", it.key, _path(place), number(start), *texts))
@@ -56,7 +62,12 @@ def _count_min(it: e.CountMinAdd) -> list[Command]:
 
 
 def _suggestion(it: e.SuggestionPut) -> list[Command]:
-    return [("FT.SUGADD", it.key, it.text, _real(it.score), *((b"PAYLOAD", it.payload) if it.payload else ()))]
+    """FT.SUGADD passes over a score of 0 and refuses NaN, but a sum can be either."""
+    add, payload = ("FT.SUGADD", it.key, it.text), (b"PAYLOAD", it.payload) if it.payload else ()
+    if it.score and not isnan(it.score):
+        return [(*add, _real(it.score), *payload)]
+    term = b"inf" if it.score else b"1"
+    return [(*add, term, *payload), (*add, b"-" + term, b"INCR")]
 
 
 EFFECTS: dict[type, Callable[[Any], list[Command] | None]] = {

@@ -5,6 +5,7 @@ the result when the next bucket begins. What changes an earlier bucket has that 
 """
 
 from collections.abc import Sequence
+from math import isfinite, isinf
 
 from makoredis.base.errors import ClientError
 from makoredis.commands.arguments import wrong_arity
@@ -101,28 +102,42 @@ def tie(access: Access, key: bytes, source: bytes | None, rules: list[Rule]) -> 
 # -- following a source
 
 
-def _drop_loose_rules(access: Access, key: bytes, series: TimeSeries) -> None:
-    """Removes the rules whose compactions do not follow any more."""
+def _drop_loose_rules(access: Access, key: bytes, series: TimeSeries) -> bool:
+    """Removes the rules whose compactions do not follow any more. Returns whether there were any."""
     rules = rules_of(access, key, series)
-    if len(rules) < len(series.rules):
+    has_loose = len(rules) < len(series.rules)
+    if has_loose:
         access.apply(TimeSeriesTie(access.database.id, key, series.key, series.source, rules))
         publish(access, key)
+    return has_loose
 
 
 def put(access: Access, key: bytes, series: TimeSeries, timestamp: int, value: float) -> None:
     """Sets a sample, and what follows from it."""
-    is_new = not series.timestamps or timestamp > series.last_timestamp
-    policy = _policy_for_replicas(series, timestamp, value) if access.space.config.is_followed else b""
+    is_new, is_followed = not series.timestamps or timestamp > series.last_timestamp, access.space.config.is_followed
+    policy = _policy_for_replicas(series, timestamp, value) if is_followed else b""
+    is_whole = is_followed and _is_beyond_add(series, value, is_new=is_new)
     access.apply(TimeSeriesPut(access.database.id, key, timestamp, value))
-    if policy:
+    if is_whole:
+        publish(access, key)
+    elif policy:
         publish(access, key, [b"TS.ADD", key, b"%d" % timestamp, repr(value).encode(), b"ON_DUPLICATE", policy])
     if series.rules and (not is_new or any(_is_over(rule, timestamp) for rule in series.rules)):
-        _drop_loose_rules(access, key, series)  # else nobody looks at the compactions: they may be in other shards
+        is_whole |= _drop_loose_rules(access, key, series)  # else nobody looks at them: they may be in other shards
     for place, rule in enumerate(series.rules):
         if is_new:
             _extend(access, key, place, rule, timestamp, value)
         else:
             _compute(access, key, series, place, rule, timestamp)
+    if is_whole and is_followed:
+        tie(access, key, series.source, series.rules)  # it publishes the whole value
+
+
+def _is_beyond_add(series: TimeSeries, value: float, *, is_new: bool) -> bool:
+    """Whether no TS.ADD may be able to set a sample: an infinite sum, NaN over a number, or zero over its negative."""
+    if is_new:
+        return isinf(value)
+    return not isfinite(value) or (value == series.last_value and repr(value) != repr(series.last_value))
 
 
 def _policy_for_replicas(series: TimeSeries, timestamp: int, value: float) -> bytes:
@@ -163,12 +178,19 @@ def _advance(access: Access, key: bytes, place: int, bucket: int, state: State) 
     access.apply(TimeSeriesAdvance(access.database.id, key, place, bucket, state))
 
 
-def _put_result(access: Access, rule: Rule, bucket: int, value: float) -> None:
-    """Sets a compaction's sample, unless it is beyond the retention there."""
+def _put_result(access: Access, rule: Rule, bucket: int, value: float, *, is_removal: bool = False) -> None:
+    """Sets a compaction's sample, unless it is beyond the retention there. See `_remove_results` for a removal."""
     series = series_at(access, rule.destination)
     retention_ms = series.settings.retention_ms
     if not retention_ms or bucket >= series.last_timestamp - retention_ms:
-        access.apply(TimeSeriesPut(access.database.id, rule.destination, bucket, value))
+        key, is_new = rule.destination, not series.timestamps or bucket > series.last_timestamp
+        is_whole = _is_beyond_add(series, value, is_new=is_new) or (is_removal and retention_ms > 0)
+        policy = _policy_for_replicas(series, bucket, value) if access.space.config.is_followed else b""
+        access.apply(TimeSeriesPut(access.database.id, key, bucket, value))
+        if is_whole:
+            publish_value(access, key)
+        elif policy:
+            publish(access, key, [b"TS.ADD", key, b"%d" % bucket, repr(value).encode(), b"ON_DUPLICATE", policy])
         trim(access, rule.destination, series)
 
 
@@ -261,7 +283,7 @@ def _follow_removal(
         for start in dict.fromkeys((first, last_closed)):
             state = _fold(series, rule, start)
             if state is not None:
-                _put_result(access, rule, max(start, 0), AGGREGATIONS[rule.aggregation].result(state))
+                _put_result(access, rule, max(start, 0), AGGREGATIONS[rule.aggregation].result(state), is_removal=True)
     if last >= opened:
         state = _fold(series, rule, opened)
         if state is None and series.timestamps:  # the bucket before is open again
@@ -272,11 +294,18 @@ def _follow_removal(
 
 
 def _remove_results(access: Access, rule: Rule, first: int, last: int) -> None:
-    """Removes a compaction's samples for the buckets from one to another."""
-    start, stop = series_at(access, rule.destination).places(max(first, 0), max(last, 0))
+    """Removes a compaction's samples for the buckets from one to another.
+
+    A replica has derived these changes from the source's TS.DEL already. With a retention, repeating them would differ.
+    """
+    key, series = rule.destination, series_at(access, rule.destination)
+    start, stop = series.places(max(first, 0), max(last, 0))
     if start < stop:
-        access.apply(TimeSeriesRemove(access.database.id, rule.destination, start, stop))
-        publish(access, rule.destination, [b"TS.DEL", rule.destination, b"%d" % max(first, 0), b"%d" % max(last, 0)])
+        access.apply(TimeSeriesRemove(access.database.id, key, start, stop))
+        if series.settings.retention_ms:
+            publish_value(access, key)
+        else:
+            publish(access, key, [b"TS.DEL", key, b"%d" % max(first, 0), b"%d" % max(last, 0)])
 
 
 # -- commands
