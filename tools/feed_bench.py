@@ -22,6 +22,7 @@ from subprocess import DEVNULL
 from types import SimpleNamespace
 
 import makoredis
+from makoredis.admin.common.parser import Parser
 from tests.cluster.processes import ROOT, Cluster
 from tools.archive_bench import memory_mb, used
 
@@ -69,7 +70,7 @@ def turn(cluster: Cluster, seconds: float, *, has_consumer: bool) -> dict[str, f
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = Parser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=1)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--share", type=float, default=1.0, help="of the full rate")

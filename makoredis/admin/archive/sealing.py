@@ -10,6 +10,7 @@ derived from the salt by HKDF, so a nonce is never used twice.
 
 import os
 import zlib
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,6 +19,7 @@ from xxhash import xxh3_128
 
 from makoredis.admin.archive.stores import missing_extra
 from makoredis.admin.common.wire import Failed
+from makoredis.base.yaml_text import as_utf8
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers import Cipher, CipherContext
@@ -62,7 +64,7 @@ def seal(content: bytes, label: str, key: bytes | None) -> bytes:
     body = zlib.compress(content, COMPRESSION_LEVEL)
     if key is not None:
         salt = os.urandom(_SALT_BYTES)
-        encryptor = _cipher(key, salt).encryptor()
+        encryptor = _cipher(_as_typed(key), salt).encryptor()
         encryptor.authenticate_additional_data(head + label.encode())
         body = b"".join((salt, *_through(encryptor, memoryview(body)), encryptor.finalize(), encryptor.tag))
     return b"".join((head, _checksum(head, label, body), body))
@@ -85,13 +87,19 @@ def unseal(sealed: bytes, label: str, key: bytes | None, place: str) -> bytes:
 def _decrypted(body: bytes, associated: bytes, key: bytes, place: str) -> bytes:
     from cryptography.exceptions import InvalidTag
 
-    decryptor = _cipher(key, body[:_SALT_BYTES]).decryptor()
-    decryptor.authenticate_additional_data(associated)
-    parts = _through(decryptor, memoryview(body)[_SALT_BYTES:-_TAG_BYTES])
-    try:
-        return b"".join((*parts, decryptor.finalize_with_tag(body[-_TAG_BYTES:])))
-    except (InvalidTag, ValueError):
-        raise Damaged(f"{place} cannot be decrypted: the key is wrong, or the object was altered") from None
+    for each in dict.fromkeys((_as_typed(key), key)):  # earlier releases took a byte order mark for a part of the key
+        decryptor = _cipher(each, body[:_SALT_BYTES]).decryptor()
+        decryptor.authenticate_additional_data(associated)
+        parts = _through(decryptor, memoryview(body)[_SALT_BYTES:-_TAG_BYTES])
+        with suppress(InvalidTag, ValueError):
+            return b"".join((*parts, decryptor.finalize_with_tag(body[-_TAG_BYTES:])))
+    raise Damaged(f"{place} cannot be decrypted: the key is wrong, or the object was altered")
+
+
+def _as_typed(key: bytes) -> bytes:
+    """A key of ASCII text, in whichever encoding an editor has saved it. Any other key stays as it is."""
+    text = as_utf8(key).rstrip(b"\r\n")
+    return text if text.isascii() else key
 
 
 def _through(context: "CipherContext", content: memoryview) -> list[bytes]:

@@ -21,6 +21,7 @@ from threading import Event, Thread
 
 from makoredis.admin.common.arguments import file as local_file
 from makoredis.admin.common.new_file import written_beside
+from makoredis.admin.common.parser import Parser
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.wire import (
     BATCH_BYTES,
@@ -81,7 +82,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(prog="makoredis", description="Import and export Redis RDB files.")
+    parser = Parser(prog="makoredis", description="Import and export Redis RDB files.")
     actions = parser.add_subparsers(dest="action", required=True)
     texts = {
         "import": "load the keys of an RDB file into a running server",
@@ -138,7 +139,8 @@ def import_contents(address: Address, path: Path, *, replaces: bool, held: HeldD
         load = Load(target, Existing.OVERWRITTEN if replaces else Existing.REFUSED)
         with ending_with("nothing was imported"):
             checked, libraries = _check(load, path, now_ms, replaces=replaces)
-        with ending_with("the import is partial: run it again with --replace"):
+        overwrites = "which also overwrites what clients have written to these keys since"
+        with ending_with(f"the import is partial: run it again with --replace, {overwrites}"):
             define(target.wire(), checked.catalog)
             for words in libraries:
                 target.ask(*words)
