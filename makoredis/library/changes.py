@@ -50,7 +50,8 @@ def subscription(consumer: str | None, match: bytes | None, log_bytes: int) -> S
     """Raises: ValueError."""
     if not 0 < log_bytes < 1 << 60:
         raise ValueError("node_log_max must be a positive number of bytes")
-    return Subscription(None if consumer is None else consumer_name(consumer), match, int(log_bytes))
+    name = None if consumer is None else consumer_name(consumer)
+    return Subscription(name, () if match is None else (match,), int(log_bytes))
 
 
 class ChangeFeed:

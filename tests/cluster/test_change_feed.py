@@ -2,8 +2,10 @@
 
 import json
 import shlex
+import shutil
 import signal
 import subprocess
+import sys
 import time
 from base64 import b64decode
 from collections import Counter
@@ -15,6 +17,7 @@ from random import Random
 import pytest
 
 import makoredis
+from makoredis.admin.archive import nodes as nodes_module
 from makoredis.admin.archive.nodes import describe
 from makoredis.admin.common.wire import Address, Wire
 from makoredis.admin.ctl.makoctl import table
@@ -22,7 +25,7 @@ from makoredis.admin.feed import feed as feed_module
 from makoredis.admin.feed.position import parse_position
 from tests.cluster.archiving import ctl
 from tests.cluster.following import everything, makoctl, replay, until_now
-from tests.cluster.processes import WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
 from tests.cluster.release import UpgradableCluster, extract_release
 from tests.cluster.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
 from tests.cluster.test_backup import LIBRARY
@@ -180,7 +183,8 @@ def test_the_command_prints_json_and_resumes(tmp_path, node, client):
                 return
 
     file = tmp_path / "position"
-    words = ("-p", node.port, "changes", "--match", "k*", "--position-file", file, "--snapshot", "--consumer", "search")
+    words = ("-p", node.port, "changes", "--match", "k*", "--match", "none", "--position-file", file, "--snapshot")
+    words += ("--consumer", "search")
     client.mset({b"k\xff": b"\x00\xfe\n", "other": 1})
     with makoctl(tmp_path / "log", *words, stdout=subprocess.PIPE) as process:
         wait_for(file.exists, "the snapshot is complete")
@@ -191,6 +195,7 @@ def test_the_command_prints_json_and_resumes(tmp_path, node, client):
         process.send_signal(signal.SIGTERM)
         assert process.wait(WAIT_SECONDS) == 0
     client.set("k2", 2)
+    file.write_text(file.read_text(), encoding="utf-16", newline="\r\n")  # as an editor may save it
     status = ctl("-p", node.port, "status")
     assert "consumer search: " in table(status) and not status["archives"]
     assert node.info("mako")["feed_lag_ms"] > 0
@@ -287,6 +292,80 @@ def test_the_log_is_kept_within_the_bound_and_a_temporary_hold_ends(tmp_path, mo
         client.pipeline().rpush("list", 1, 2).lrem("list", 1, 1).execute()
         with pytest.raises(makoredis.PositionLost, match="too old: b'list' has changed"):
             until_now(db.changes(after=position), client)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_directory_that_is_put_back_loses_the_position(tmp_path, is_running):
+    """The node uses the same term and indexes again. The change's own position begins before the logs part."""
+
+    def write(prefix):
+        with cluster[1].client() as client:
+            for number in range(20):
+                client.set(f"{prefix}:{number}", 1)
+
+    with Cluster(tmp_path, 1, disk_ballast_bytes=0).start() as cluster:
+        node, db = cluster[1], makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}")
+        with db, db.changes(consumer="copy") as feed:
+            node.stop()
+            shutil.copytree(node.data, tmp_path / "copy")
+            cluster.start()
+            write("undone")
+            changes = until_now(feed, node.client())
+            node.kill()
+            shutil.rmtree(node.data)
+            shutil.move(tmp_path / "copy", node.data)
+            cluster.start()
+            for prefix in ("new", "newer"):
+                write(prefix)
+            for after in [None] if is_running else [changes[0].position, changes[-1].position]:
+                with pytest.raises(makoredis.PositionLost, match="lost entries"):
+                    until_now(feed if is_running else db.changes(after=after), node.client())
+
+
+def test_the_hold_and_the_lag_follow_what_is_read_from_a_pipe(tmp_path):
+    trailing = "from makoredis.admin.feed import feed; feed.HOLD_BEHIND_SECONDS = feed.PROGRESS_SECONDS = 0.2; "
+    program = f"import sys; {trailing} from makoredis.admin.ctl.makoctl import main; sys.exit(main())"
+    with Cluster(tmp_path, 1, disk_ballast_bytes=0, checkpoint_log_bytes=20_000).start() as cluster:
+        node, client = cluster[1], cluster[1].client()
+        words = [sys.executable, "-c", program, "-p", str(node.port), "changes", "--consumer", "piped"]
+        with subprocess.Popen([*words, "--match", "a*", "--match", "b*"], stdout=subprocess.PIPE, cwd=ROOT) as process:
+            try:
+                position = json.loads(process.stdout.readline())["position"]
+                client.mset({"a": 1, "b": 2, "c": 3})
+                wait_for(lambda: client.set("other", b"x" * 5000) and node.info("mako")["feed_lag_ms"] > 2500, "lag")
+            finally:
+                process.kill()
+        db = makoredis.connect(f"redis://127.0.0.1:{node.port}")
+        with db, db.changes(after=position, match="?") as feed:
+            assert len(next(each.commands for each in feed if each.commands)) == 3
+
+
+def test_a_hung_follower_does_not_stall_the_feed(tmp_path, monkeypatch):
+    monkeypatch.setattr(nodes_module, "REPLY_SECONDS", 10 * WAIT_SECONDS)
+    monkeypatch.setattr(nodes_module, "READ_SECONDS", 10 * WAIT_SECONDS)
+    with Cluster(tmp_path, disk_ballast_bytes=0, election_ms=3000).start() as cluster:
+        leader = cluster.leader()
+        with makoredis.connect(f"redis://127.0.0.1:{leader.port}") as db, db.changes() as feed:
+            until_now(feed, leader.client())
+            ctl("-p", leader.port, "drain", (hung := cluster.followers(leader)[0]).id)
+            hung.pause()
+            began = time.monotonic()
+            for _ in range(5):
+                until_now(feed, leader.client())
+            assert time.monotonic() - began < WAIT_SECONDS
+            hung.resume()
+
+
+def test_a_dead_consumer_costs_a_live_one_nothing(tmp_path, monkeypatch):
+    monkeypatch.setattr(feed_module, "HOLD_BEHIND_SECONDS", 0.0)
+    monkeypatch.setattr(feed_module, "PROGRESS_SECONDS", 0.05)
+    with Cluster(tmp_path, 1, disk_ballast_bytes=0, checkpoint_log_bytes=20_000).start() as cluster:
+        node, db = cluster[1], makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}")
+        with db, db.changes(consumer="dead"), db.changes(consumer="live", node_log_max=200_000) as feed:
+            while node.info("mako")["archive_kept_log_bytes"] < 500_000:
+                db.put("key", "x" * 20_000)
+                until_now(feed, node.client())
+        assert "no longer kept" not in node.output()
 
 
 def test_a_node_of_0_2_0_is_refused_and_gets_no_hold(tmp_path, tmp_path_factory):

@@ -4,6 +4,9 @@ import re
 import shlex
 import signal
 import socket
+import subprocess
+import sys
+import time
 from contextlib import contextmanager, suppress
 from random import Random
 
@@ -55,6 +58,10 @@ def serving(folder, node, *options):
 
 def port_of(client):
     return client.get_connection_kwargs()["port"]
+
+
+def wait_replica(node, replica, status=0):
+    return ctl("-p", node.port, "wait-replica", f"127.0.0.1:{port_of(replica)}", status=status)
 
 
 def catch_up(replica, client):
@@ -156,16 +163,20 @@ def test_every_read_has_the_right_total_while_links_break(tmp_path):
 
 def test_the_way_back_of_the_manual(tmp_path, node):
     block = (ROOT / "docs/moving-from-redis.md").read_text().partition("## Go back to a running Redis")[2]
-    (_, *serve), *steps = [shlex.split(line, comments=True) for line in re.findall(r"(?m)^\$ (.*)", block)[:5]]
+    lines = re.findall(r"(?m)^\$ (.*)", block)[:4]
     with node.client() as client, real_server(tmp_path) as replica:
         client.mset({f"key:{number}": number for number in range(3000)})
         client.function_load(LIBRARY)
         ports = {"6380": node.port, "6379": port_of(replica), "6390": free_ports(1)[0]}
-        with makoctl(tmp_path / "log", *(ports.get(word, word) for word in serve)) as process:
-            for _, _, port, *words in steps:
-                with redis.Redis(port=ports[port]) as server:
-                    words = [ports.get(word, word) for word in words]
-                    wait_for(lambda server=server, words=words: server.execute_command(*words), "the step is done")
+        lines = [re.sub(r"63\d\d", lambda port: str(ports[port[0]]), line) for line in lines]
+        serve, follow, wait, switch = (shlex.split(line, comments=True)[1:] for line in lines)
+        with makoctl(tmp_path / "log", *serve) as process:
+            assert "is not a replica" in ctl(*wait, status=1)["error"]
+            replica.execute_command(*follow[2:])
+            ctl(*wait)  # a rehearsal
+            client.mset({f"later:{number}": number for number in range(3000)})
+            assert "not compared" in ctl(*wait)["text"]
+            replica.execute_command(*switch[2:])
             assert replica.info("replication")["role"] == "master"
             assert everything(port_of(replica)) == everything(node.port)
             assert replica.fcall("twice", 0, 21) == 42
@@ -211,9 +222,80 @@ def test_what_the_replica_cannot_take_is_never_skipped_in_silence(tmp_path, node
                     assert sorted(replica.keys()) == [b"fields", b"mark"]
                     assert replica.info("stats")["unexpected_error_replies"] == 0
                     assert master.output().count("; left out") == 2
+                    assert "such as 'document', 'fields'" in wait_replica(node, replica, status=1)["error"]
                 else:
                     assert master.wait(WAIT_SECONDS) == 1
                     assert re.search(r"b'(document|fields)': Redis 7.0 cannot take .*--skip-uns", master.output())
+
+
+def test_a_copy_that_may_differ_is_not_reported_as_complete(tmp_path, node):
+    """The replica also shows that the file has the lowest version that holds the data."""
+    with (
+        serving(tmp_path, node, "--replica-version", "8.0") as master,
+        real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}", databases="4") as replica,
+        node.client() as client,
+    ):
+        wait_replica(node, replica)
+        with node.client(db=9) as ninth:
+            ninth.set("key", 1)
+        client.pipeline().set("plain", 1).execute_command("JSON.SET", "document", "$", "1").execute()
+        replica.config_resetstat()
+        error = wait_replica(node, replica, status=1)["error"]
+        assert "needs `databases 10`" in error and "lacks JSON.SET" in error and "needs JSON.SET" in master.output()
+
+
+def psync(port, id="?", offset=-1):
+    """A connection as a replica, and the first line of the reply."""
+    sock = socket.create_connection(("127.0.0.1", port), WAIT_SECONDS)
+    sock.sendall(f"PSYNC {id} {offset}\r\n".encode())
+    replies = sock.makefile("rb")
+    sock.close()  # the file keeps it open
+    return replies, next(line for line in replies if line.strip()).split()
+
+
+def test_a_replica_that_cannot_load_its_copy_has_to_wait(tmp_path, node):
+    with serving(tmp_path, node) as master:
+        with psync(master.port)[0] as replies:
+            next(line for line in replies if line.startswith(b"$"))
+        began = time.monotonic()
+        replies, words = psync(master.port)
+        replies.close()
+        assert words[0] == b"+FULLRESYNC" and time.monotonic() - began >= 2
+        assert master.output().count("has not loaded its last copy") == 1
+
+
+def test_a_second_replica_with_the_same_id_and_subscribers(tmp_path, node):
+    with (
+        serving(tmp_path, node) as master,
+        real_server(tmp_path, replicaof=f"127.0.0.1 {master.port}") as replica,
+        replica.pubsub() as listener,
+        node.client() as client,
+    ):
+        wait_replica(node, replica)
+        info = replica.info("replication")
+        replies, words = psync(master.port, info["master_replid"], info["master_repl_offset"] + 1)
+        replies.close()
+        assert words[0] == b"+FULLRESYNC" and words[1].decode() != info["master_replid"]
+        listener.subscribe("news")
+        assert listener.get_message(timeout=WAIT_SECONDS)["type"] == "subscribe"
+        client.publish("news", "alone")
+        client.pipeline().mset({"a": 1, "b": 2}).publish("news", "in a block").execute()
+        client.eval("redis.call('PUBLISH', 'news', 'from a script')", 0)
+        heard = [listener.get_message(timeout=WAIT_SECONDS)["data"] for _ in range(3)]
+        assert sorted(heard) == [b"alone", b"from a script", b"in a block"]
+        assert "partial resynchronization" not in master.output()
+
+
+def test_follow_takes_the_port_for_a_redis(tmp_path, node, new_server):
+    target = new_server().start()
+    with serving(tmp_path, node) as master, node.client() as client:
+        words = [sys.executable, "-m", "makoredis", "follow", f"127.0.0.1:{master.port}", "--port", str(target.port)]
+        with subprocess.Popen(words, cwd=ROOT, stdout=subprocess.PIPE) as process:
+            assert b"copied the keys" in process.stdout.readline()
+            client.mset({f"key:{number}": number for number in range(100)})
+            process.send_signal(signal.SIGINT)
+            assert process.wait(WAIT_SECONDS) == 0
+        assert everything(target.port) == everything(node.port)
 
 
 @pytest.mark.skipif(ON_THE_PATH < (7, 4), reason="needs Redis 7.4 or later on the PATH")

@@ -8,6 +8,7 @@ matter which replica has them, or whether that one still leads.
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 
 from makoredis.admin.archive.format import Cursor, Flush, Position, Segment
 from makoredis.admin.archive.nodes import Answers, Link, is_complete
@@ -67,7 +68,7 @@ def hold_at(cursor: Cursor | None, bytes_max: int, ts: int) -> Hold:
 
 
 class Follower:
-    """Between two rounds it remembers only since when entries are missing."""
+    """Between two rounds it remembers only since when entries are missing, and the last ones that it has seen."""
 
     def __init__(self, round_bytes: int = SEGMENT_BYTES, visit: Visit | None = None) -> None:
         """
@@ -77,6 +78,13 @@ class Follower:
         self._round_bytes = round_bytes
         self._visit = visit
         self._missing_since: dict[int, float] = {}
+        self.seen: dict[int, Position] = {}
+        """By group, an entry beyond the cursor that an earlier process has fetched. A log must have it too."""
+
+    @property
+    def lacks_entries(self) -> bool:
+        """Whether it waits for a node that may still have some."""
+        return bool(self._missing_since)
 
     def fetch(self, history: str, cursor: Cursor, end_ts: int, answers: Answers, *, is_full: bool = False) -> Fetched:
         """One round.
@@ -95,9 +103,10 @@ class Follower:
         queue = deque(sorted(wanted, key=lambda shard: positions[shard].closed_ts))
         while queue and round_.size < self._round_bytes:
             shard = queue.popleft()
-            entries = _read(history, shard, positions[shard], answers)
+            entries = _read(history, shard, positions[shard], self.seen.get(shard, positions[shard]), answers)
             if entries is not None:
                 round_.take(shard, entries)
+                self.seen = {at: seen for at, seen in self.seen.items() if positions.get(at, seen).index < seen.index}
                 queue.extend([shard] if entries.has_more else [])
         round_.finish_removed(known)
         # A node describes only the part of its log that follows the position at the round's start.
@@ -164,15 +173,36 @@ def _sources(shard: int, index: int, answers: Answers) -> list[Link]:
     return sorted(able, key=lambda link: (-logs[link].last_index, shard in answers[link].led))
 
 
-def _read(history: str, shard: int, position: Position, answers: Answers) -> Entries | None:
+def _read(history: str, shard: int, position: Position, seen: Position, answers: Answers) -> Entries | None:
     """None if no node has responded. Raises: Gap."""
-    for link in _sources(shard, position.index, answers):
+    links = _sources(shard, position.index, answers)
+    for link in links:
+        read = link.read if link is links[-1] else partial(link.read, is_patient=False)
         try:
-            return link.read(ReadRequest(history, shard, position.index, position.term))
+            if seen.term > 0 and shard not in link.confirmed:
+                if answers[link].logs[shard].base_index < seen.index and not _has_entry(read, history, shard, seen):
+                    continue
+                link.confirmed.add(shard)
+            return read(ReadRequest(history, shard, position.index, position.term))
         except Refused as error:
             if str(error) == DIVERGED:
                 raise Gap(f"{_name(shard)} has lost entries that were fetched") from None
     return None
+
+
+def _has_entry(read: Callable[[ReadRequest], Entries], history: str, shard: int, seen: Position) -> bool:
+    """False if the replica is behind. Raises: Refused, with `DIVERGED` if its log has another entry there.
+
+    Index and term do not identify an entry: a node that is put back from a copy of its directory uses both again. But
+    what it writes then is closed at a later time.
+    """
+    entries = read(ReadRequest(history, shard, seen.index - 1, 0))
+    for index, payload in entries.payloads[:1]:
+        if index == seen.index and decode_payload(payload).closed_ts > seen.closed_ts:
+            raise Refused(DIVERGED)
+    if entries.last_index < seen.index:
+        read(ReadRequest(history, shard, seen.index, seen.term))  # a leader refuses it
+    return entries.last_index >= seen.index
 
 
 def _is_missing(shard: int, index: int, known: ShardSet, answers: Answers) -> bool:

@@ -1,12 +1,15 @@
-"""makoctl's commands on the change feed: `changes` and `serve-replicas`."""
+"""makoctl's commands on the change feed: `changes`, `serve-replicas` and `wait-replica`."""
 
 import argparse
 import fcntl
 import os
 import signal
 import stat
+import struct
 import sys
+import termios
 from base64 import b64encode
+from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from math import inf
@@ -19,13 +22,16 @@ import msgspec
 from makoredis.admin.archive.archive import Stopped, report
 from makoredis.admin.archive.moments import moment_text
 from makoredis.admin.common import arguments
+from makoredis.admin.common.tls_options import add_options, tls_of
 from makoredis.admin.common.wire import Address, Failed
 from makoredis.admin.ctl.backup_tool import Outcome
 from makoredis.admin.feed.feed import Change, Feed, Subscription, consumer_name
 from makoredis.admin.feed.position import parse_position
+from makoredis.admin.feed.replica_check import wait_for_replica
 from makoredis.base.files import replace_file
+from makoredis.base.yaml_text import as_text
 
-COMMANDS = ("changes", "serve-replicas")
+COMMANDS = ("changes", "serve-replicas", "wait-replica")
 PASSWORD_VARIABLE = "MAKOREDIS_REPLICA_PASSWORD"
 REPLICA_VERSIONS = ("7.0", "7.2", "7.4", "8.0")
 IDLE_MS = 5000
@@ -36,7 +42,8 @@ _LINE = b'{"position":'
 def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
     """The command lines, each added by its name and a line of help."""
     changes = add("changes", "print the transactions of all shards as JSON lines; runs until it is stopped")
-    changes.add_argument("--match", type=os.fsencode, metavar="PATTERN", help="only changes of the keys that match")
+    matching = "only changes of the keys that match; may be repeated"
+    changes.add_argument("--match", type=os.fsencode, action="append", metavar="PATTERN", help=matching)
     start = changes.add_mutually_exclusive_group()
     start.add_argument("--after", type=_position, metavar="POSITION", help="resume behind this position")
     stored = "resume behind the position in this file if it exists, and keep it current"
@@ -63,6 +70,11 @@ def add_parsers(add: Callable[[str, str], argparse.ArgumentParser]) -> None:
         bound = "how much undelivered log each node keeps on its disk (default: 1gb)"
         parser.add_argument("--node-log-max", type=arguments.size, default="1gb", metavar="BYTES", help=bound)
 
+    wait = add("wait-replica", "wait until a Redis behind serve-replicas has everything up to now, and check its copy")
+    wait.add_argument("redis", type=arguments.host_and_port, metavar="HOST:PORT", help="the address of the Redis")
+    wait.add_argument("--redis-user", default="default", help="ACL user on the Redis; password: $REDISCLI_AUTH")
+    add_options(wait, "redis-")
+
 
 def status_lines(status: Outcome) -> list[str]:
     """One for each consumer in a reply to MAKO STATUS."""
@@ -75,13 +87,17 @@ def status_lines(status: Outcome) -> list[str]:
 
 
 def run(address: Address, options: argparse.Namespace) -> Outcome:
-    """Returns nothing to print. Raises: Failed, Refused, OSError."""
+    """Those that run until they are stopped return nothing to print. Raises: Failed, Refused, OSError."""
+    if options.command == "wait-replica":
+        (host, port), password = options.redis, os.environ.get("REDISCLI_AUTH", "")
+        replica = Address(host, port, options.redis_user, password, tls_of(options, "redis-"))
+        return wait_for_replica(address, replica, options.timeout)
     if options.command == "serve-replicas":
         from makoredis.admin.feed.replicas import serve  # it loads trio
 
         serve(address, options)
         return {}
-    subscription = Subscription(options.consumer, options.match, options.node_log_max)
+    subscription = Subscription(options.consumer, tuple(options.match or ()), options.node_log_max)
     with closing(Feed(address, subscription, options.timeout, report)) as feed, suppress(Stopped):
         for number in (signal.SIGINT, signal.SIGTERM):
             # The handler may interrupt this thread while it holds the event's lock.
@@ -103,16 +119,45 @@ def _print_changes(feed: Feed, options: argparse.Namespace) -> None:
             replace_file(path, f"{feed.position}\n".encode())
 
     feed.start(_resume_output(after) if is_file else after)
+    output = _Output()
     if after is None and options.snapshot:
-        _print(each for each in feed.snapshot_changes() if each.position is None)
+        output.print(each for each in feed.snapshot_changes() if each.position is None)
     store()
     if after is None:
-        _print([Change(feed.position, feed.ts, [])])
+        output.print([Change(feed.position, feed.ts, [])])
     feed.patience_seconds = inf
     while True:
-        if changes := feed.poll():
-            _print(changes)
+        if changes := feed.poll(output.read_ts()):
+            output.print(changes)
             store()
+
+
+class _Output:
+    """Standard output. A line in a pipe or a socket has not been read yet."""
+
+    def __init__(self) -> None:
+        mode = os.fstat(sys.stdout.fileno()).st_mode
+        self._query = termios.FIONREAD if stat.S_ISFIFO(mode) else termios.TIOCOUTQ if stat.S_ISSOCK(mode) else 0
+        self._size = self._read_ts = 0
+        self._unread: deque[tuple[int, int]] = deque()
+        """Where each line with a position ends, and its timestamp."""
+
+    def print(self, changes: Iterable[Change]) -> None:
+        for change in changes:
+            commands = [[name, *map(_word, words)] for name, *words in change.commands]
+            line = {"position": change.position, "time": moment_text(change.ts), "commands": commands}
+            self._size += sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
+            if self._query and change.position is not None:
+                self._unread.append((self._size, change.ts))
+        sys.stdout.buffer.flush()
+
+    def read_ts(self) -> int | None:
+        """Of the last line that the reader has taken; None if it has all."""
+        if self._unread:
+            (queued,) = struct.unpack("i", fcntl.ioctl(sys.stdout.fileno(), self._query, bytes(4)))
+            while self._unread and self._unread[0][0] <= self._size - queued:
+                self._read_ts = self._unread.popleft()[1]
+        return self._read_ts if self._unread else None
 
 
 def _appends_to_file() -> bool:
@@ -152,20 +197,12 @@ def _resume_output(stored: str | None) -> str | None:
 
 def _stored(path: Path) -> str | None:
     try:
-        with path.open(encoding="latin-1") as file:
-            return _position(file.read(1 << 20))
+        with path.open("rb") as file:
+            return _position(as_text(file.read(1 << 20)))
     except FileNotFoundError:
         return None
     except argparse.ArgumentTypeError as error:
         raise Failed(f"{path}: {error}; delete the file to start again") from None
-
-
-def _print(changes: Iterable[Change]) -> None:
-    for change in changes:
-        commands = [[name, *map(_word, words)] for name, *words in change.commands]
-        line = {"position": change.position, "time": moment_text(change.ts), "commands": commands}
-        sys.stdout.buffer.write(msgspec.json.encode(line) + b"\n")
-    sys.stdout.buffer.flush()
 
 
 def _word(word: bytes) -> str | dict[str, str]:

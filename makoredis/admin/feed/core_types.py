@@ -19,10 +19,18 @@ Command = tuple[Any, ...]
 WORDS_MAX = 1000
 """In one command that fills a collection. It is even, so no pair is split."""
 _CONFIG = DataConfig()
+_DATABASE_WORDS = {"SELECT": 1, "SWAPDB": 1, "MOVE": 2}
+"""Where the numbers of databases begin."""
 
 
 def number(value: int) -> bytes:
     return b"%d" % value
+
+
+def databases_needed(commands: Iterable[Command]) -> int:
+    """How many a server must have for them. It would go on in the wrong one."""
+    named = (each[_DATABASE_WORDS[each[0]] :] for each in commands if each[0] in _DATABASE_WORDS)
+    return 1 + max(map(int, chain.from_iterable(named)), default=0)
 
 
 def whole_value(key: bytes, value: Value, deadline_ms: int) -> list[Command]:

@@ -8,11 +8,14 @@ empty entry, so that is asked for only while a transaction waits, and for progre
 import re
 import secrets
 import time
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from itertools import chain
 from math import inf
+from operator import itemgetter
 from threading import Event
 from typing import cast
 
@@ -20,14 +23,14 @@ from makoredis.admin.archive.archive import Stopped
 from makoredis.admin.archive.follower import Follower, Gap, first_cursor, hold_at
 from makoredis.admin.archive.format import Cursor
 from makoredis.admin.archive.full_backups import begin_behind
-from makoredis.admin.archive.nodes import REFUSALS, Answers, Nodes, Report, is_complete
+from makoredis.admin.archive.nodes import REFUSALS, REPLY_SECONDS, Answers, Nodes, Report, is_complete
 from makoredis.admin.archive.replay import Replay, Spool, apply_again
 from makoredis.admin.common.wire import Address, Failed, Refused, Wire
 from makoredis.admin.ctl.backup_file import NotABackup
 from makoredis.admin.feed.core_types import Command
 from makoredis.admin.feed.position import Logs, logs_text, parse_position, position_text
 from makoredis.admin.feed.timeline import Item, Timeline
-from makoredis.admin.feed.translation import NotPublished, commands_of, in_databases, steps_of
+from makoredis.admin.feed.translation import INTERNAL_KEYS, NotPublished, Wanted, commands_of, in_databases, steps_of
 from makoredis.base.levels import CHANGE_FEED
 from makoredis.base.record import changed, record
 from makoredis.cluster.directory.shard_set import METADATA
@@ -58,6 +61,7 @@ class Lost(Failed):
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"{reason}; start again with a snapshot, and name the consumer so that nodes keep the log")
+        self.reason = reason
 
 
 class Unreachable(Failed):
@@ -83,8 +87,21 @@ class Change:
 class Subscription:
     consumer: str | None = None
     """None: the hold is temporary."""
-    match: bytes | None = None
+    patterns: tuple[bytes, ...] = ()
+    """Without any, all keys are wanted, and the definitions."""
     log_bytes: int = LOG_BYTES_DEFAULT
+    has_messages: bool = False
+    hidden: bytes = INTERNAL_KEYS
+    """The prefix of keys that are left out."""
+
+
+@record
+class Snapshot:
+    """All data as of one moment."""
+
+    definitions: Keyspace
+    pieces: Callable[[], Iterator[Keyspace]]
+    """The keys, a few at a time. It can be called again."""
 
 
 def consumer_name(text: str) -> str:
@@ -105,18 +122,21 @@ class Feed:
         """Behind all that was returned."""
         self._subscription = subscription
         self._name = subscription.consumer or f"~{secrets.token_hex(4)}"
-        self._wanted = None if subscription.match is None else matcher(subscription.match)
+        self._wanted = _matcher(subscription.patterns)
         self._nodes = Nodes(address, report)
         self._history = ""
+        self._unread: deque[tuple[int, Cursor]] = deque()
+        """Resume points that the consumer has not passed, each with the timestamp behind which it counts."""
         self._trail: deque[tuple[float, Cursor]] = deque()
-        """Resume points, each with when it was first handed out. The first is held."""
+        """Those that it has passed, each with when. The first is held."""
+        self._read_ts = 0
         self._needs_facts = True
-        self._round_due = self._close_due = self._progress_due = self._renewed_at = 0.0
+        self._round_due = self._close_due = self._progress_due = self._trail_due = self._renewed_at = 0.0
         self._failing_since = inf
         self._ready: list[Item] = []
         """Released, and not returned yet."""
         self.ts = 0
-        self._logs = ""
+        self._cursor: Cursor
         """Of `position`."""
         self._timeline: Timeline
         self._follower: Follower
@@ -126,9 +146,12 @@ class Feed:
         ts, logs = (0, None) if after is None else parse_position(after)
         self._history = "" if logs is None else logs.history
         self.check_cluster()
-        ts, cursor = self._present() if logs is None else (ts, logs.cursor)
-        self._timeline = Timeline(ts, cursor)
+        self._read_ts = time.time_ns() // 1000
+        ts, cursor = self._present(holds=True) if logs is None else (ts, logs.cursor)
+        self._timeline = Timeline(ts, cursor, has_messages=self._subscription.has_messages)
         self._follower = Follower(ROUND_BYTES, self._timeline.take)
+        self._follower.seen = {} if logs is None else logs.seen
+        self._read_ts, self._trail = ts, deque([(0.0, cursor)])
         self._move_to(ts, cursor)
         self._round()
         deadline = time.monotonic() + self.patience_seconds
@@ -137,22 +160,32 @@ class Feed:
                 raise Unreachable("the feed cannot start while a shard has no leader; see `makoctl status`")
             self._close_due = 0.0
             self._round()
+        self._move_to(ts, cursor)
         self._progress_due = time.monotonic() + PROGRESS_SECONDS
 
-    def poll(self) -> list[Change]:
-        """The changes of one round, which may be none. The call acknowledges all earlier ones."""
+    def poll(self, read_ts: int | None = None, *, until_ts: float = inf) -> list[Change]:
+        """The changes of one round, which may be none.
+
+        Args:
+            read_ts: up to where the consumer has read the earlier ones, if not all. The hold and the lag follow that.
+            until_ts: later changes are kept for the next call.
+        """
+        self._acknowledge(self.ts if read_ts is None else read_ts)
         if not self._ready:
             self._round()
-        items, self._ready = self._ready, []
+        count = bisect_right(self._ready, until_ts, key=itemgetter(0))
+        items, self._ready = self._ready[:count], self._ready[count:]
         changes: list[Change] = []
+        logs = self._logs_text(self._cursor) if items else ""
         for ts, effects in items:
             try:
-                commands = commands_of(effects, self._wanted)
+                commands = commands_of(effects, self._wanted, self._subscription.hidden)
             except NotPublished as error:
                 raise Lost(f"the position is too old: {error.args[0]!r} has changed while it was not held") from None
             if commands:
-                changes.append(Change(position_text(ts, self._logs), ts, commands))
-        self._move_to(self._timeline.ts, self._timeline.resume_point())
+                changes.append(Change(position_text(ts, logs), ts, commands))
+        ts = int(min(self._timeline.ts, until_ts))
+        self._move_to(ts, self._cursor if self._ready else self._timeline.resume_point())
         if not changes and time.monotonic() >= self._progress_due:
             changes.append(Change(self.position, self.ts, []))
         if changes:
@@ -169,25 +202,46 @@ class Feed:
     def close(self) -> None:
         self._nodes.close()
 
+    def members(self) -> list[Address]:
+        return [link.address for link in self._nodes.links.values()]
+
+    def add_members(self, addresses: Iterable[Address]) -> None:
+        """Those of an earlier run, in case the first address does not respond."""
+        for address in addresses:
+            self._nodes.add(address)
+
+    def retire(self) -> None:
+        """Closes the feed, and ends its hold. Nodes that do not respond learn that from the others."""
+        self.close()
+        for address in self.members():
+            with suppress(Refused), closing(Wire(address, REPLY_SECONDS)) as wire:
+                wire.ask(b"MAKO", b"ARCHIVE", b"FORGET", self._name.encode())
+
     # -- the start
 
-    def check_cluster(self) -> None:
-        """A node of an earlier release would take the hold for an archive's."""
+    def check_cluster(self) -> str:
+        """Returns its history. A node of an earlier release would take the hold for an archive's."""
         while not (answers := self._ask(HoldRequest(self._history, "", None))):
             self._pause(IDLE_ROUND_SECONDS)
         if max(each.level for each in answers.values()) < CHANGE_FEED:
             raise Failed("the change feed needs feature level 3: upgrade all nodes, and run `makoctl finalize`")
         self._history = next(iter(answers.values())).history
+        return self._history
 
-    def _present(self) -> tuple[int, Cursor]:
+    def present_ts(self) -> int:
+        """No transaction that was acknowledged before the call is later. It needs no `start`."""
+        return self._present(holds=False)[0]
+
+    def _present(self, *, holds: bool) -> tuple[int, Cursor]:
         """A timestamp, and the ends of the logs, which have nothing later."""
-        began, self.ts = time.monotonic(), time.time_ns() // 1000
+        began = time.monotonic()
         while True:
-            answers, waited = self._hold(closes_logs=False), time.monotonic() - began
+            answers = self._hold(closes_logs=False) if holds else self._ask(HoldRequest(self._history, "", None))
+            waited = time.monotonic() - began
             if answers and (is_complete(answers) or waited >= MEMBERS_SECONDS) and (cursor := first_cursor(answers)):
                 return max(each.clock_ts for each in answers.values()), cursor
             if waited >= max(self.patience_seconds, MEMBERS_SECONDS):
-                raise Unreachable("the feed cannot start: no replica of some shard responds; see `makoctl status`")
+                raise Unreachable("no replica of some shard responds; see `makoctl status`")
             self._pause(IDLE_ROUND_SECONDS)
 
     # -- a round
@@ -227,17 +281,30 @@ class Feed:
         return not self._needs_facts
 
     def _move_to(self, ts: int, cursor: Cursor) -> None:
-        self.ts, self._logs = ts, logs_text(Logs(self._history, cursor))
-        self.position = position_text(ts, self._logs)
-        now, trail = time.monotonic(), self._trail
+        self.ts, self._cursor = ts, cursor
+        self.position = position_text(ts, self._logs_text(cursor))
+        if time.monotonic() >= self._trail_due:
+            self._trail_due = time.monotonic() + PROGRESS_SECONDS
+            self._unread.append((ts, cursor))
+
+    def _logs_text(self, cursor: Cursor) -> str:
+        seen = self._timeline.fetched.positions | self._follower.seen
+        beyond = {shard: at for shard, at in seen.items() if at != cursor.positions.get(shard)}
+        return logs_text(Logs(self._history, cursor, beyond))
+
+    def _acknowledge(self, ts: int) -> None:
+        """The hold moves only when the consumer does, so it keeps what a stalled one has taken in last."""
+        if ts <= self._read_ts:
+            return
+        self._read_ts, now, trail = ts, time.monotonic(), self._trail
+        while self._unread and self._unread[0][0] < ts:
+            trail.append((now, self._unread.popleft()[1]))
         while len(trail) > 1 and trail[1][0] <= now - HOLD_BEHIND_SECONDS:
             trail.popleft()
-        if not trail or now - trail[-1][0] >= PROGRESS_SECONDS:
-            trail.append((now, cursor))
 
     def _hold(self, *, closes_logs: bool) -> Answers:
         subscription, self._renewed_at = self._subscription, time.monotonic()
-        hold = hold_at(self._trail[0][1] if self._trail else None, subscription.log_bytes, self.ts)
+        hold = hold_at(self._trail[0][1] if self._trail else None, subscription.log_bytes, self._read_ts)
         lifetime_us = 0 if subscription.consumer else TEMPORARY_US
         hold = changed(hold, is_consumer=True, lifetime_us=lifetime_us, has_pattern=self._wanted is not None)
         id = f"consumer {self._name}"
@@ -245,7 +312,7 @@ class Feed:
 
     def _ask(self, request: HoldRequest) -> Answers:
         """Empty while the nodes fail in ways that may pass."""
-        answers = self._nodes.hold(request)
+        answers = self._nodes.hold(request, is_patient=not self._trail or self._follower.lacks_entries)
         if answers:
             self._failing_since = inf
             return answers
@@ -268,25 +335,22 @@ class Feed:
 
     def snapshot_changes(self) -> Iterator[Change]:
         """`snapshot` as one change for each key. The last change has no commands, and the position."""
-        for space in self.snapshot():
-            for step in steps_of(space, self._wanted):
-                self.renew()
-                yield Change(None, self.ts, in_databases([step]))
+        with self.snapshot() as snapshot:
+            for space in chain([snapshot.definitions], snapshot.pieces()):
+                for step in steps_of(space, self._wanted):
+                    self.renew()
+                    yield Change(None, self.ts, in_databases([step]))
         yield Change(self.position, self.ts, [])
 
-    def snapshot(self) -> Iterator[Keyspace]:
-        """The definitions, and then all keys in pieces, as of one moment. It follows `start(None)`.
-
-        The feed goes on from that moment. Raises: OSError too, of the temporary file.
-        """
+    @contextmanager
+    def snapshot(self) -> Iterator[Snapshot]:
+        """It follows `start(None)`, and the feed goes on from its moment. Raises: OSError too, of a temporary file."""
         with closing(Spool()) as spool:
             replay = Replay(spool, 0, lambda size: self.renew())
             self._download(replay)
             definitions = replay.definitions()[0]
             self._skip_to(replay.head.ts, definitions)
-            yield definitions
-            for shard in replay.shards():
-                yield from replay.pieces(shard)
+            yield Snapshot(definitions, lambda: chain.from_iterable(map(replay.pieces, replay.shards())))
 
     def _download(self, replay: Replay) -> None:
         """A backup that is not older than the feed's start. After a failure, another node is asked."""
@@ -323,7 +387,14 @@ class Feed:
             self._move_to(self._timeline.ts, self._timeline.resume_point())
             self._close_due = 0.0
             self._round()
-        self.ts, self.position = ts, position_text(ts, self._logs)
+        self._move_to(ts, self._cursor)
+
+
+def _matcher(patterns: tuple[bytes, ...]) -> Wanted | None:
+    matchers = [matcher(pattern) for pattern in patterns]
+    if len(matchers) < 2:
+        return matchers[0] if matchers else None
+    return lambda key: any(each(key) for each in matchers)
 
 
 def _has_news(answers: Answers, fetched: Cursor) -> bool:

@@ -9,8 +9,8 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable
 from zlib import crc32
 
-from makoredis.admin.archive.format import Cursor
-from makoredis.base.record import Wire, wire_decoder, wire_encode
+from makoredis.admin.archive.format import Cursor, Position
+from makoredis.base.record import Wire, field, wire_decoder, wire_encode
 
 _FORM = re.compile(r"(([0-9]{16})-([A-Za-z0-9_-]+))-([0-9a-f]{8})")
 
@@ -20,6 +20,8 @@ class Logs(Wire):
 
     history: str
     cursor: Cursor
+    seen: dict[int, Position] = field(default_factory=dict)
+    """The last entries that were fetched, where they are beyond the cursor. The timestamp rests on them."""
 
 
 _decode_logs: Callable[[bytes], Logs] = wire_decoder(Logs)

@@ -1,19 +1,22 @@
 """What a Redis replica is sent: an RDB file, and commands in MULTI blocks.
 
 A replica does not say which version it is, and only logs a command that it does not know. So the operator names the
-version, and whatever that cannot take stops the stream, or is left out with a warning.
+version, and whatever that cannot take stops the stream, or is left out with a warning. What the stream has
+needed so far is sent in a `Receipt`, so that `makoctl wait-replica` can check the replica for it.
 """
 
 from collections.abc import Iterator
 from typing import IO, cast
 
+import msgspec
+
 from makoredis.admin.archive.archive import report
 from makoredis.admin.common.wire import Failed
-from makoredis.admin.feed.core_types import Command
-from makoredis.admin.feed.feed import Change
+from makoredis.admin.feed.core_types import Command, databases_needed
+from makoredis.admin.feed.feed import Change, Snapshot
 from makoredis.admin.feed.translation import is_shown
+from makoredis.admin.from_redis.held_deadlines import field_deadlines
 from makoredis.data.config import DataConfig
-from makoredis.data.keyspace import Keyspace
 from makoredis.data.rdb import types
 from makoredis.data.rdb.file import FileWriter
 from makoredis.data.values import Hash, ModuleValue, Value
@@ -24,6 +27,10 @@ FIELD_DEADLINES, MODULES, NEVER = "7.4", "8.0", "none"
 """The first versions that take these. They compare as text."""
 WARNINGS_MAX = 1000
 """Keys that are named in a warning each."""
+DATABASES_DEFAULT = 16
+"""Of Redis."""
+RECEIPT_CHANNEL = b"__makoredis__:wait-replica"
+"""A message on it reaches the replica as a `Receipt`."""
 _VECTOR_COMMANDS = ("VADD", "VREM", "VSETATTR")
 _MULTI, _EXEC, _PING = (encode_command((word,)) for word in (b"MULTI", b"EXEC", b"PING"))
 
@@ -32,27 +39,46 @@ class Unsupported(Failed):
     """The replicas' version cannot take a value or a command."""
 
 
+class Receipt(msgspec.Struct):
+    """The replica has been sent everything up to a timestamp."""
+
+    message: bytes
+    ts: int
+    databases: int
+    commands: list[str]
+    left_out: list[bytes]
+    """The first keys."""
+
+
 class ReplicaForms:
+    """For one full copy and the stream behind it."""
+
     def __init__(self, version: str, *, skips: bool) -> None:
         self._version = version
         self._skips = skips
         self._warned: set[bytes] = set()
+        self._databases = 1
+        self._commands: set[str] = set()
 
-    def write_file(self, file: IO[bytes], snapshot: Iterator[Keyspace]) -> None:
-        """Raises: Unsupported, OSError."""
-        writer, definitions = FileWriter(file, DataConfig(), self._version >= FIELD_DEADLINES), next(snapshot)
+    def write_file(self, file: IO[bytes], snapshot: Snapshot) -> None:
+        """In the lowest version that holds the data, since Valkey reads no later one. Raises: Unsupported, OSError."""
+        is_newer = self._version >= FIELD_DEADLINES and any(field_deadlines(each[2]) for each in _keys(snapshot))
+        writer, definitions = FileWriter(file, DataConfig(), is_newer), snapshot.definitions
         if all([self._takes(MODULES, name, "a search index or dictionary") for name in definitions.catalog]):  # noqa: C419
             for section in sections(definitions.catalog):
                 writer.section(section.name, section.version, section.write)
         for source in definitions.libraries.values():
             writer.library(source)
-        for space in snapshot:
-            for number, database in enumerate(space.databases):
-                for key in database.keys() if database.size else ():
-                    value = self._value(key, cast(Value, database.get(key))) if is_shown(key, None) else None
-                    if value is not None:
-                        writer.put(number, key, value, database.expires.get(key, 0))
+        for number, key, stored, deadline_ms in _keys(snapshot):
+            if (value := self._value(key, stored)) is not None:
+                self._need_databases(number + 1)
+                writer.put(number, key, value, deadline_ms)
         writer.finish()
+
+    def _need_databases(self, count: int) -> None:
+        if count > max(self._databases, DATABASES_DEFAULT):
+            report("warning", f"a replica needs `databases {count}` or its copy is wrong; see `makoctl wait-replica`")
+        self._databases = max(self._databases, count)
 
     def _value(self, key: bytes, value: Value) -> Value | None:
         if isinstance(value, ModuleValue) and not self._takes(MODULES, key, "a value of a module's type"):
@@ -65,9 +91,21 @@ class ReplicaForms:
         """A change without commands is a PING, which keeps the link alive. Raises: Unsupported."""
         parts: list[bytes] = []
         for change in changes:
-            taken = [encode_command((each[0].encode(), *each[1:])) for each in change.commands if self._is_taken(each)]
+            self._need_databases(databases_needed(change.commands))
+            taken = [self._encoded(each, change.ts) for each in change.commands if self._is_taken(each)]
             parts += [_MULTI, *taken, _EXEC] if len(taken) > 1 else taken or [_PING]
         return b"".join(parts)
+
+    def _encoded(self, command: Command, ts: int) -> bytes:
+        name, *words = command
+        if name not in self._commands:
+            self._commands.add(name)
+            if "." in name:
+                report("warning", f"a replica needs {name} or it drops whole transactions; see `makoctl wait-replica`")
+        if name == "PUBLISH" and words[0] == RECEIPT_CHANNEL:
+            receipt = Receipt(words[1], ts, self._databases, sorted(self._commands), sorted(self._warned)[:10])
+            words[1] = msgspec.json.encode(receipt)
+        return encode_command((name.encode(), *words))
 
     def _is_taken(self, command: Command) -> bool:
         name = command[0]
@@ -89,3 +127,12 @@ class ReplicaForms:
             is_last = len(self._warned) == WARNINGS_MAX
             report("warning", f"{text}; left out" + "; further keys are not named" * is_last)
         return False
+
+
+def _keys(snapshot: Snapshot) -> Iterator[tuple[int, bytes, Value, int]]:
+    """Each with its database, value and deadline."""
+    for space in snapshot.pieces():
+        for number, database in enumerate(space.databases):
+            for key in database.keys() if database.size else ():
+                if is_shown(key, None):
+                    yield number, key, cast(Value, database.get(key)), database.expires.get(key, 0)

@@ -13,7 +13,7 @@ import secrets
 import signal
 import ssl
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from tempfile import TemporaryFile
 from typing import IO, TypeVar
@@ -25,6 +25,7 @@ from makoredis.admin.common.wire import Address, Failed, Refused
 from makoredis.admin.feed.feed import TEMPORARY_US, Feed, Subscription, Unreachable
 from makoredis.admin.feed.replica_forms import ReplicaForms, Unsupported
 from makoredis.base.addresses import address_text
+from makoredis.version import VERSION
 from resp.parser import RequestParser
 
 HISTORIES_MAX = 16
@@ -34,6 +35,11 @@ HANDSHAKE_SECONDS = 10.0
 SILENCE_SECONDS = 60.0
 """Redis's own default for `repl-timeout`."""
 KEEPALIVE_SECONDS = 1.0
+RIVAL_SECONDS = 2.5
+"""A link that is heard from within this time is not taken over: another replica has the same replication id."""
+BACK_OFF_SECONDS_MAX = 300.0
+FAILURES_MAX = 1000
+"""Replicas whose failed copies are remembered."""
 PIECE_BYTES = 1 << 20
 _BROKEN = (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, EOFError)
 
@@ -43,8 +49,11 @@ T = TypeVar("T")
 class _Link:
     """One connection of a replica."""
 
-    def __init__(self, stream: trio.abc.Stream, name: str) -> None:
-        self.name = name
+    def __init__(self, stream: trio.abc.Stream, host: str, port: int) -> None:
+        self.name = address_text(host, port)
+        self.replica = (host, b"")
+        """Its host and its own port, if it has announced one."""
+        self.heard_at = trio.current_time()
         self._stream = stream
         self._parser = RequestParser(authenticated=False)
         """Its limits for unknown clients are ample for a replica, and it returns one request at a time."""
@@ -67,17 +76,22 @@ class _Link:
     async def _receive(self) -> bytes:
         """A replica that loads its file sends line breaks, which count as signs of life."""
         with trio.fail_after(SILENCE_SECONDS):
-            return bytes(await self._stream.receive_some())
+            data = bytes(await self._stream.receive_some())
+        self.heard_at = trio.current_time()
+        return data
 
 
 class _History:
-    def __init__(self, feed: Feed) -> None:
+    def __init__(self, feed: Feed, forms: ReplicaForms) -> None:
         self.id = secrets.token_hex(20)
         self.feed = feed
+        self.forms = forms
+        self.ts = 0
+        """The backlog has everything up to here."""
         self.acknowledged = 0
         self.backlog = bytearray()
         """The bytes behind that offset."""
-        self.link: trio.CancelScope | None = None
+        self.link: tuple[_Link, trio.CancelScope] | None = None
         self.turn = trio.Lock()
         """A replica may come back before its old link is known to be broken."""
         self.used_at = trio.current_time()
@@ -94,12 +108,16 @@ class _History:
 class _Master:
     def __init__(self, address: Address, options: argparse.Namespace, scope: trio.CancelScope) -> None:
         self.failure: Failed | None = None
-        self._new_feed = partial(Feed, address, Subscription(log_bytes=options.node_log_max), options.timeout, report)
+        subscription = Subscription(log_bytes=options.node_log_max, has_messages=True)
+        self._new_feed = partial(Feed, address, subscription, options.timeout, report)
         self._password = os.fsencode(options.replica_password)
-        self._forms = ReplicaForms(options.replica_version, skips=options.skip_unsupported)
+        self._new_forms = partial(ReplicaForms, options.replica_version, skips=options.skip_unsupported)
+        self._version = options.replica_version
         self._tls = _tls(options)
         self._scope = scope
         self._histories: dict[str, _History] = {}
+        self._failures: dict[tuple[str, bytes], int] = {}
+        """By replica, how many full copies it has been sent since it last acknowledged one."""
 
     def stop(self) -> None:
         for history in self._histories.values():
@@ -109,9 +127,9 @@ class _Master:
     async def serve(self, socket: trio.SocketStream) -> None:
         stream = socket if self._tls is None else trio.SSLStream(socket, self._tls, server_side=True)
         try:
-            link = _Link(stream, address_text(*socket.socket.getpeername()[:2]))
-            with trio.fail_after(HANDSHAKE_SECONDS):
-                id, offset = await self._handshake(link)
+            link = _Link(stream, *socket.socket.getpeername()[:2])
+            with trio.fail_after(HANDSHAKE_SECONDS) as limit:
+                id, offset = await self._handshake(link, limit)
         except (*_BROKEN, OSError):
             return
         try:
@@ -126,7 +144,7 @@ class _Master:
         except* Stopped:
             pass
 
-    async def _handshake(self, link: _Link) -> tuple[str, int]:
+    async def _handshake(self, link: _Link, limit: trio.CancelScope) -> tuple[str, int]:
         """Returns the history that the replica has, and how much of it."""
         is_known = not self._password
         while True:
@@ -139,26 +157,54 @@ class _Master:
                 reply = b"-NOAUTH Authentication required."
             elif name == b"PSYNC" and len(words) == 2:
                 return words[0].decode("latin-1"), _offset(words[1]) - 1
+            elif name == b"INFO":
+                reply = self._info()
             elif name != b"REPLCONF":
                 reply = b"+PONG" if name == b"PING" else b"-ERR this port serves only replicas (PSYNC)"
+            elif len(words) >= 2 and words[0].lower() == b"listening-port":
+                link.replica = (link.replica[0], words[1][:5])
+            elif len(words) == 2 and words[0].lower() == b"present-offset":
+                limit.deadline += SILENCE_SECONDS
+                reply = await self._present_offset(words[1].decode("latin-1"))
             await link.send(reply + b"\r\n")
+
+    def _info(self) -> bytes:
+        """Without a replication id and an offset, since each replica has its own."""
+        count = len(self._histories) - len(self._unused())
+        text = f"# Server\r\nredis_version:{self._version}.0\r\nredis_mode:standalone\r\nserve_replicas:{VERSION}\r\n"
+        text += "\r\n# Persistence\r\nloading:0\r\nrdb_bgsave_in_progress:0\r\naof_rewrite_in_progress:0\r\n"
+        text += f"\r\n# Replication\r\nrole:master\r\nconnected_slaves:{count}\r\n"
+        text += "\r\n# Cluster\r\ncluster_enabled:0\r\n"
+        return b"$%d\r\n%b" % (len(text), text.encode())
+
+    async def _present_offset(self, id: str) -> bytes:
+        """For `makoredis follow`: up to which offset its history has all that is acknowledged by now."""
+        history = self._histories.get(id)
+        if history is None:
+            return b"-ERR no replica has this replication id"
+        try:
+            with closing(self._new_feed()) as feed:
+                ts = await trio.to_thread.run_sync(feed.present_ts)
+        except (Failed, Refused) as error:
+            return f"-ERR {error}".encode()
+        while history.ts < ts:
+            await trio.sleep(KEEPALIVE_SECONDS / 20)
+        return b":%d" % (history.acknowledged + len(history.backlog))
 
     async def _replicate(self, link: _Link, id: str, offset: int) -> None:
         known = self._histories.get(id)
-        if known is not None:
-            if known.link is not None:
-                known.link.cancel()
+        if known is not None and await _takes_over(known):
             async with known.turn:
                 if id in self._histories and known.acknowledge(offset):
                     report("info", f"replica {link.name}: partial resynchronization")
                     await link.send(b"+CONTINUE %b\r\n" % id.encode())
                     return await self._stream(link, known)
-                self._forget(known)
+        await self._back_off(link)
         if len(self._histories) >= HISTORIES_MAX:
             if not self._unused():
                 return await link.send(b"-ERR this process serves %d replicas already\r\n" % HISTORIES_MAX)
             self._forget(min(self._unused(), key=lambda each: each.used_at))
-        history = _History(self._new_feed())
+        history = _History(self._new_feed(), self._new_forms())
         self._histories[history.id] = history
         async with history.turn:
             try:
@@ -167,6 +213,17 @@ class _Master:
                 self._forget(history)
                 raise
             await self._stream(link, history)
+
+    async def _back_off(self, link: _Link) -> None:
+        """Delays the full copy of a replica that has not loaded its last one."""
+        failures = self._failures.get(link.replica, 0)
+        if failures:
+            seconds = min(2.0 ** min(failures, 20), BACK_OFF_SECONDS_MAX)
+            hint = "see its log: it may be older than --replica-version says, or lack a module or memory"
+            report("warning", f"replica {link.name} has not loaded its last copy; {hint}; waiting {seconds:.0f} s")
+            for _ in range(int(seconds / KEEPALIVE_SECONDS)):
+                await link.send(b"\n")
+                await trio.sleep(KEEPALIVE_SECONDS)
 
     async def sweep(self) -> None:
         """Drops the histories whose holds have ended."""
@@ -186,12 +243,15 @@ class _Master:
     async def _send_snapshot(self, link: _Link, history: _History) -> None:
         def write(file: IO[bytes]) -> None:
             history.feed.start(None)
-            self._forms.write_file(file, history.feed.snapshot())
+            with history.feed.snapshot() as snapshot:
+                history.forms.write_file(file, snapshot)
 
         report("info", f"replica {link.name}: full resynchronization")
         await link.send(b"+FULLRESYNC %b 0\r\n" % history.id.encode())
         with TemporaryFile() as file:
             await _with_keepalives(link, history.feed, partial(write, file))
+            self._failures[link.replica] = self._failures.pop(link.replica, 0) + 1
+            self._failures = dict(list(self._failures.items())[-FAILURES_MAX:])
             await link.send(b"$%d\r\n" % file.tell())
             file.seek(0)
             while piece := file.read(PIECE_BYTES):
@@ -202,22 +262,23 @@ class _Master:
         """Until the link breaks or another one takes over."""
         try:
             async with trio.open_nursery() as nursery:
-                history.link = nursery.cancel_scope
+                history.link = link, nursery.cancel_scope
                 nursery.start_soon(self._send_changes, link, history)
                 while True:
                     words = await link.request()
                     if len(words) >= 3 and words[1].upper() == b"ACK":
                         history.acknowledge(_offset(words[2]))
+                        self._failures.pop(link.replica, None)
         except* (Failed, Refused):
             self._forget(history)
             raise
         finally:
-            history.used_at = trio.current_time()
+            history.link, history.used_at = None, trio.current_time()
 
     async def _send_changes(self, link: _Link, history: _History) -> None:
         def poll() -> bytes:
             with suppress(Unreachable):
-                return self._forms.encoded(history.feed.poll())
+                return history.forms.encoded(history.feed.poll())
             return b""
 
         await link.send(bytes(history.backlog))
@@ -228,7 +289,22 @@ class _Master:
                 continue
             data = await trio.to_thread.run_sync(poll)  # a cancellation waits for it, so the backlog misses nothing
             history.backlog += data
+            history.ts = history.feed.ts
             await link.send(data)
+
+
+async def _takes_over(history: _History) -> bool:
+    """Ends a history's present link, unless its replica turns out to be alive."""
+    began = trio.current_time()
+    while history.link is not None:
+        link, scope = history.link
+        if link.heard_at > began:
+            return False
+        if trio.current_time() >= link.heard_at + RIVAL_SECONDS:
+            scope.cancel()
+            break
+        await trio.sleep(KEEPALIVE_SECONDS / 20)
+    return True
 
 
 async def _with_keepalives(link: _Link, feed: Feed, work: Callable[[], None]) -> None:

@@ -12,7 +12,9 @@ from operator import itemgetter
 
 from makoredis.admin.archive.format import Cursor, Position
 from makoredis.base.record import changed
-from makoredis.data.effects import Effect
+from makoredis.data import events
+from makoredis.data.effects import Effect, Published
+from makoredis.data.effects.databases import EVERY_DATABASE
 from makoredis.data.slot_table import SLOT_TABLE_DB
 from makoredis.txn.entries import ClosedEpochs, EntryPayload, TransactionRecord
 from makoredis.txn.state.stragglers import vector_of_record
@@ -20,11 +22,14 @@ from makoredis.txn.watermark.tracker import Knowledge
 
 Item = tuple[int, dict[int, list[Effect]]]
 """A timestamp, and its effects by group."""
+MESSAGES = -1
+"""In place of a group: the published messages, as `Published` effects."""
+_PUBLISH = {events.MESSAGE: b"PUBLISH", events.SHARD_MESSAGE: b"SPUBLISH"}
 _TS = itemgetter(0)
 
 
 class Timeline:
-    def __init__(self, ts: int, cursor: Cursor) -> None:
+    def __init__(self, ts: int, cursor: Cursor, *, has_messages: bool = False) -> None:
         """
         Args:
             cursor: no entry up to it has a transaction above `ts`.
@@ -33,6 +38,7 @@ class Timeline:
         """Everything up to here is released."""
         self.fetched = cursor
         self.waiting_bytes = 0
+        self._has_messages = has_messages
         self._knowledge = Knowledge([])
         self._waiting: list[tuple[int, int, TransactionRecord, int]] = []
         """Timestamp, group, record and size."""
@@ -46,7 +52,7 @@ class Timeline:
     def take(self, shard: int, entry: EntryPayload, size: int) -> None:
         """The next entry of a log."""
         for record in entry.transactions:
-            if record.ts > self.ts and record.effects:
+            if record.ts > self.ts and (record.effects or (self._has_messages and record.notices)):
                 share = 1 + size // len(entry.transactions)
                 self._waiting.append((record.ts, shard, record, share))
                 self.waiting_bytes += share
@@ -70,6 +76,8 @@ class Timeline:
                 self.waiting_bytes -= size
                 if self._is_change(record):
                     effects.setdefault(shard, []).extend(record.effects)
+                    if self._has_messages and record.notices:
+                        effects.setdefault(MESSAGES, []).extend(_messages(record))
             items.append((ts, effects))
         self._knowledge.raise_global(self.ts)
         self._knowledge.forget()
@@ -78,7 +86,7 @@ class Timeline:
     def _is_change(self, record: TransactionRecord) -> bool:
         """Each record of a slot migration begins with its change of the slot table."""
         is_void = record.cross is not None and self._knowledge.is_broken(vector_of_record(record))
-        return not is_void and record.effects[0].db != SLOT_TABLE_DB
+        return not is_void and not (record.effects and record.effects[0].db == SLOT_TABLE_DB)
 
     def resume_point(self) -> Cursor:
         """All transactions above `ts` are behind it."""
@@ -88,3 +96,11 @@ class Timeline:
             if shard not in self.fetched.positions and self._highest_ts.get(shard, 0) <= self.ts:  # it was removed
                 del self._marks[shard]
         return changed(self.fetched, positions={shard: marks[0][1] for shard, marks in self._marks.items()})
+
+
+def _messages(record: TransactionRecord) -> list[Effect]:
+    return [
+        Published(EVERY_DATABASE, channel, [[_PUBLISH[kind], channel, text]])
+        for kind, text, channel, _ in record.notices
+        if kind in _PUBLISH
+    ]

@@ -10,6 +10,7 @@ from typing import Any
 
 from makoredis.admin.feed import core_types, module_types
 from makoredis.admin.feed.core_types import Command
+from makoredis.admin.feed.timeline import MESSAGES
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.data.effects import (
     Effect,
@@ -36,10 +37,13 @@ class NotPublished(Exception):
     """An effect was logged while no node had such a consumer, and lacks its command. The argument is the key."""
 
 
-def commands_of(by_shard: dict[int, list[Effect]], wanted: Wanted | None) -> list[Command]:
-    """With `wanted`, functions and indexes are left out. Raises: NotPublished."""
-    logs = [_shown(effects, wanted) for shard, effects in by_shard.items() if shard != METADATA]
+def commands_of(
+    by_shard: dict[int, list[Effect]], wanted: Wanted | None, hidden: bytes = INTERNAL_KEYS
+) -> list[Command]:
+    """With `wanted`, functions and indexes are left out. So are keys with the prefix `hidden`. Raises: NotPublished."""
+    logs = [_shown(effects, wanted, hidden) for shard, effects in by_shard.items() if shard not in (METADATA, MESSAGES)]
     effects = logs[0] if len(logs) == 1 else _interleaved(logs)
+    effects += by_shard.get(MESSAGES, ())
     if wanted is None:  # the metadata group's only key has the users and their passwords
         effects += [effect for effect in by_shard.get(METADATA, ()) if effect.key is None]
     return in_databases((effect.db, _translated(effect)) for effect in effects)
@@ -68,21 +72,21 @@ def in_databases(steps: Iterable[Step]) -> list[Command]:
     return [*commands, ("SELECT", b"0")] if selected else commands
 
 
-def is_shown(key: bytes, wanted: Wanted | None) -> bool:
-    return not key.startswith(INTERNAL_KEYS) and (wanted is None or bool(wanted(key)))
+def is_shown(key: bytes, wanted: Wanted | None, hidden: bytes = INTERNAL_KEYS) -> bool:
+    return not key.startswith(hidden) and (wanted is None or bool(wanted(key)))
 
 
-def _shown(effects: list[Effect], wanted: Wanted | None) -> list[Effect]:
+def _shown(effects: list[Effect], wanted: Wanted | None, hidden: bytes) -> list[Effect]:
     """Of one shard. `Published` takes the place of the effect before it."""
     shown: list[Effect] = []
     for effect in effects:
         if effect.key is None:
             if isinstance(effect, FlushDatabase | ExchangeDatabases):
                 shown.append(effect)
-        elif is_shown(effect.key, wanted):
+        elif is_shown(effect.key, wanted, hidden):
             if type(effect) is Published:
                 shown.pop()
-            elif type(effect) is MoveValue and not is_shown(effect.source, wanted):
+            elif type(effect) is MoveValue and not is_shown(effect.source, wanted, hidden):
                 raise NotPublished(effect.key)
             shown.append(effect)
     return shown
