@@ -201,7 +201,7 @@ def _read(words: list[str]) -> tuple[argparse.Namespace, FileConfig]:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = argparse.ArgumentParser(  # as with redis-server, a later option overrides an earlier one
         prog="makoredis",
         description="A Redis-compatible, durable, serializable database",
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -210,7 +210,7 @@ def _parser() -> argparse.ArgumentParser:
         "  makoredis demo               run a throw-away cluster on this machine\n"
         "  makoredis import FILE.rdb    load a Redis RDB file into a running server\n"
         "  makoredis export FILE.rdb    write all keys to an RDB file\n"
-        "  makoredis follow HOST:PORT   copy a running Redis and replicate its writes\n"
+        "  makoredis follow HOST:PORT   copy a running Redis or makoredis and replicate its writes\n"
         "  makoredis example NAME       print a configuration: single, 3replica or 3shard",
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="the same as --config")

@@ -5,6 +5,7 @@
 * `from_redis`: `makoredis import`, `export` and `follow`
 * `web`: the HTTP API, the metrics and the console
 * `archive`, `feed`, `loader`: continuous backup, the change feed, and loading data into a running cluster
+* `standby`: a cluster that follows another one
 * `common`: what the tools share
 
 `makoctl` and `ping` are entry points for `python -m`.

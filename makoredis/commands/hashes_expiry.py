@@ -68,7 +68,7 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
     if value is None:
         return [_NO_FIELD] * len(fields)
     old = value.deadlines.by_name if value.deadlines is not None else {}
-    is_past = deadline <= access.now_ms
+    is_past = access.has_passed(deadline)
     chosen: dict[bytes, None] = {}
     results: list[int] = []
     for field in fields:
@@ -86,7 +86,7 @@ def _expire(access: Access, name: str, key: bytes, time: bytes, unit: int, base:
 
 def _put_deadline(access: Access, key: bytes, value: Hash, fields: list[bytes], deadline: int) -> None:
     """Sets when fields, all of which are in the hash at `key`, expire; in the past, they go."""
-    if deadline <= access.now_ms:
+    if access.has_passed(deadline):
         remove_fields(access, key, value, fields)
     else:
         access.apply(HashExpire(access.database.id, key, fields, deadline))
@@ -121,12 +121,12 @@ def _fields(arguments: Sequence[bytes], count_error: ClientError) -> Sequence[by
 
 @command("HTTL", "Returns the TTL in seconds of a hash field.")
 def httl(access: Access, key: bytes, *rest: bytes) -> Reply:
-    return _deadlines(access, key, rest, lambda deadline: (deadline + 999 - access.now_ms) // 1000)
+    return _deadlines(access, key, rest, lambda deadline: max(0, deadline + 999 - access.now_ms) // 1000)
 
 
 @command("HPTTL", "Returns the TTL in milliseconds of a hash field.")
 def hpttl(access: Access, key: bytes, *rest: bytes) -> Reply:
-    return _deadlines(access, key, rest, lambda deadline: deadline - access.now_ms)
+    return _deadlines(access, key, rest, lambda deadline: max(0, deadline - access.now_ms))
 
 
 @command("HEXPIRETIME", "Returns the expiration time of a hash field as a Unix timestamp, in seconds.")

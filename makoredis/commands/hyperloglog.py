@@ -138,7 +138,7 @@ def pfcount(access: Access, *keys: bytes) -> Reply:
     if not value[STALE_AT] & STALE:
         return int.from_bytes(value[CACHE_AT : CACHE_AT + 8], "little")
     count = dense.estimate(dense.histogram(_registers(value)))
-    if not access.is_replica:
+    if not access.is_replica and not access.space.config.is_standby:
         access.apply(SetRange(access.database.id, key, CACHE_AT, (count & 2**64 - 1).to_bytes(8, "little")))
     return count
 

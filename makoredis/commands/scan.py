@@ -98,7 +98,7 @@ def keys(access: Access, pattern: bytes) -> list[bytes]:
     if pattern != b"*":
         found = list(filter(matcher(pattern), found))
     if database.expires:
-        found = [key for key in found if not database.is_expired(key, access.now_ms)]
+        found = [key for key in found if not access.has_expired(key)]
     return found
 
 

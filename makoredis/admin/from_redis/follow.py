@@ -2,6 +2,7 @@
 
 All keys are imported, then every write is repeated as the Redis sends it to its replicas, until the clients have moved.
 The exit status is 0 only if the Redis has confirmed how far it had written, and all of that was applied.
+A source that is a makoredis is followed by `makoredis.admin.standby`.
 """
 
 import argparse
@@ -13,15 +14,17 @@ from contextlib import closing
 from pathlib import Path
 from types import FrameType
 
-from makoredis.admin.common.arguments import directory, host_and_port
+from makoredis.admin.common.arguments import directory, host_and_port, size
+from makoredis.admin.common.parser import Parser
 from makoredis.admin.common.progress import Progress
 from makoredis.admin.common.tls_options import add_options, tls_of
-from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, database_sizes
+from makoredis.admin.common.wire import READ_BYTES, TIMEOUT_SECONDS, Address, Failed, Refused, Wire, database_sizes
 from makoredis.admin.from_redis.key_tools import add_server_options, address_of, carry_out
 from makoredis.admin.from_redis.replay import Replay, history_parser
 from makoredis.admin.from_redis.replica_feed import ReplicaFeed, ReplicaLink, info_of
 from makoredis.admin.from_redis.verify import verify
 from makoredis.admin.loader.target import connect
+from makoredis.admin.standby import following
 from makoredis.base.addresses import address_text
 
 
@@ -32,24 +35,33 @@ def main(arguments: list[str]) -> int:
 
     def run() -> str:
         password, tls = os.environ.get("REDISCLI_AUTH", ""), tls_of(options, "source-")
-        source = Address(host, port, options.source_user, password, tls)
+        source, target = Address(host, port, options.source_user, password, tls), address_of(options)
         with tempfile.TemporaryDirectory(prefix="makoredis-", dir=options.folder) as folder:
-            follower = Follower(source, address_of(options), Path(folder))
+            follower: Follower | following.Following
+            if following.is_meant(source, target):
+                tempfile.tempdir = options.folder
+                follower = following.Following(source, target, Path(folder), options.node_log_max)
+            else:
+                follower = Follower(source, target, Path(folder))
             return follower.run(replaces=options.replace, verifies=options.verify)
 
     return carry_out(run, address_text(host, port))
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = Parser(
         prog="makoredis follow",
-        description="Copy all keys of a running Redis to makoredis, then replicate its writes until Ctrl-C.",
+        description="Copy all keys of a running Redis or makoredis, then replicate its writes until Ctrl-C. "
+        "The copy of a makoredis is a read-only standby until then, and resumes after any other stop.",
     )
-    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source Redis")
+    parser.add_argument("source", metavar="HOST:PORT", type=_place, help="address of the source")
     parser.add_argument("--source-user", default="default", help="ACL user on the source; password: $REDISCLI_AUTH")
     folder = "directory for the temporary copy of the data (default: the system's)"
     parser.add_argument("--folder", type=directory, help=folder)
-    parser.add_argument("--replace", action="store_true", help="overwrite existing keys")
+    replace = "overwrite existing keys; from a makoredis, delete all data first unless the standby can resume"
+    parser.add_argument("--replace", action="store_true", help=replace)
+    bound = "how much log each node of a makoredis source keeps for the standby (default: 1gb)"
+    parser.add_argument("--node-log-max", type=size, default="1gb", metavar="BYTES", help=bound)
     parser.add_argument("--verify", action="store_true", help="compare all values with the source at the end")
     add_options(parser, "source-")
     add_server_options(parser)
@@ -148,6 +160,10 @@ class Follower:
         """Applies everything that the Redis has written by now. Returns its INFO."""
         try:
             info = info_of(self._source)
+            if "serve_replicas" in info:  # it has an offset for each replica
+                with closing(Wire(self._source)) as wire:
+                    offset = wire.ask(b"REPLCONF", b"present-offset", self._feed.history.encode())
+                info["master_repl_offset"] = str(offset)
         except Refused as error:
             self._apply_up_to(self._feed.received)
             raise self._incomplete(f"{self._name} did not report its replication offset ({error})") from None
@@ -164,6 +180,8 @@ class Follower:
     def _verify(self, *, allows_other_keys: bool) -> str:
         """Fetches a second snapshot, applies the writes up to exactly its offset, and compares."""
         offset = -1
+        if "serve_replicas" in info_of(self._source):
+            raise Failed("every write was copied, but --verify needs a node as the source, not `serve-replicas`")
         while offset < self._feed.applied:  # the Redis may share a snapshot that it began earlier for another replica
             with closing(ReplicaLink(self._source)) as link:
                 _, offset = link.fetch_snapshot(self._keys, self._progress)

@@ -107,8 +107,8 @@ class Pages:
         query = re.fullmatch(r"(?:since=([0-9]{1,12}))?", request.target.partition("?")[2])
         if query is None:
             return text_response(400, "the only parameter is since=UNIX_SECONDS")
-        archive = await self._bridge.call(self._server.archives.info)
-        return json_response(200, {**await self._view.cluster(int(query[1] or 0)), **archive})
+        copies = await self._bridge.call(lambda: self._server.archives.info() | self._server.standby.info())
+        return json_response(200, {**await self._view.cluster(int(query[1] or 0)), **copies})
 
 
 async def _file(name: str, request: Request) -> Response:

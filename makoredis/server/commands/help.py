@@ -200,6 +200,8 @@ _TEXTS = {
         "    `makoctl backup FILE` does that, and `makoctl restore FILE` writes one into an empty cluster.",
         "RESTORE [OVERCOMMIT]",
         "    Exempt this connection from redirects and request limits, and with OVERCOMMIT from maxmemory.",
+        "STANDBY GET | SET <token> <mark> | ATTACH <token>",
+        "    Make this cluster a standby, or promote it; `makoredis follow` and `makoctl promote-standby` send it.",
         "ARCHIVE HOLD|READ <request>",
         "    Keep and return this node's committed log; `makoctl archive` sends it.",
         "ARCHIVE FORGET <id>|<place>|<consumer>",

@@ -1,14 +1,20 @@
-"""WAIT, WAITAOF, and what Redis's own replication would need and makoredis does otherwise."""
+"""WAIT, WAITAOF, MAKO STANDBY, and what Redis's own replication would need and makoredis does otherwise."""
 
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from makoredis.base.errors import ClientError, printable
+from makoredis.base.levels import STANDBY as STANDBY_LEVEL
+from makoredis.base.record import wire_encode
 from makoredis.commands.arguments import INT64_MAX, NOT_POSITIVE, SYNTAX_ERROR, int64, ranged, timeout_in_ms
 from makoredis.server.info.cluster import is_slave
 from makoredis.server.lookup.routes import NO_REPLY, session_command
 from makoredis.server.request.waits import Waiting
 from makoredis.server.sessions.session import Session, Wait
+from makoredis.server.state.standby import STANDBY
 from makoredis.server.transfer.full_copy import COPIES_MAX, FullCopies, FullCopy
+from makoredis.server.transfer.standby import FENCED, Role, decode_mark
 from makoredis.storage.disk import Durability
 from resp.replies import OK, Reply
 
@@ -108,3 +114,33 @@ def _filter_copy(copies: FullCopies, session: Session, value: bytes) -> None:
         if word.lower() != b"functions":
             raise ClientError(f"ERR Unsupported rdb-filter-only option: {printable(word)}")
         copies.functions_only.add(session.id)
+
+
+@session_command("MAKO|STANDBY", "Makes the cluster a standby or promotes it, and lets `follow` write to a standby.")
+def mako_standby(server: "Server", session: Session, action: bytes, *words: bytes) -> Reply:
+    """For the tools of `makoredis.admin.standby`. It runs once the metadata leader has confirmed the settings."""
+    server.node.levels.require(STANDBY_LEVEL, "MAKO STANDBY")
+    form = action.upper(), len(words)
+    if form == (b"GET", 0):
+        identity = server.node.identity
+        ids = [each for each in (identity.cluster_id, identity.directory_id) if each]
+        return wire_encode(Role(server.standby.mark, ids, server.config.databases))
+    if form == (b"ATTACH", 1):
+        server.standby.attach(session, words[0])
+        return OK
+    if form == (b"SET", 2):
+        return _set_mark(server, session, *words)
+    raise ClientError("ERR syntax error: MAKO STANDBY GET | SET token mark | ATTACH token")
+
+
+def _set_mark(server: "Server", session: Session, token: bytes, encoded: bytes) -> Reply:
+    """Replaces the mark that has a token. Empty words stand for no mark. A repeat succeeds."""
+    local, present = server.settings.local, server.standby.mark
+    try:
+        if encoded and not 0 <= decode_mark(encoded).database < server.config.databases:
+            raise ClientError("ERR DB index is out of range")
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        raise ClientError("ERR invalid standby mark") from None
+    if token != (b"" if present is None else present.token) and encoded != local.standby_mark():
+        raise ClientError(FENCED)
+    return server.settings.replicate(session, local.edits({STANDBY: [encoded] if encoded else None}), OK)

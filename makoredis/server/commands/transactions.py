@@ -51,12 +51,16 @@ def exec_(server: "Server", session: Session, *conditions: bytes) -> Reply:
     if is_malformed:
         session.leave_transaction()
         raise aborted("invalid check condition syntax")
-    refusals = (server.conditions.write_refusal(route, argv) for route, argv in queued if route.is_write)
+    writing = [(route, argv) for route, argv in queued if route.is_write]
+    refusals = (
+        server.conditions.standby_refusal(session, route) or server.conditions.write_refusal(route, argv)
+        for route, argv in writing
+    )
     refused = session.multi_refusal or next(filter(None, refusals), None)
     if refused is not None:
         server.transactions.refuse(session, queued, refused)
         return NO_REPLY
-    writes = (argv for route, argv in queued if route.is_write)
+    writes = (argv for _, argv in writing)
     if server.node.is_replicated and not server.conditions.oversize.may_send(writes):
         session.leave_transaction()
         raise TOO_LARGE

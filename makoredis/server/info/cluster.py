@@ -188,6 +188,7 @@ def mako(server: "Server") -> Lines:
         "log_disk_bytes": table_bytes + journal_bytes,
         "store_disk_bytes": store_bytes,
         **server.archives.info(),
+        **server.standby.info(),
         **shards(server),
     }
 

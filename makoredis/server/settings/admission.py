@@ -62,7 +62,7 @@ class Admission:
     def _is_change(self, route: Route, argv: list[bytes]) -> bool:
         if route.name == "CONFIG|SET":
             return bool(self._settings.local.parameters(name.decode("latin-1") for name in argv[2::2]))
-        return route.name in _CHANGES_USERS
+        return route.name in _CHANGES_USERS or route.name == "MAKO|STANDBY"
 
     def _is_exempt(self, session: Session, route: Route, argv: list[bytes]) -> bool:
         if route.name in ("AUTH", "HELLO"):

@@ -42,6 +42,15 @@ class Mark(Wire):
     is_copying: bool
 
 
+class Role(Wire):
+    """The reply to MAKO STANDBY GET."""
+
+    mark: Mark | None
+    ids: list[str]
+    """The cluster's and the directory's. A history ends with one of them."""
+    databases: int
+
+
 decode_mark: Callable[[bytes], Mark] = wire_decoder(Mark)
 
 

@@ -1,0 +1,122 @@
+"""Connections to a standby, through whichever of its nodes responds (`server.transfer.standby`)."""
+
+import secrets
+import socket
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Any, cast
+
+from makoredis.admin.archive.archive import report
+from makoredis.admin.archive.nodes import REFUSALS, Link
+from makoredis.admin.common.wire import Address, Failed, Refused, Wire, Words
+from makoredis.base.record import changed, record, wire_decoder, wire_encode
+from makoredis.server.transfer.standby import FENCED, Mark, Role
+
+REPLY_SECONDS = 5.0
+"""Then the next node is tried."""
+RETRY_SECONDS = 0.2
+
+decode_role: Callable[[bytes], Role] = wire_decoder(Role)
+
+
+class Fenced(Failed):
+    def __init__(self) -> None:
+        super().__init__("the standby was promoted, or another process has taken over")
+
+
+class Standby:
+    """The cluster, also before it has that role. Methods raise Failed, and Refused if no node responds in time."""
+
+    def __init__(self, seed: Address, patience_seconds: float) -> None:
+        self.seed = seed
+        self.patience_seconds = patience_seconds
+        self._members = deque([seed])
+        self._token = b""
+        """With which new connections may write."""
+        with closing(Wire(seed, patience_seconds)):  # a wrong address or password is not retried
+            self.role = decode_role(self._ask(b"GET"))
+        self.find_members()
+
+    @property
+    def mark(self) -> Mark:
+        assert self.role.mark is not None
+        return self.role.mark
+
+    @property
+    def address(self) -> Address:
+        """Its connections go to any node, and may write if the mark is this process's."""
+        seed = self.seed
+        return _AnyNode(seed.host, seed.port, seed.user, seed.password, seed.tls, self)
+
+    def find_members(self) -> None:
+        first = self._members[0]
+        with suppress(Refused):
+            found = Link(first, report).member_addresses(None)
+            known = [first, self.seed, *(found if len(found) > 1 else ())]  # a lone node may announce `localhost`
+            self._members = deque({each.place: each for each in known}.values())
+
+    def avoid_node(self) -> None:
+        """The next connection begins with another one."""
+        self._members.rotate(-1)
+
+    def set_mark(self, mark: Mark | None) -> None:
+        """With a new token, which fences all earlier connections."""
+        old = b"" if self.role.mark is None else self.role.mark.token
+        mark = None if mark is None else changed(mark, token=secrets.token_hex(8).encode())
+        self._token = b""
+        self._ask(b"SET", old, b"" if mark is None else wire_encode(mark))
+        self.role, self._token = changed(self.role, mark=mark), b"" if mark is None else mark.token
+
+    def connect(self) -> socket.socket:
+        return self._first_to_respond((b"ATTACH", self._token) if self._token else (b"GET",))[0]
+
+    def _ask(self, *words: bytes) -> bytes:
+        sock, reply = self._first_to_respond(words)
+        sock.close()
+        return cast(bytes, reply)
+
+    def _first_to_respond(self, words: Words) -> tuple[socket.socket, Any]:
+        deadline = time.monotonic() + self.patience_seconds
+        while True:
+            failures: list[str] = []
+            for _ in range(len(self._members)):
+                try:
+                    return _open(self._members[0], words)
+                except (Refused, OSError) as error:
+                    failures.append(str(error))
+                    self.avoid_node()
+            if FENCED in failures:
+                raise Fenced
+            if refusal := next((text for text in failures if text.startswith(REFUSALS)), None):
+                remedy = "; a standby needs makoredis 0.4.0 or later" * refusal.startswith("ERR unknown")
+                raise Failed(f"{self.seed.place}: {refusal}{remedy}")
+            if time.monotonic() >= deadline:
+                raise Refused(f"{self.seed.place}: {failures[0]}")
+            time.sleep(RETRY_SECONDS)
+
+
+def _open(address: Address, words: Words) -> tuple[socket.socket, Any]:
+    """A connection, and its reply to MAKO STANDBY. Raises: Refused, OSError."""
+    sock = address.connect(REPLY_SECONDS)
+    try:
+        wire = Wire(sock, REPLY_SECONDS)
+        if address.logs_in:
+            wire.ask(b"AUTH", address.user.encode(), address.password.encode())
+        return sock, wire.ask(b"MAKO", b"STANDBY", *words)
+    except BaseException:
+        sock.close()
+        raise
+
+
+@record
+class _AnyNode(Address):
+    standby: Any = None
+
+    def connect(self, timeout_seconds: float) -> socket.socket:
+        if self.place != self.standby.seed.place:  # a copy for one particular node
+            return Address.connect(self, timeout_seconds)
+        sock: socket.socket = self.standby.connect()
+        sock.settimeout(timeout_seconds)
+        return sock

@@ -1,0 +1,89 @@
+"""The full copy with which a standby begins: a snapshot of the feed, written by the restore's loader.
+
+Keys whose deadline has passed are copied too. The source may have renewed them since, and sends DEL if it has not.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import cast
+
+from makoredis.admin.common.wire import Failed, Words, database_sizes
+from makoredis.admin.feed.feed import Feed, Snapshot
+from makoredis.admin.from_redis.verify import verify
+from makoredis.admin.loader.load import Existing, Load
+from makoredis.admin.loader.target import Target
+from makoredis.admin.standby.connection import Standby
+from makoredis.admin.standby.writer import Writer
+from makoredis.base.record import changed
+from makoredis.data.config import DataConfig
+from makoredis.data.rdb.file import Entry, FileWriter
+from makoredis.server.transfer.standby import POSITION_KEY, Mark
+
+
+def copy(feed: Feed, standby: Standby, mark: Mark, *, replaces: bool) -> int:
+    """Returns the number of keys. The target is unchanged unless it can take them. Raises: Failed, Refused, OSError."""
+    with closing(Target(standby.address, standby.patience_seconds)) as target:
+        _check_empty(target, replaces=replaces)
+        feed.start(None)
+        with feed.snapshot() as snapshot:
+            load, definitions = Load(target, Existing.FLUSHED), snapshot.definitions
+            commands: list[Words] = [
+                (b"FLUSHALL",),
+                (b"FUNCTION", b"FLUSH"),
+                *((b"MAKO", b"DEFINE", name, b"") for name in _definitions(target)),
+                *((b"FUNCTION", b"LOAD", b"REPLACE", source) for source in definitions.libraries.values()),
+                *((b"MAKO", b"DEFINE", name, content) for name, content in definitions.catalog.items()),
+            ]
+            load.inspect(_entries(snapshot))
+            load.check([*commands, (b"SET", POSITION_KEY, b"")])
+            if load.eviction_warning:
+                raise Failed(load.eviction_warning)
+            _check_empty(target, replaces=replaces)  # clients may have written during a long download
+            standby.set_mark(changed(mark, is_copying=True))
+            target.close()  # the next connection may write
+            for words in commands:
+                target.ask(*words)
+            load.write(request for entry in _entries(snapshot) for request in load.requests_of(entry))
+    with closing(Writer(standby, standby.patience_seconds)) as writer:
+        writer.commit([], feed.position)
+    standby.set_mark(changed(mark, is_copying=False))
+    return load.total
+
+
+def _check_empty(target: Target, *, replaces: bool) -> None:
+    if replaces:
+        return
+    keys = sum(database_sizes(target.wire()).values())
+    others = len(cast(list[object], target.ask(b"FUNCTION", b"LIST"))) + len(_definitions(target))
+    if keys or others:
+        has = f"{keys:,} keys, and {others:,} function libraries or indexes"
+        raise Failed(f"{target.address.place} has {has}; --replace deletes them and makes it a standby")
+
+
+def _definitions(target: Target) -> list[bytes]:
+    return cast(list[bytes], target.ask(b"MAKO", b"DEFINITIONS"))[::2]
+
+
+def _entries(snapshot: Snapshot) -> Iterator[Entry]:
+    for space in snapshot.pieces():
+        for number, database in enumerate(space.databases):
+            for key in database.keys() if database.size else ():
+                if (value := database.get(key)) is not None and not key.startswith(POSITION_KEY):
+                    yield Entry(number, key, value, database.expires.get(key, 0), 0)
+
+
+def compare(snapshot: Snapshot, standby: Standby, path: Path) -> int:
+    """With a standby that is at the snapshot's moment. Returns the number of keys. Raises: Failed, Refused, OSError."""
+    with path.open("wb") as file:
+        writer = FileWriter(file, DataConfig(), True)
+        for source in snapshot.definitions.libraries.values():
+            writer.library(source)
+        for entry in _entries(snapshot):
+            writer.put(entry.db, entry.key, entry.value, entry.deadline_ms)
+        writer.finish()
+    with closing(Target(standby.address, standby.patience_seconds)) as target:
+        count = verify(target.wire(), path, has_exact_deadlines=True, allows_other_keys=True)
+        if others := sum(database_sizes(target.wire()).values()) - 1 - count:  # one is the position
+            raise Failed(f"the copy has {others:,} keys that the source does not have")
+    return count

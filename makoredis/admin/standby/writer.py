@@ -1,0 +1,179 @@
+"""Applies the feed's changes to a standby.
+
+A batch of whole changes is one MULTI, which also sets the position, and watches it. So an attempt whose outcome is
+unknown can be repeated: at most one takes effect, and the position tells whether one has.
+
+Functions and indexes cannot share a transaction with keys. Their changes may be repeated, so the position follows them.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+
+from makoredis.admin.archive.archive import REPORT_SECONDS, report
+from makoredis.admin.common.wire import Failed, Refused, Wire, Words, error_text, shown
+from makoredis.admin.feed.core_types import Command, databases_needed
+from makoredis.admin.feed.feed import Change
+from makoredis.admin.standby.connection import REPLY_SECONDS, RETRY_SECONDS, Fenced, Standby
+from makoredis.server.transfer.standby import POSITION_KEY
+from resp.replies import Error, Reply
+
+BATCH_COMMANDS = 500
+"""More would keep the standby's readers waiting. One change is never split."""
+SEND_COMMANDS = 2000
+"""Of a larger transaction, so many are queued at a time."""
+TIMEOUT_SECONDS_MAX = 600.0
+_TRANSIENT = (
+    "CLUSTERDOWN", "TRYAGAIN", "UNKNOWN", "LOADING", "BUSY ", "OOM", "MISCONF", "NOREPLICAS", "READONLY",
+)  # fmt: skip
+_ABORTED = "EXECABORT Transaction discarded because of: "
+_ON_DEFINITIONS = ("FUNCTION", "MAKO")
+
+
+class Writer:
+    """For the process whose mark the standby has. Methods raise Failed, and Refused once the patience is over."""
+
+    def __init__(self, standby: Standby, patience_seconds: float) -> None:
+        self.position = ""
+        """As stored; empty if there is none."""
+        self.places: list[str] = []
+        """The source's nodes, which are stored with the position."""
+        self.writes = 0
+        self.patience_seconds = patience_seconds
+        self._standby = standby
+        self._select = (b"SELECT", b"%d" % standby.mark.database)
+        self._stored: Reply = None
+        self._wire: Wire | None = None
+        self._timeout_seconds = REPLY_SECONDS
+        self._report_due = 0.0
+
+    def close(self) -> None:
+        if self._wire is not None:
+            self._wire.close()
+            self._wire = None
+
+    def take_over(self) -> None:
+        """Reads the position, and writes it again: what an earlier process still has in flight then fails its watch."""
+        self._repeat(self._try_take_over)
+
+    def _try_take_over(self) -> bool:
+        self._stored = self._watch()
+        words = self._stored.decode("latin-1").split() if isinstance(self._stored, bytes) else []
+        self.position, self.places = "".join(words[:1]), words[2:]
+        return not words or self._execute([], self._value(self.position))
+
+    def apply(self, changes: Sequence[Change]) -> None:
+        batch: list[Command] = []
+        position = self.position
+        for change in changes:
+            is_definition = bool(change.commands) and change.commands[-1][0] in _ON_DEFINITIONS
+            if batch and (is_definition or len(batch) + len(change.commands) > BATCH_COMMANDS):
+                self.commit(batch, position)
+                batch = []
+            assert change.position is not None
+            batch += change.commands
+            position = change.position
+            if is_definition:
+                self._define([each for each in batch if each[0] in _ON_DEFINITIONS])
+                self.commit([each for each in batch if each[0] not in _ON_DEFINITIONS], position)
+                batch = []
+        self.commit(batch, position)
+
+    def commit(self, commands: list[Command], position: str) -> None:
+        """Makes the commands and the position take effect together, once."""
+        value, databases = self._value(position), self._standby.role.databases
+        if (needed := databases_needed(commands)) > databases:
+            raise Failed(f"the source writes to database {needed - 1}; restart the standby with `databases: {needed}`")
+
+        def attempt() -> bool:
+            found = self._watch()
+            if found != value and found != self._stored:
+                raise Fenced
+            if found == value:
+                self.close()  # it ends the watch
+            return found == value or self._execute(commands, value)
+
+        if value != self._stored:
+            self._repeat(attempt)
+        self._stored, self.position = value, position
+        self.writes += len(commands)
+
+    def _define(self, commands: list[Command]) -> None:
+        def attempt() -> bool:
+            for name, *words in commands:
+                (reply,) = self._connection().ask_all([(name.encode(), *words)])
+                if reply != Error(b"ERR Library not found"):
+                    _check([reply])
+            return True
+
+        self._repeat(attempt)
+
+    def _value(self, position: str) -> bytes:
+        return b" ".join([position.encode(), self._standby.mark.token, *map(str.encode, self.places)])
+
+    def _repeat(self, attempt: Callable[[], bool]) -> None:
+        """Until it succeeds. A failure leads to another node, and a timeout doubles the next."""
+        deadline, self._timeout_seconds = time.monotonic() + self.patience_seconds, REPLY_SECONDS
+        while True:
+            began = time.monotonic()
+            try:
+                if attempt():
+                    return
+            except Refused as error:
+                self.close()
+                self._standby.avoid_node()
+                now = time.monotonic()
+                if now >= deadline:
+                    raise
+                if now >= self._report_due:
+                    self._report_due = now + REPORT_SECONDS
+                    report("warning", f"the standby takes no writes: {error}; retrying")
+                if now - began >= self._timeout_seconds:
+                    self._timeout_seconds = min(2 * self._timeout_seconds, TIMEOUT_SECONDS_MAX)
+                time.sleep(RETRY_SECONDS)
+
+    # -- one attempt
+
+    def _connection(self) -> Wire:
+        if self._wire is None:
+            self._wire = Wire(self._standby.address, self._timeout_seconds)
+            self._wire.ask_all([(b"MAKO", b"RESTORE")])
+        self._wire.set_timeout(self._timeout_seconds)
+        return self._wire
+
+    def _watch(self) -> Reply:
+        """Returns the stored value."""
+        return _check(self._connection().ask_all([self._select, (b"WATCH", POSITION_KEY), (b"GET", POSITION_KEY)]))[-1]
+
+    def _execute(self, commands: list[Command], value: bytes) -> bool:
+        """False if the watch has failed."""
+        wire, block = self._connection(), list[Words]()
+        if any(each[0] == "SWAPDB" for each in commands):
+            block.append((b"DEL", POSITION_KEY))
+        if commands:
+            block += [(b"SELECT", b"0"), *((name.encode(), *words) for name, *words in commands), self._select]
+        block.append((b"SET", POSITION_KEY, value))
+        _check(wire.ask_all([(b"MULTI",)]))  # if that is refused, the commands must not run one by one
+        sent, executed = [*block, (b"EXEC",)], None
+        for at in range(0, len(sent), SEND_COMMANDS):
+            executed = _check(wire.ask_all(sent[at : at + SEND_COMMANDS]))[-1]
+        if not isinstance(executed, list):
+            return False
+        for words, reply in zip(block, executed):
+            if isinstance(reply, Error):
+                self._give_up(f"{words[0].decode()} {shown(b''.join(words[1:2]))}: {error_text(reply)}")
+        self._stored = value
+        return True
+
+    def _give_up(self, reason: str) -> None:
+        """The rest of the transaction has taken effect. Without its position, the copy counts as incomplete."""
+        self._repeat(lambda: bool(_check(self._connection().ask_all([self._select, (b"DEL", POSITION_KEY)]))))
+        raise Failed(f"the standby differs from its source now: {reason}; follow again with --replace")
+
+
+def _check(replies: list[Reply]) -> list[Reply]:
+    """Raises: Refused for an error that may pass, Failed for any other."""
+    for reply in replies:
+        if isinstance(reply, Error):
+            text = error_text(reply).removeprefix(_ABORTED)
+            raise Refused(text) if text.startswith(_TRANSIENT) else Failed(f"the standby has refused a write: {text}")
+    return replies

@@ -1,0 +1,345 @@
+"""A second cluster follows the first (docs/standby.md)."""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from contextlib import contextmanager, suppress
+from random import Random
+
+import pytest
+import redis
+
+from makoredis.admin.ctl.makoctl import table
+from tests.cluster.archiving import ctl, now_ts, ts_of
+from tests.cluster.following import everything, mark
+from tests.cluster.processes import ROOT, WAIT_SECONDS, Cluster, wait_for
+from tests.cluster.test_archive_faults import ACCOUNTS, BALANCE, SETTINGS, Bank
+from tests.cluster.test_backup import LIBRARY
+from tests.cluster.test_change_feed import EVERY_TYPE
+from tests.cluster.test_health import _get
+from tests.cluster.test_operator import with_http
+from tests.cluster.test_redis_replicas import INDIRECT
+from tests.compat.test_rdb_tool import real_server
+from tests.compat.test_replay_every_write import Maker, run_some, write_commands
+from tools.ports import free_ports
+
+LONG = pytest.mark.long
+
+
+@pytest.fixture(scope="module")
+def clusters(tmp_path_factory):
+    folder, small = tmp_path_factory.mktemp("clusters"), {"disk_ballast_bytes": 0}
+    with (
+        Cluster(folder / "source", 1, shards=3, **small).start() as source,
+        with_http(Cluster(folder / "standby", 1, shards=2, **small)).start() as standby,
+    ):
+        yield source, standby
+
+
+@pytest.fixture
+def pair(clusters):
+    """Two empty clusters."""
+    for cluster in clusters:
+        if cluster[1].info("mako")["standby"]:
+            ctl("-p", cluster[1].port, "promote-standby", "--force")
+        with cluster[1].client() as client:
+            client.flushall()
+            client.function_flush()
+    return clusters[0][1], clusters[1][1]
+
+
+@contextmanager
+def running(folder, words, **environment):
+    (log := folder / f"follow-{time.monotonic_ns()}.log").touch()
+    with log.open("ab") as output:
+        command = [sys.executable, "-m", "makoredis", *map(str, words)]
+        process = subprocess.Popen(command, cwd=ROOT, stdout=output, stderr=output, env=os.environ | environment)
+    process.output = log.read_text
+    try:
+        yield process
+    except BaseException as error:
+        error.add_note(f"--- follow\n{log.read_text()}")
+        raise
+    finally:
+        process.kill()
+        process.wait()
+
+
+@contextmanager
+def following(folder, source, standby, *options, **environment):
+    """Until it replicates or has ended."""
+    words = ["follow", f"127.0.0.1:{getattr(source, 'port', source)}", "--port", getattr(standby, "port", standby)]
+    with running(folder, [*words, *options], **environment) as process:
+        wait_for(lambda: "until Ctrl-C" in process.output() or process.poll() is not None, "it has started")
+        yield process
+
+
+def refusal(folder, source, standby, *options):
+    with following(folder, source, standby, *options) as process:
+        assert process.wait(WAIT_SECONDS) == 1
+        return process.output()
+
+
+def stop(process, number):
+    process.send_signal(number)
+    return process.wait(WAIT_SECONDS)
+
+
+def catch_up(source, standby):
+    with source.client() as client, standby.client() as other:
+        value = mark(client)
+        wait_for(lambda: other.get("mark") == value, "the standby has caught up")
+
+
+def check_equal(source, standby, context=None):
+    catch_up(source, standby)
+    assert everything(standby.port) == everything(source.port), context
+
+
+def write_every_type(client):
+    for text in re.split(r" \| |\n", EVERY_TYPE.strip()):
+        client.execute_command(*shlex.split(text))
+    client.function_load(LIBRARY)
+
+
+def test_every_type_is_copied_and_followed(tmp_path, pair):
+    source, standby = pair
+    with source.client() as client, standby.client() as other:
+        write_every_type(client)
+        client.execute_command("TS.CREATERULE", "ts2", "sum", "AGGREGATION", "avg", 10)
+        client.execute_command("TS.ADD", "ts2", 95, 1)
+        client.set("__table__::record", 1)
+        with following(tmp_path, source, standby, "--verify") as process:
+            client.execute_command("TS.ADD", "ts2", 120, 1)
+            check_equal(source, standby)
+            assert other.ft("index").search("@n:[1 1]").total == 1
+            client.flushall()
+            client.function_flush()
+            check_equal(source, standby)
+            assert other.execute_command("FT._LIST") == []
+            write_every_type(client)
+            client.pipeline().swapdb(0, 15).set("moved", 1).swapdb(15, 0).move("h", 2).execute()
+            check_equal(source, standby)
+            assert other.ft("index").search("@n:[1 1]").total == 1
+            client.set("last", 1)
+            assert stop(process, signal.SIGINT) == 0
+        assert "keys verified" in process.output() and other.get("last") == b"1" and other.fcall("twice", 0, 21) == 42
+        assert other.info("keyspace").keys() == client.info("keyspace").keys() and other.set("own", 1)
+        assert not ctl("-p", source.port, "status")["consumers"][1:], "only that of --verify is left, and it ends"
+
+
+def test_a_standby_takes_no_writes_and_expires_nothing(tmp_path, clusters, pair):
+    source, standby = pair
+    client, other = source.client(), standby.client()
+    with following(tmp_path, source, standby) as process:
+        for key in ("renewed", "brief"):
+            client.set(key, 1, px=1500)
+            client.execute_command("HSETEX", f"{key}:hash", "PX", 1500, "FIELDS", 1, "field", 1)
+        client.persist("renewed")
+        client.execute_command("HPERSIST", "renewed:hash", "FIELDS", 1, "field")
+        client.set("late", 1, px=1500)
+        catch_up(source, standby)
+        assert stop(process, signal.SIGTERM) == 0
+    client.persist("late")
+    client.set("unseen", 1, px=300)
+    client.append("unseen", "0")
+    client.persist("unseen")
+    standby.kill()
+    wait_for(lambda: not client.exists("brief", "brief:hash"), "the keys expire at the source")
+    clusters[1].start()
+    other = standby.client()
+    script = "return redis.call(unpack(ARGV))"
+    assert other.eval(script, 0, "GET", "late") == b"1" and other.pttl("late") == 0 and b"late" in other.keys("*")
+    for words in ("SET a 1", "DEL late", "FLUSHALL", "FUNCTION FLUSH", "BLPOP a 1", "FT.CREATE i SCHEMA a TEXT"):
+        with pytest.raises(redis.ReadOnlyError):
+            other.execute_command(*words.split())
+    for write in (other.pipeline().set("a", 1).set("b", 1).execute, lambda: other.eval(script, 0, "DEL", "late")):
+        with pytest.raises(redis.ResponseError, match="read only"):
+            write()
+
+    status = ctl("-p", standby.port, "status")
+    assert status["standby"]["lag_ms"] > 1000 and re.search(r"standby of 127\S+: [\d.]+ s behind", table(status))
+    http_port = standby.settings["http_port"]
+    assert float(re.search(r"(?m)^makoredis_standby_lag_seconds (.*)", _get(http_port, "/metrics")[1])[1]) > 1
+    assert json.loads(_get(http_port, "/console/state")[1])["standby_lag_ms"] > 1000
+    with following(tmp_path, source, standby) as process:
+        check_equal(source, standby)
+        assert "resumed" in process.output() and other.mget("late", "unseen", "brief") == [b"1", b"10", None]
+        client.set("after", 1, px=2000)
+        catch_up(source, standby)
+        ctl("-p", standby.port, "promote-standby")
+        assert process.wait(WAIT_SECONDS) == 1 and "was promoted" in process.output()
+    wait_for(lambda: other.info("keyspace")["db0"]["expires"] == 0, "keys expire again")
+
+
+def test_mistakes_change_nothing(tmp_path, pair):
+    source, standby = pair
+    client, other = source.client(), standby.client()
+    client.set("key", 1)
+    other.set("own", 1)
+    assert "not a standby" in ctl("-p", standby.port, "promote-standby", status=1)["error"]
+    assert "same cluster" in refusal(tmp_path, source, source, "--replace")
+    assert "--replace deletes" in refusal(tmp_path, source, standby)
+    assert other.keys() == [b"own"] and other.set("own", 2)
+    with following(tmp_path, source, standby, "--replace") as first:
+        assert "promote it first" in refusal(tmp_path, standby, source, "--replace")
+        with following(tmp_path, source, standby, "--replace") as second:
+            assert first.wait(WAIT_SECONDS) == 1 and "taken over" in first.output() and "resumed" in second.output()
+            check_equal(source, standby)
+
+            other.config_set("proto-max-bulk-len", "1mb")
+            client.setrange("long", 2 << 20, "x")
+            assert second.wait(WAIT_SECONDS) == 1 and "differs from its source now: SETRANGE 'long'" in second.output()
+            other.config_set("proto-max-bulk-len", "512mb")
+    assert "no complete copy" in ctl("-p", standby.port, "promote-standby", status=1)["error"]
+    assert "no position; --replace" in refusal(tmp_path, source, standby)
+    with following(tmp_path, source, standby, "--replace"):
+        check_equal(source, standby)
+
+
+def test_the_page(tmp_path):
+    """Its commands in their order: the planned switch, the way back, and the disaster."""
+    lines = re.findall(r"(?m)^\$ (.*)", (ROOT / "docs/standby.md").read_text())
+    with Cluster(tmp_path / "a", 1, disk_ballast_bytes=0) as a, Cluster(tmp_path / "b", 1, disk_ballast_bytes=0) as b:
+        nodes = {"a.example": a.start()[1], "b.example": b.start()[1]}
+
+        def words(line):
+            line = re.sub(r"(\w\.example):6380", lambda match: f"127.0.0.1:{nodes[match[1]].port}", line)
+            line = re.sub(r"--host (\S+)", lambda match: f"--port {nodes[match[1]].port}", line)
+            return shlex.split(line, comments=True)[1:]
+
+        start, status, promote, back = map(words, lines)
+        a[1].client().mset({f"key:{number}": number for number in range(3000)})
+        with running(tmp_path, start) as process:
+            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
+            assert "s behind" in table(ctl(*status))
+            a[1].client().set("planned", 1)
+            assert stop(process, signal.SIGINT) == 0
+        assert everything(b[1].port) == everything(a[1].port) and not ctl("-p", a[1].port, "status")["consumers"]
+
+        a[1].client().set("stray", 1)
+        b[1].client().set("at b", 1)
+        with running(tmp_path, back) as process:
+            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
+            assert stop(process, signal.SIGINT) == 0
+        assert everything(b[1].port) == everything(a[1].port) and not a[1].client().exists("stray")
+
+        with running(tmp_path, [*start, "--replace"]) as process:
+            wait_for(lambda: "until Ctrl-C" in process.output(), "the copy is complete")
+            began = now_ts()
+            catch_up(a[1], b[1])
+            expected = everything(a[1].port)
+            a[1].kill()
+            assert began < ts_of(ctl(*promote)["complete_up_to"]) < now_ts()
+        assert everything(b[1].port) == expected and b[1].client().set("after", 1)
+
+
+def test_tls_narrow_users_and_cold_values(tmp_path, authority):
+    page = (ROOT / "docs/standby.md").read_text()
+    rights = [re.search(rf"(?m)^\| on the {side} \| `(.*?)`", page)[1] for side in ("source", "standby")]
+    parameters = authority.parameters() | {"cold-values": "yes", "maxmemory": "24mb"}
+    ports = free_ports(2)
+    a, b = (
+        Cluster(tmp_path / str(port), 1, labels=[{"tls_port": port}], parameters=parameters, disk_ballast_bytes=0)
+        for port in ports
+    )
+    with a.start(), b.start():
+        client, other, rng = a[1].client(), b[1].client(), Random(1)
+        for each, rules in zip((client, other), rights):
+            each.execute_command("ACL", "SETUSER", "narrow", "on", ">secret", *rules.replace("\\", "").split())
+        values = {f"key:{number}": rng.randbytes(100_000) for number in range(400)}
+        for key, value in values.items():
+            client.set(key, value)
+        client.function_load(LIBRARY)
+        client.execute_command("FT.CREATE", "index", "SCHEMA", "n", "NUMERIC")
+        certificate, key = authority.issue("tool")
+        options = ["--password", "secret"]
+        for side in ("--", "--source-"):
+            options += [f"{side}user", "narrow", f"{side}tls", f"{side}cacert", authority.certificate]
+            options += [f"{side}cert", certificate, f"{side}key", key]
+        with following(tmp_path, *ports, *options, REDISCLI_AUTH="secret") as process:
+            for key in values:
+                client.append(key, "!")
+            catch_up(a[1], b[1])
+            assert other.info("memory")["values_on_disk"] > 100
+            assert stop(process, signal.SIGINT) == 0
+        assert all(other.get(key) == value + b"!" for key, value in values.items())
+
+
+@pytest.mark.redis
+@pytest.mark.parametrize(("seed", "only"), [(0, INDIRECT), pytest.param(1, "", marks=LONG)])
+def test_every_write_command(tmp_path, pair, seed, only):
+    with following(tmp_path, *pair):
+        run_random_commands(tmp_path, *pair, seed, only)
+
+
+def run_random_commands(folder, source, standby, seed, only):
+    """Those of the differential tests."""
+    with real_server(folder) as real, redis.Redis(port=real.get_connection_kwargs()["port"], protocol=3) as documented:
+        documented.response_callbacks.clear()
+        commands = [each for each in write_commands(documented) if re.match(only, each[0])]
+    for command in commands:
+        with source.client(protocol=3) as client:
+            client.response_callbacks.clear()
+            done = run_some(client, Maker(Random(f"{command[0]} {seed}"), [command]))
+        check_equal(source, standby, done)
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=LONG) for seed in range(2, 5))])
+def test_every_read_has_the_right_total_under_faults_on_both_sides(tmp_path, seed):
+    rng, totals, keys = Random(seed), [], [f"account:{number}" for number in range(ACCOUNTS)]
+    a = Cluster(tmp_path / "a", proxied=True, **SETTINGS)
+    b = Cluster(tmp_path / "b", proxied=True, **SETTINGS | {"shards": 2})
+
+    def read(node, is_replica):
+        while not bank.is_over.wait(0.02):
+            with suppress(redis.RedisError), node.client(socket_timeout=1, single_connection_client=True) as client:
+                client.execute_command("READONLY" if is_replica else "READWRITE")
+                totals.append(sum(int(each or 0) for each in client.mget(keys)))
+
+    def write():
+        """A push that is repeated or lost shows at the end."""
+        while not bank.is_over.wait(0.02):
+            with suppress(redis.RedisError), rng.choice(a.nodes).client(socket_timeout=1) as client:
+                client.rpush("log", len(totals))
+
+    def go_on(source, standby):
+        wait_for(lambda: catch_up(source, standby) is None, "the standby follows")
+        bank.go_on()
+
+    with a.start(), b.start(), Bank(a, seed) as bank:
+        bank.run(write)
+        with following(tmp_path, a[1], b[1]) as first:
+            for number, node in enumerate(b.nodes):
+                bank.run(read, node, number % 2)
+            for node in (a[1], b[1]):
+                node.kill()
+            go_on(a[2], b[2])
+            b.start(b[1])
+            ctl("-p", a[2].port, "add-shard")
+            ctl("-p", b[2].port, "--no-wait", "add-shard")
+            ctl("-p", a[2].port, "--no-wait", "reshard", 0, 4000, 4)
+        bank.go_on()
+        with following(tmp_path, a[1], b[2]) as second:  # the named node of the source is still down
+            a.start(a[1])
+            ctl("-p", b[2].port, "--no-wait", "reshard", 2000, 12000, 3)
+            cut = rng.choice(a.nodes), rng.choice(b.nodes)
+            a.cut(cut[0])
+            b.cut(cut[1])
+            go_on(*(next(node for node in each.nodes if node not in cut) for each in (a, b)))
+            a.heal()
+            b.heal()
+            ctl("-p", a[2].port, "remove-shard", 2)
+            go_on(a[2], b[2])
+            bank.stop()
+            check_equal(a[2], b[3])
+            bank.check(b[3], now_ts())
+            if seed > 1:
+                run_random_commands(tmp_path, a[2], b[3], seed, INDIRECT)
+    assert "copied the keys" in first.output() and "resumed" in second.output()
+    assert set(totals) == {ACCOUNTS * BALANCE} and len(totals) > 50
