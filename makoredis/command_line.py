@@ -10,6 +10,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from makoredis.admin.damage import salvage
+from makoredis.admin.damage.self_repair import SelfRepair
 from makoredis.admin.from_redis import follow, rdb_tool
 from makoredis.admin.start import demo, examples
 from makoredis.admin.start.check_config import describe
@@ -63,6 +65,8 @@ def main(arguments: list[str] | None = None) -> int:
         return rdb_tool.main(words)
     if words[:1] == ["example"]:
         return examples.main(words[1:])
+    if words[:1] == ["salvage"]:
+        return salvage.main(words[1:])
     if words[:1] == ["demo"]:
         return demo.main(words[1:])
     if words[:1] == ["follow"]:
@@ -76,7 +80,7 @@ def main(arguments: list[str] | None = None) -> int:
         if len(file.nodes) > 1 and options.node is None and not options.check_config:
             _refuse_for_all(options)
             return launch(file, Path(options.config))
-        return _run_node(options, file)
+        return _run_node(words, options, file)
     except Damaged as error:
         is_member = any(each.joinpath(MEMBER_FILE).exists() for each in Path(error.place).parents)
         print(f"makoredis: {error.place}: {error.what}; {advice(file, options.node, is_member)}", file=sys.stderr)
@@ -96,7 +100,7 @@ def main(arguments: list[str] | None = None) -> int:
         return 128 + signal.SIGINT
 
 
-def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
+def _run_node(words: list[str], options: argparse.Namespace, file: FileConfig) -> int:
     """Runs one node, or its workers. Raises: ConfigError, Fatal, OSError."""
     node = _pick_node(file, options.node)
     in_file = {NodeId(each.id): labels_of(each) for each in file.nodes}
@@ -132,10 +136,12 @@ def _run_node(options: argparse.Namespace, file: FileConfig) -> int:
         settings = replace(settings, members=(), witnesses=())
     # With more members the file has all addresses, and no node can found a cluster alone.
     seeds = read_seeds(options.join or ()) if len(settings.members) < 2 else None
-    before_clients = partial(_before_clients, prepare, seeds)
     if has_workers:
+        before_clients = partial(_before_clients, prepare, seeds, None)
         return Workers(config, settings, count).run(before_clients, stops_with_stdin=options.stop_with_stdin)
-    return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
+    with SelfRepair(words, is_in_file=len(file.nodes) > 1) as self_repair:
+        before_clients = partial(_before_clients, prepare, seeds, self_repair)
+        return serve(config, settings, before_clients, stops_with_stdin=options.stop_with_stdin)
 
 
 class _Stopped(BaseException):
@@ -156,7 +162,11 @@ def _stopped_by_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, before)
 
 
-def _before_clients(prepare: Callable[[Node], None] | None, seeds: list[Address] | None, server: Server) -> None:
+def _before_clients(
+    prepare: Callable[[Node], None] | None, seeds: list[Address] | None, self_repair: SelfRepair | None, server: Server
+) -> None:
+    if self_repair is not None:
+        self_repair.watch(server)
     if seeds is not None:
         server.polls.add(Lookout(server.node, server.config, seeds).poll)
     if prepare is not None:
@@ -211,6 +221,7 @@ def _parser() -> argparse.ArgumentParser:
         "  makoredis import FILE.rdb    load a Redis RDB file into a running server\n"
         "  makoredis export FILE.rdb    write all keys to an RDB file\n"
         "  makoredis follow HOST:PORT   copy a running Redis or makoredis and replicate its writes\n"
+        "  makoredis salvage DIR        keep the readable keys of a damaged data directory\n"
         "  makoredis example NAME       print a configuration: single, 3replica or 3shard",
     )
     parser.add_argument("file", nargs="?", metavar="FILE", help="the same as --config")
