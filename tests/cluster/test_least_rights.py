@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 import redis
 
+import makoredis
 from makoredis.admin.from_redis import rdb_tool
 from makoredis.admin.loader import load
 from makoredis.commands.table import TABLE
@@ -124,3 +125,11 @@ def test_changes_and_serve_replicas(node, tmp_path):
                 received += more
         node.client().set("later", 1)
         wait_for(lambda: '"later"' in changes.read_text(), "a change arrives")
+    assert ctl(*login(node, "changes"), "each", "MAKO", "ARCHIVE", "FORGET", "search")["answers"]["1"] == 1
+
+
+def test_a_consumers_user_retires_no_other_consumer(cluster):
+    with makoredis.connect(f"redis://127.0.0.1:{cluster[1].port}") as database:
+        next(iter(database.changes(consumer="billing")))
+    outcome = ctl(*login(cluster[1], "changes"), "each", "MAKO", "ARCHIVE", "FORGET", "billing", status=1)
+    assert not outcome["answers"] and "+mako|remove" in outcome["errors"]["1"]

@@ -26,7 +26,7 @@ from makoredis.cluster.state.log_files import Range, read_rows
 from makoredis.cluster.state.log_retention import Hold, KeptLog
 from makoredis.commands.table import TABLE
 from makoredis.consensus.types import EntryKind
-from makoredis.server.acl.control import AccessControl
+from makoredis.server.acl.control import AccessControl, user_name
 from makoredis.server.sessions.session import Session
 from makoredis.storage.disk import Durability
 from makoredis.storage.errors import Damaged
@@ -151,6 +151,8 @@ class Archives:
         self._reclaim = reclaim
         self._readers: dict[int, _Reader] = {}
         """By session."""
+        self._consumer_users: dict[str, bytes] = {}
+        """By a consumer's name, the user as whom it has last connected to this process."""
         self._config = node.shards.definitions.local[METADATA].space.config
         self._retention = node.keepers.retention
         self._path = node.store.directory.path / HOLDS_FILE
@@ -247,7 +249,7 @@ class Archives:
                     self._note_reader(session, _Reader("consumer", "", LEVEL_MAX))
                 return _in_parts(entries)
             if action == b"FORGET":
-                self._check_may_retire(session)
+                self._check_may_retire(session, argument.decode())
                 return int(self._forget(argument.decode()))
             if action == b"BACKUP":
                 return self._want_backup(argument.decode())
@@ -255,8 +257,11 @@ class Archives:
             raise ClientError("ERR invalid archive request") from None
         raise ClientError("ERR syntax error: MAKO ARCHIVE HOLD request | READ request | FORGET name | BACKUP name")
 
-    def _check_may_retire(self, session: Session) -> None:
-        """ACL rules cannot tell the actions apart, and a consumer must not end the continuous backup."""
+    def _check_may_retire(self, session: Session, name: str) -> None:
+        """ACL rules cannot tell the actions apart. A consumer's user may retire its own, but must not end a backup."""
+        named = [hold for each, hold in self._retention.holds.items() if name in (each, hold.location)]
+        if self._consumer_users.get(name) == user_name(session) and all(hold.is_consumer for hold in named):
+            return
         if self._acl.check(session, TABLE["MAKO|REMOVE"], [b"MAKO", b"REMOVE"], "toplevel") is not None:
             raise ClientError("NOPERM MAKO ARCHIVE FORGET also needs the permission +mako|remove")
 
@@ -264,6 +269,8 @@ class Archives:
         if self._readers.get(session.id) != reader:
             self._readers[session.id] = reader
             self._acl.audit.consumer(session, reader.kind, reader.name)
+            users = self._consumer_users | {reader.name: user_name(session)}
+            self._consumer_users = {name: users[name] for hold in self._consumers() if (name := hold.location) in users}
 
     def forget_reader(self, session: Session) -> None:
         """Its connection is gone."""
