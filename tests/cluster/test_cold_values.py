@@ -1,5 +1,6 @@
 """Real servers with several times more data than `maxmemory`."""
 
+import time
 from operator import itemgetter
 from pathlib import Path
 
@@ -196,3 +197,20 @@ def test_a_snapshot_beside_the_old_keys_refuses_and_evicts_nothing(tmp_path, pol
             client.set("churn", "after the copy")
         assert client.dbsize() == 4001
         assert late.info("memory")["used_memory_peak"] > 4 * LIMIT
+
+
+def test_a_scan_leaves_the_hot_keys_in_memory(new_server):
+    client = new_server(durability="interval", parameters=COLD).start().client()
+    fill(client, 3000)
+    client.save()
+    hot = [f"key{number}" for number in range(1, 200, 2)]
+    for start in range(201, 3000, 200):
+        client.mget(hot + [f"key{number}" for number in range(start, start + 200, 2)])
+    for _ in range(3):
+        time.sleep(0.02)  # a later use
+        client.mget(hot)
+    for number in range(200, 3000):
+        client.strlen(f"key{number}") if number % 2 else client.hlen(f"key{number}")
+    reads = client.info("memory")["cold_reads"]
+    client.mget(hot)
+    assert client.info("memory")["cold_reads"] - reads < 20

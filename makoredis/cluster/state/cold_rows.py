@@ -4,6 +4,7 @@ Invariant: while a database, or an undo, has a marker for a key, that key's row 
 """
 
 import time
+from collections import deque
 from collections.abc import Iterator
 from math import inf
 from resource import RUSAGE_THREAD, getrusage
@@ -29,6 +30,7 @@ REOPEN_SECONDS = 5.0
 SLOW_SECONDS = 0.0005
 """A read of a short value that takes longer has waited for the disk."""
 SHORT_BYTES_MAX = 128 << 10
+LOADED_MAX = 1024
 
 
 class ColdReads:
@@ -38,6 +40,7 @@ class ColdReads:
         count, seconds: since the start.
         loaded_bytes: about the memory of the values that came back, until somebody sets it to 0.
         slow_seconds: the same for the time of the loop's reads that waited for the disk.
+        loaded: the keys and sizes of the last of them, until somebody clears it.
         is_eager: `cold-values always`.
         value_bytes_max: commands on a value that takes more memory are refused.
     """
@@ -47,6 +50,7 @@ class ColdReads:
         self.seconds = 0.0
         self.loaded_bytes = 0
         self.slow_seconds = 0.0
+        self.loaded: deque[tuple[ColdRows, bytes, int]] = deque(maxlen=LOADED_MAX)
         self.is_eager = False
         self.value_bytes_max = inf
         self.given_up_on: object = None
@@ -145,7 +149,9 @@ class ColdRows:
         reads = self._reads
         reads.count += 1
         reads.seconds += seconds
-        reads.loaded_bytes += len(value) if type(value) is bytes else memory_bytes(value)
+        size = len(value) if type(value) is bytes else memory_bytes(value)
+        reads.loaded_bytes += size
+        reads.loaded.append((self, key, size))
         if self.loaded is not None:
             self.loaded.add(key)
 

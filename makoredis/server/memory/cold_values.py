@@ -1,15 +1,17 @@
 """`cold-values`: near `maxmemory`, values that a checkpoint holds are dropped from memory (docs/adr/0137).
 
-A sweep goes round the keys, and drops the least recently used quarter of what it may drop. Changed values wait for a
-checkpoint, and above the limit writers wait for that too. Keys are evicted, or writes refused, only when the node is
-*exhausted*: behind a checkpoint, a whole sweep has found next to nothing.
+Values that were read back and not used again go first, as in 2Q: they need no search, and a scan leaves hot keys alone.
+Then a sweep goes round the keys, and drops the least recently used quarter of what it may drop. Changed values wait
+for a checkpoint, and above the limit writers wait for that too. Keys are evicted, or writes refused, only when the node
+is *exhausted*: behind a checkpoint, a whole sweep has found next to nothing.
 
 Checkpoints page out the large lists and streams that have changed, and the sweep those that have not. A large value of
 another type stays while it is in use and memory is within the limit. One that could not stay is refused.
 """
 
+from collections import deque
 from collections.abc import Iterator
-from itertools import islice
+from itertools import groupby, islice
 from math import inf
 from operator import itemgetter
 from time import perf_counter
@@ -19,6 +21,7 @@ from makoredis.base.ids import SLOT_COUNT
 from makoredis.cluster.directory.shard_set import METADATA
 from makoredis.cluster.node import Node
 from makoredis.cluster.state.checkpointer import ShardCheckpointer
+from makoredis.cluster.state.cold_rows import ColdRows
 from makoredis.data.cold import VALUE_BYTES_MIN, marker_for, memory_bytes
 from makoredis.data.keyspace import Cold, Database
 from makoredis.data.paging import Paged, is_paged, resident_bytes
@@ -40,6 +43,9 @@ SAMPLES = 8
 VALUE_SHARE = 0.75
 """Of `maxmemory`, for the keys and one value. History, buffers and the reply need the rest."""
 KEY_BYTES = 150
+PROBATION_SHARE = 4
+"""Values that were read back get one part in so many of `maxmemory` to be used again."""
+SAME_USE_MS = 5
 LARGE_SHARE = 8
 """A value is large with one part in so many of `maxmemory`."""
 LARGE_BYTES_MIN = 1 << 20
@@ -84,6 +90,9 @@ class ColdValues:
         """A value of this size is not dropped while it is in use."""
         self._has_spared = False
         self._counted_at = 0.0
+        self._probation: deque[tuple[int, int, list[tuple[ColdRows, bytes, int]]]] = deque()
+        """By turn: its time, and the bytes and keys that were read back."""
+        self._probation_bytes = 0
 
     def configure(self, mode: str) -> None:
         self.is_on, self.is_eager = mode != "no", mode == "always"
@@ -112,14 +121,18 @@ class ColdValues:
         """Before each turn while there is a limit. Returns about how many bytes it has freed."""
         excess, little = used - int(TARGET_SHARE * limit), max(limit // LITTLE_SHARE, VALUE_BYTES_MIN)
         self._note_limit(used, limit)
+        self._note_loaded(limit)
         if excess <= 0:
             self._relax()
             return 0
-        freed = self._drop(excess, SWEEP_SECONDS * (10 if used > limit else 1), little)
+        freed = self._drop_read_once(excess, limit // PROBATION_SHARE)
+        if freed:
+            self.is_exhausted = False
+        freed += self._drop(excess - freed, SWEEP_SECONDS * (10 if used > limit else 1), little)
         self.has_more = freed < excess and self._sweep is not None
         if self._found_bytes >= little or (self.is_exhausted and self._changed_bytes() >= little):
             self.is_exhausted, self._goals = False, None
-        if self._sweep is None and self._goals is None:
+        if freed < excess and self._sweep is None and self._goals is None:
             self._ask_for_checkpoints()
         keepers, now = self._node.keepers, self._node.now()
         keepers.is_short_of_memory = used - freed > limit and not self.is_exhausted
@@ -177,6 +190,33 @@ class ColdValues:
                 size += sum(sizes) * len(keys) // max(1, min(len(keys), SAMPLES))
         return size
 
+    # -- values that were read back
+
+    def _note_loaded(self, limit: int) -> None:
+        loaded = self._node.keepers.cold_reads.loaded
+        if loaded:
+            size = sum([each[2] for each in loaded]) + 2 * KEY_BYTES * len(loaded)
+            self._probation.append((self._node.shards.roster.wall_us // 1000, size, list(loaded)))
+            self._probation_bytes += size
+            loaded.clear()
+            while self._probation_bytes > 2 * limit // PROBATION_SHARE:
+                self._probation_bytes -= self._probation.popleft()[1]
+
+    def _drop_read_once(self, wanted_bytes: int, kept_bytes: int) -> int:
+        freed, until = 0, perf_counter() + 10 * SWEEP_SECONDS
+        if self._probation_bytes <= kept_bytes:
+            return 0
+        places = {id(d.cold): (each, d) for each in self._checkpointers() for d in each.state().space.by_id if d.size}
+        while freed < wanted_bytes and self._probation_bytes > kept_bytes and perf_counter() < until:
+            loaded_ms, size, loaded = self._probation.popleft()
+            self._probation_bytes -= size
+            for rows, entries in groupby(loaded, itemgetter(0)):
+                if id(rows) in places:
+                    checkpointer, database = places[id(rows)]
+                    keys = checkpointer.droppable(database, list({each[1]: None for each in entries}))
+                    freed += self._drop_oldest(checkpointer, database, keys, loaded_ms + SAME_USE_MS)
+        return freed
+
     # -- the sweep
 
     def _drop(self, wanted_bytes: float, seconds: float, little_bytes: float) -> int:
@@ -224,7 +264,10 @@ class ColdValues:
                 self._found_bytes += size
                 yield size
 
-    def _drop_oldest(self, checkpointer: ShardCheckpointer, database: Database, keys: list[bytes]) -> int:
+    def _drop_oldest(
+        self, checkpointer: ShardCheckpointer, database: Database, keys: list[bytes], until_ms: int = 0
+    ) -> int:
+        """Drops those that were last used up to a time; without one, the oldest quarter."""
         bytes_min, written = 0 if self.is_eager else VALUE_BYTES_MIN, checkpointer.state().written
         found: list[tuple[int, bytes, Cold]] = []
         for key in keys:
@@ -239,7 +282,7 @@ class ColdValues:
         if not found:
             return 0
         found.sort(key=itemgetter(0))
-        latest_ms, freed = found[-1 if self.is_eager else len(found) // 4][0], 0
+        latest_ms, freed = until_ms or found[-1 if self.is_eager else len(found) // 4][0], 0
         for used_ms, key, marker in found:
             if used_ms > latest_ms:
                 break
