@@ -2,6 +2,7 @@
 
     python -m tools.feed_bench --nodes 3 --shards 3 --share 0.5     the latency at half of the full rate
     python -m tools.feed_bench                                      one node at its full rate
+    python -m tools.feed_bench --standby --share 0.5                a standby's lag, and how fast it catches up
 
 The consumer is this process. It starts its own servers, and writes to TMPDIR. Linux only.
 """
@@ -9,6 +10,7 @@ The consumer is this process. It starts its own servers, and writes to TMPDIR. L
 import argparse
 import json
 import os
+import random
 import signal
 import statistics
 import subprocess
@@ -69,6 +71,43 @@ def turn(cluster: Cluster, seconds: float, *, has_consumer: bool) -> dict[str, f
     return shown
 
 
+@contextmanager
+def following(source: Cluster, standby: Cluster) -> Iterator[None]:
+    words = [sys.executable, "-m", "makoredis", "follow", f"127.0.0.1:{source[1].port}", "--port", str(standby[1].port)]
+    with subprocess.Popen(words, cwd=ROOT, stdout=subprocess.PIPE) as process:
+        try:
+            assert process.stdout is not None and process.stdout.readline(), f"{words} has failed"
+            yield
+        finally:
+            process.kill()
+
+
+def lag_seconds(source: Cluster, standby: Cluster) -> float:
+    """From the acknowledgement of a write until the standby shows it."""
+    with source[1].client() as client, standby[1].client() as other:
+        value, began = client.incr("probe"), time.monotonic()
+        while int(other.get("probe") or 0) < value:
+            time.sleep(0.005)
+    return time.monotonic() - began
+
+
+def measure_standby(source: Cluster, standby: Cluster, seconds: float) -> None:
+    """The load goes on while the standby catches up."""
+    with following(source, standby):
+        lag_seconds(source, standby)
+        lags, end = [], time.monotonic() + seconds
+        while time.monotonic() < end:
+            time.sleep(random.uniform(0, 0.05))
+            lags.append(1000 * lag_seconds(source, standby))
+    stopped = time.monotonic()
+    time.sleep(seconds)
+    with following(source, standby):
+        backlog = time.monotonic() - stopped
+        speed = backlog / lag_seconds(source, standby)
+    shares = statistics.quantiles(lags, n=100, method="inclusive")
+    print(f"lag: median {shares[49]:.0f} ms, p99 {shares[98]:.0f} ms; catches up at {speed:.1f} times the load's rate")
+
+
 def main() -> None:
     parser = Parser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", type=int, default=1)
@@ -77,6 +116,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=5, help="of each turn")
     parser.add_argument("--turns", type=int, default=4)
     parser.add_argument("--keys", type=int, default=10_000, help="users of `app`")
+    parser.add_argument("--standby", action="store_true", help="measure a standby of the same shape")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name, Cluster(Path(name), options.nodes, shards=options.shards) as cluster:
         cluster.start()
@@ -86,6 +126,10 @@ def main() -> None:
             words += keys + [f"--url=redis://127.0.0.1:{node.port}" for node in cluster.nodes]
             full = json.loads(subprocess.run(words, cwd=ROOT, capture_output=True, check=True).stdout)
             limit = ["--rate", str(round(options.share * full["transactions_per_second"]))]
+        if options.standby:
+            standby = Cluster(Path(name, "standby"), options.nodes, shards=options.shards)
+            with standby.start(), load(cluster, *keys, *limit):
+                return measure_standby(cluster, standby, options.seconds * options.turns)
         with load(cluster, *keys, *limit):
             pairs = [
                 [turn(cluster, options.seconds, has_consumer=each)["node_us"] for each in (False, True)]

@@ -130,7 +130,7 @@ def test_every_type_is_copied_and_followed(tmp_path, pair):
             assert stop(process, signal.SIGINT) == 0
         assert "keys verified" in process.output() and other.get("last") == b"1" and other.fcall("twice", 0, 21) == 42
         assert other.info("keyspace").keys() == client.info("keyspace").keys() and other.set("own", 1)
-        assert not ctl("-p", source.port, "status")["consumers"][1:], "only that of --verify is left, and it ends"
+        assert not ctl("-p", source.port, "status")["consumers"]
 
 
 def test_a_standby_takes_no_writes_and_expires_nothing(tmp_path, clusters, pair):
@@ -186,7 +186,12 @@ def test_mistakes_change_nothing(tmp_path, pair):
     assert "same cluster" in refusal(tmp_path, source, source, "--replace")
     assert "--replace deletes" in refusal(tmp_path, source, standby)
     assert other.keys() == [b"own"] and other.set("own", 2)
+    worker = standby.client().connection_pool.get_connection()
+    worker.send_command("BLPOP", "jobs", 0)
+    wait_for(lambda: standby.info("clients")["blocked_clients"], "a worker waits")
     with following(tmp_path, source, standby, "--replace") as first:
+        client.rpush("jobs", 1)
+        check_equal(source, standby, "the worker has taken nothing")
         assert "promote it first" in refusal(tmp_path, standby, source, "--replace")
         with following(tmp_path, source, standby, "--replace") as second:
             assert first.wait(WAIT_SECONDS) == 1 and "taken over" in first.output() and "resumed" in second.output()
@@ -200,6 +205,17 @@ def test_mistakes_change_nothing(tmp_path, pair):
     assert "no position; --replace" in refusal(tmp_path, source, standby)
     with following(tmp_path, source, standby, "--replace"):
         check_equal(source, standby)
+
+
+def test_a_node_without_the_position_knows_the_lag(tmp_path, pair):
+    source, _ = pair
+    with Cluster(tmp_path, 2, shards=2, replication_factor=1, disk_ballast_bytes=0).start() as cluster:
+        began_ms = now_ts() // 1000
+        with following(tmp_path, source, cluster[1]):
+            for node in cluster.nodes:
+                wait_for(lambda node=node: node.info("mako")["standby_complete_ms"] > began_ms, "it knows the moment")
+                with pytest.raises(redis.ReadOnlyError):
+                    node.client().set("key", 1)
 
 
 def test_the_page(tmp_path):

@@ -193,6 +193,7 @@ class Following:
                 with second.snapshot() as snapshot:
                     self._apply_up_to(writer, second.ts)
                     count = copying.compare(snapshot, self._standby, self._folder / "keys.rdb")
+                second.retire()
             return f"; {count:,} keys verified"
         except Unreachable as error:
             remedy = "if the source is lost, run `makoctl promote-standby`"

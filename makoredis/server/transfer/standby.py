@@ -13,7 +13,7 @@ from makoredis.base.record import Wire, wire_decoder
 from makoredis.cluster.node import Node
 from makoredis.server.net.reactor import Reactor
 from makoredis.server.sessions.clients import ClientTable
-from makoredis.server.sessions.session import Session
+from makoredis.server.sessions.session import Session, Wait
 from makoredis.server.state.conditions import Conditions
 from resp.decode import ReplyParser
 from resp.encode import encode_command
@@ -81,6 +81,9 @@ class Standby:
             fenced, role.writers = role.writers, set()
             for id in fenced & self._clients.by_id.keys():
                 self._clients.close(self._clients.by_id[id], "it may no longer write to this standby")
+        if mark is not None and self.mark is None:
+            for session in list(filter(_may_write_later, self._clients.by_id.values())):
+                self._clients.close(session, "this cluster has become a standby")
         self.mark, role.is_copying = mark, mark is not None and mark.is_copying
         self._conditions.config.data.is_standby = mark is not None
 
@@ -151,3 +154,8 @@ class Standby:
         if replies or not data:
             sock.close()
             self._poll = None
+
+
+def _may_write_later(session: Session) -> bool:
+    """A blocked client would pop what the source pushes."""
+    return session.blocked is Wait.KEYS or (session.blocked is Wait.REPLY and session.is_write)
