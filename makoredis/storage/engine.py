@@ -26,7 +26,7 @@ import re
 import threading
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import Future, wait
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol, cast
@@ -136,6 +136,9 @@ class Engine(Reader, Protocol):
 
     def buffered_bytes(self) -> int:
         """How much was written since the write buffer was last empty."""
+
+    def is_writing_table(self) -> bool:
+        """Whether a flush or a compaction is under way. It lists the files."""
 
     def has_views(self) -> bool:
         """Whether a snapshot is open."""
@@ -322,14 +325,22 @@ class LevelDbEngine:
         """All rows, past any damage. They may be outdated, and without `is_checked` anything."""
         cursor = self._db.raw_iterator(verify_checksums=is_checked, fill_cache=False)
         try:
-            with suppress(Damaged), self._errors:
-                cursor.seek(b"")
+            self._move_past_damage(cursor, is_first=True)
             while cursor.valid():
                 yield cursor.key(), cursor.value()
-                with suppress(Damaged), self._errors:  # it has moved all the same
-                    cursor.next()
+                self._move_past_damage(cursor, is_first=False)
         finally:
             cursor.close()
+
+    def _move_past_damage(self, cursor: "plyvel.RawIterator", *, is_first: bool) -> None:
+        try:
+            with self._errors:
+                if is_first:
+                    cursor.seek(b"")
+                else:
+                    cursor.next()
+        except Damaged:
+            return  # it has moved all the same
 
     def key_batches(self, start: bytes, stop: bytes, count: int) -> Iterator[list[bytes]]:
         while True:
@@ -422,6 +433,15 @@ class LevelDbEngine:
     def buffered_bytes(self) -> int:
         return self._wal.newest_bytes()
 
+    def is_writing_table(self) -> bool:
+        with self.kept_open() as is_open:
+            listing = (self._db.get_property(b"leveldb.sstables") or b"") if is_open else b""
+        newest = max([int(number) for number in _TABLE_NUMBER.findall(listing)], default=0)
+        try:
+            return any(int(name[:-4]) > newest for name in os.listdir(self.place) if _TABLE_FILE.fullmatch(name))
+        except OSError:
+            return False
+
     def has_views(self) -> bool:
         return any(view.is_open for view in self._views)
 
@@ -475,6 +495,8 @@ class LevelDbEngine:
 
 
 _TABLE_LINE = re.compile(rb"^ \d+:\d+\['(.*)' @ \d+ : \d \.\. '(.*)' @ \d+ : \d\]$")
+_TABLE_NUMBER = re.compile(rb"^ (\d+):\d+\[", re.MULTILINE)
+_TABLE_FILE = re.compile(r"\d+\.ldb")
 _ESCAPE = re.compile(rb"\\x([0189a-f][0-9a-f]|7f)")
 
 

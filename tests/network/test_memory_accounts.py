@@ -197,3 +197,16 @@ def test_check_config_warns_of_cold_values_without_effect(capsys, monkeypatch, o
     assert main(["--check-config", *options.split()]) == 0
     output = capsys.readouterr().out
     assert f"# warning: cold-values drops no value {warning}" in output if warning else "warning" not in output
+
+
+def test_the_code_that_the_first_index_loads_is_no_data(new_server):
+    server = new_server(durability="interval", parameters=CACHE).start()
+    for is_restart in (False, True):
+        client = server.client()
+        if not is_restart:
+            client.execute_command("FT.CREATE", "tags", "SCHEMA", "tag", "TAG", "text", "TEXT")
+        client.hset("key", mapping={"tag": "a", "text": "some words"})
+        client.execute_command("FT.SEARCH", "tags", "@tag:{a} words")
+        assert client.info("memory")["mem_account_data"] < 3 * MB
+        server.kill()
+        server.start()

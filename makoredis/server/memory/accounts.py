@@ -24,6 +24,9 @@ TRACKED_KEY_BYTES = 400
 TRACKED_ITEM_BYTES = 130
 REPLY_BYTES = 250
 """What the deduplication table takes for a session, beside its reply."""
+LONG_ROW_COPIES = 3
+LONG_ROW_SECONDS = 30.0
+"""Under a memory limit, a checkpoint has deleted a long entry by then."""
 _IDLE_WAITS = (None, Wait.KEYS, Wait.PAUSE, Wait.MEMORY)
 
 
@@ -49,6 +52,7 @@ class MemoryAccounts:
         self._clients = clients
         self._tracking = tracking
         self._interpreter = interpreter
+        self._long_row_bytes, self._long_row_until = 0, 0.0
 
     def release_arguments(self) -> None:
         """Between turns only the name of a client's last command is needed. Its values may or may not be data too."""
@@ -70,6 +74,16 @@ class MemoryAccounts:
     def storage_bytes(self) -> int:
         node = self._node
         return node.disk.queued_bytes + (node.store.engine.memory_bytes() if node.store.is_open else 0)
+
+    def table_buffer_bytes(self) -> int:
+        """At most what LevelDB takes to write a long log entry into a table, which it does not report."""
+        node, now = self._node, self._node.now()
+        if node.disk.long_row_bytes or now > self._long_row_until:
+            kept = self._long_row_bytes if now <= self._long_row_until else 0
+            self._long_row_bytes, self._long_row_until = max(kept, node.disk.long_row_bytes), now + LONG_ROW_SECONDS
+            node.disk.long_row_bytes = 0
+        is_possible = self._long_row_bytes > 0 and node.store.is_open and node.store.engine.is_writing_table()
+        return LONG_ROW_COPIES * self._long_row_bytes if is_possible else 0
 
     def is_working(self) -> bool:
         """Whether a request may be under way. Its stages hold copies of values for a moment, in no account."""

@@ -259,9 +259,11 @@ class Eviction:
     def by_account(self) -> dict[str, int]:
         """The process's memory, by account. The interpreter's is the program itself, which `used_memory` leaves out."""
         buffers, memory = self.accounts.buffers(), self.memory
+        replaced = sum(map(replaced_bytes, self.node.shards.snapshot.local.values()))
         return {
-            "data": max(0, memory.used() - buffers.total()),
+            "data": max(0, memory.used() - buffers.total() - replaced),
             **asdict(buffers),
+            "log": buffers.log + replaced,
             "interpreter": memory.interpreter_bytes + memory.static_bytes - STARTUP_BYTES,
         }
 
@@ -299,9 +301,10 @@ class Eviction:
         self.accounts.release_arguments()
         # Other threads fill and free the storage's buffers meanwhile. The queue only gets shorter.
         copies = copies_bytes_max(node.disk.queued_bytes)
-        buffers = self.accounts.buffers()
+        table_buffer, buffers = self.accounts.table_buffer_bytes(), self.accounts.buffers()
         used = self.memory.used() - self._freeing_bytes() - (buffers.total() - buffers.storage)
         least, most = sorted((buffers.storage, self.accounts.storage_bytes()))
+        copies += max(table_buffer, self.accounts.table_buffer_bytes())
         self._beside_bytes = node.memory_beside_data()
         low, high = used - most - copies, used - least
         if not self.memory.sees_frees:

@@ -141,8 +141,9 @@ class MemoryMeter:
 
     def leave_out_since(self, used_before: int) -> None:
         """What was allocated since `used` said this is no data either."""
+        peak = self.peak
         self.interpreter_bytes += max(0, self.used() - used_before)
-        self.peak = used_before
+        self.peak = peak
 
     def _allocated(self) -> int:
         if self._heap_bytes is None:

@@ -38,6 +38,9 @@ class MemoryEngine:
     def _zero(self, *arguments: object) -> int:
         return 0
 
+    def is_writing_table(self) -> bool:
+        return False
+
     def has_views(self) -> bool:
         return False
 
